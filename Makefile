@@ -137,6 +137,8 @@ test-cluster: build ## Start clusters 100 times, kill all members 50 times, then
 	  --nocapture late_writes; done; \
 	echo "step: readiness during a minute of overload"; \
 	METASTORE_TESTS_ROUNDS=60 cargo test --workspace --locked --test cluster -- --nocapture overload_makes_no_member_unready; \
+	echo "step: the long walk of copies"; \
+	.ci/optimised cargo test --workspace --locked --lib -- --ignored copies_lose_no_write_in_three_starts; \
 	echo "step: all disks stall for 30 s, ten times"; \
 	METASTORE_TESTS_ROUNDS=10 cargo test --workspace --locked --test cluster -- --nocapture outlive_a_stall; \
 	echo "step: random faults"; \

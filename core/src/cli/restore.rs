@@ -10,6 +10,7 @@ use clap::builder::NonEmptyStringValueParser;
 use indicatif::HumanBytes;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
 use metastore_core::api::source::Access;
+use metastore_core::disk::faults::with_scarce_resource;
 use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
 use metastore_core::restore::{self, Progress, Request, Restored, Source, Stage};
 use metastore_core::store::etcd::read::REVISION_MAX;
@@ -144,6 +145,7 @@ impl Restore {
             access.apply(&mut source)?;
             let request = Request { source, bump_revision, follows: follow };
             let restored = shown(|progress| restore::run(&request, &data_dir, progress));
+            let restored = restored.map_err(|fault| with_scarce_resource(fault, &data_dir));
             let restored = restored.map_err(|it| naming_the_option(it, "--data-dir"))?;
             let summary = summary(&request, &restored, &data_dir);
             Ok((summary, restored.warnings))

@@ -14,7 +14,7 @@ use metastore_tests::client::{Client, http};
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::operator::logged;
+use metastore_tests::operator::{logged, make_leader};
 use metastore_tests::rounds::rounds;
 use metastore_tests::volume::Volume;
 use tokio::sync::mpsc;
@@ -59,9 +59,9 @@ async fn is_serving(core: &Core) -> bool {
     response.unwrap().into_inner().status() == ServingStatus::Serving
 }
 
-/// Each member has a watch and a lease through a stall, which lasts until `stall`'s result is
-/// dropped.
-async fn outlive<T>(members: &Members, stall: impl FnOnce() -> T) {
+/// Each member has a watch and a lease through a stall of `span`, which ends when the result of
+/// `stall` is dropped.
+async fn outlive<T>(members: &Members, span: Duration, stall: impl AsyncFnOnce() -> T) {
     let mut clients = JoinSet::new();
     let mut watches = Vec::new();
     for client in members.cores.iter().map(Core::client) {
@@ -72,8 +72,8 @@ async fn outlive<T>(members: &Members, stall: impl FnOnce() -> T) {
     }
     let scenario = async {
         sleep(Duration::from_secs(1)).await;
-        let stalled = stall();
-        sleep(STALL).await;
+        let stalled = stall().await;
+        sleep(span).await;
         for core in &members.cores {
             assert!(is_serving(core).await);
         }
@@ -112,8 +112,25 @@ async fn leases_and_watches_outlive_a_stall_of_all_syncs() {
     let disk = Preload::new();
     let members = Members::start(3, &disk.with(&[])).await;
     for _ in 0..rounds(1) {
-        outlive(&members, || Stalled::begin(&disk)).await;
+        outlive(&members, STALL, async || Stalled::begin(&disk)).await;
     }
+}
+
+/// The first member has committed entries that it cannot apply, so its reads do not complete.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_and_watches_outlive_followers_that_stall_one_after_the_other() {
+    let disks = [(); 3].map(|()| Preload::new());
+    let list = list(3);
+    let start = |index: usize| launch(&list, index, &disks[index].with(&[]));
+    let mut members = Members { cores: (0..3).map(start).collect(), list };
+    members.ready().await;
+    make_leader(&members, 2).await;
+    outlive(&members, STALL / 3, async || {
+        let first = Stalled::begin(&disks[0]);
+        sleep(Duration::from_millis(500)).await;
+        (first, Stalled::begin(&disks[1]))
+    })
+    .await;
 }
 
 /// Here the consensus threads wait too.
@@ -125,7 +142,7 @@ async fn leases_and_watches_outlive_a_stall_of_all_writes() {
     let mut members = Members { cores: (0..3).map(start).collect(), list };
     members.ready().await;
     for _ in 0..rounds(1) {
-        outlive(&members, || volume.freeze()).await;
+        outlive(&members, STALL, async || volume.freeze()).await;
     }
 }
 

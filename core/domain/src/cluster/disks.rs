@@ -1,5 +1,5 @@
-//! What a member does while disks hang. The members tell each other about their disks on threads
-//! that never wait for one, so these rules also work while every consensus loop is blocked.
+//! What a member does while disks hang. The members tell each other about their disks without
+//! their consensus threads, so these rules also work while all of those are blocked.
 
 /// What a voter has recently reported. This member reports to itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -7,8 +7,8 @@ pub struct Report {
     /// A call to its disk has taken about an election timeout so far.
     pub waits_for_disk: bool,
     pub is_leader: bool,
-    /// It leads, or knows a leader.
-    pub has_leader: bool,
+    /// It sends its clients away, or at least those that require a leader.
+    pub refuses_keep_alives: bool,
     /// No vote for a later term has left it. 0: not known.
     pub voted_term: u64,
 }
@@ -33,12 +33,17 @@ impl Voters<'_> {
             && self.count(|it| !it.waits_for_disk && it.is_leader) > 0
     }
 
-    /// Whether a majority responds, a disk hangs, and no voter with a working disk has a leader. No
-    /// member has new events then, so none would serve a watch better than this one.
+    /// Whether a majority responds, but cannot serve because disks hang. No member would serve a
+    /// watch or a keep-alive better then, so each keeps its own.
     pub fn are_stalled(self) -> bool {
         self.count(|_| true) >= self.majority()
             && self.count(|it| it.waits_for_disk) > 0
-            && self.count(|it| !it.waits_for_disk && it.has_leader) == 0
+            && !self.can_serve()
+    }
+
+    /// Whether no voter would renew a lease, so that none may run down.
+    pub fn refuse_keep_alives(self) -> bool {
+        self.count(|it| !it.refuses_keep_alives) == 0
     }
 
     /// Whether no leader after that of `term` had been elected when the voters were asked. That
@@ -52,14 +57,12 @@ impl Voters<'_> {
 mod tests {
     use super::*;
 
-    /// `l` leads, `f` follows, `c` is a candidate, a capital letter waits for its disk, and `-`
-    /// does not respond.
+    /// `l` leads, `f` does not, a capital letter waits for its disk, and `-` does not respond.
     fn reports(letters: &str) -> Vec<Option<Report>> {
         let report = |letter: char| Report {
             waits_for_disk: letter.is_uppercase(),
             is_leader: letter.eq_ignore_ascii_case(&'l'),
-            has_leader: !letter.eq_ignore_ascii_case(&'c'),
-            voted_term: 0,
+            ..Report::default()
         };
         letters.chars().map(|letter| (letter != '-').then(|| report(letter))).collect()
     }
@@ -69,18 +72,15 @@ mod tests {
         for (letters, can_serve, are_stalled) in [
             ("Flf", true, false),
             ("Llf", true, false),
-            ("Lff", false, false),
-            ("Fl-", false, false),
-            ("FlF", false, false),
-            ("LCc", false, true),
-            ("Lc-", false, true),
-            ("L--", false, false),
-            ("cc-", false, false),
+            ("Lff", false, true),
+            ("Fl-", false, true),
+            ("FlF", false, true),
             ("LFF", false, true),
-            ("FF-", false, true),
             ("L", false, true),
+            ("L--", false, false),
+            ("ff-", false, false),
             ("FFlff", true, false),
-            ("FFl--", false, false),
+            ("FFl--", false, true),
         ] {
             let reports = reports(letters);
             let voters = Voters(&reports);

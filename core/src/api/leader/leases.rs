@@ -20,6 +20,9 @@ use crate::replica::Unreadable;
 
 /// The pause before a member asks again, while there is no leader.
 const RETRY: Duration = Duration::from_millis(50);
+/// If the last confirmation of a leadership is older, no further one is expected.
+const CONFIRMATION_GAP_MS: i64 = 1000;
+const CONFIRMATION_POLL: Duration = Duration::from_millis(20);
 /// The codes with which the leader refuses a caller.
 const REFUSALS: [Code; 3] = [Code::PermissionDenied, Code::Unauthenticated, Code::InvalidArgument];
 
@@ -34,7 +37,7 @@ pub async fn ask(
     let context = &worker.context;
     let until = Instant::now() + context.request_timeout();
     loop {
-        if context.replica.leases.may_renew(clock::monotonic_ms()) {
+        if may_answer(context, clock::monotonic_ms()).await {
             let result = ask_here(worker, id, renew).await;
             // If this member has lost leadership meanwhile, the new leader is asked below.
             if result.is_ok() || context.replica.leases.may_renew(clock::monotonic_ms()) {
@@ -63,6 +66,25 @@ pub async fn ask(
     }
 }
 
+/// Whether this member may answer a call that has arrived at `arrived_ms`: it leads, or it has led
+/// last. While disks hang, that is confirmed ten times a second, and this waits for the next time.
+pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
+    let leases = &context.replica.leases;
+    loop {
+        let now_ms = clock::monotonic_ms();
+        let confirmed_at = leases.confirmed_at();
+        if leases.may_renew(now_ms) || confirmed_at > arrived_ms {
+            return true;
+        }
+        let has_successor =
+            ![0, context.identity.member_id].contains(&context.replica.status.leader());
+        if confirmed_at == 0 || now_ms - confirmed_at > CONFIRMATION_GAP_MS || has_successor {
+            return false;
+        }
+        sleep(CONFIRMATION_POLL).await;
+    }
+}
+
 /// The last leader still renews leases if the disks hang, so that no election completes
 /// (`api/peer/disks.rs`).
 fn renewing_member(context: &Context) -> u64 {
@@ -77,7 +99,7 @@ pub fn is_standby(refusal: &Status) -> bool {
     refusal.message() == status::STANDBY_WRITE.text
 }
 
-/// Answers another member, which may not have applied a revocation yet. This member must lead.
+/// Answers another member, which may not have applied a revocation yet. [`may_answer`] must hold.
 pub async fn answer(worker: &Worker, request: LeaseRequest) -> Result<Option<(i64, i64)>, Status> {
     let LeaseRequest { id, renew, client } = request;
     let (context, caller) = (&worker.context, client::from_wire(client.as_ref()));
@@ -95,7 +117,7 @@ pub async fn answer(worker: &Worker, request: LeaseRequest) -> Result<Option<(i6
     ask_here(worker, id, renew).await
 }
 
-/// Answers from the leases of this member, which must lead.
+/// Answers from the leases of this member. Only a leader reports that a lease has ended.
 async fn ask_here(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
     // Checked after the renewal, which the cluster that has taken over would not know of.
     let is_primary = || !worker.context.replica.status.is_standby();

@@ -14,6 +14,17 @@ pub(super) const LARGE_BESIDE_SMALL: usize = 300;
 /// bandwidth needs about that long for 2 MB, and a larger group would only delay the small writes.
 const SYNC_PER_SCALE: Duration = Duration::from_millis(8);
 
+/// The least bandwidth that is assumed of a disk: 100 MB/s.
+const BYTES_PER_MICROSECOND: usize = 100;
+
+/// The time of a sync that does not depend on its bytes, after one of up to `bytes` has taken
+/// `sync`. A sync that its bytes have slowed down must not allow even more of them, so the `known`
+/// value changes only as far as the measurement contradicts it.
+pub(super) fn sync_without_bytes(known: Duration, sync: Duration, bytes: usize) -> Duration {
+    let writing = Duration::from_micros((bytes / BYTES_PER_MICROSECOND) as u64);
+    known.clamp(sync.saturating_sub(writing), sync)
+}
+
 /// The permits of all large writes beside small ones. A small write waits for a sync and a round
 /// trip in any case, so the large ones may use that time.
 pub(super) fn large_beside_small(distance_scale: usize, sync: Duration) -> usize {

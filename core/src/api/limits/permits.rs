@@ -25,7 +25,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::admission::{TooMany, Waiting};
-use super::capacity::{LANE_MIN, LARGE_BESIDE_SMALL, large_beside_small, scale};
+use super::capacity::{
+    LANE_MIN, LARGE_BESIDE_SMALL, large_beside_small, scale, sync_without_bytes,
+};
 use super::clients::Client;
 use super::lanes::{ByLane, Lane};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
@@ -206,9 +208,7 @@ impl Permits {
         self.scale.store(scale(round_trip, is_leader, scale_max), Relaxed);
         let distance_scale = scale(round_trip, is_leader, PERMITS);
         let mut known = self.sync.lock();
-        // A sync of many bytes is slow for that reason, and must not allow even more of them.
-        let was_light = self.taken(Lane::Large) <= 2 * LARGE_BESIDE_SMALL * distance_scale;
-        *known = if was_light { sync } else { sync.min(*known) };
+        *known = sync_without_bytes(*known, sync, self.taken(Lane::Large) * PERMIT_BYTES);
         self.large_beside_small.store(large_beside_small(distance_scale, *known), Relaxed);
     }
 

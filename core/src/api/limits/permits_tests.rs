@@ -297,7 +297,8 @@ fn a_large_member_with_distant_peers_has_more_permits() {
 
 #[test]
 fn the_limit_of_large_writes_follows_only_syncs_that_they_have_not_slowed_down() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [one, other] = [1, 2].map(|last| client(&clients, last));
     let _small = permits.take(&other, 700).unwrap();
     let mut held = Vec::new();
@@ -306,9 +307,8 @@ fn the_limit_of_large_writes_follows_only_syncs_that_they_have_not_slowed_down()
         held.extend(std::iter::from_fn(|| permits.take(&one, POD)));
         permits.taken(Lane::Large)
     };
-    let limits = [2, 20, 50].map(&mut most_after);
-    assert_eq!(
-        limits,
-        [LARGE_BESIDE_SMALL, LARGE_BESIDE_SMALL * 5 / 2, LARGE_BESIDE_SMALL * 5 / 2]
-    );
+    // 2 MB take 20 ms, and 5 MB take 50 ms.
+    let [fast, busy, slow, busier, slower] = [2, 20, 40, 60, 200].map(&mut most_after);
+    assert_eq!([fast, busy], [LARGE_BESIDE_SMALL; 2]);
+    assert!(busy < slow && slow == busier && busier < slower, "{slow} {busier} {slower}");
 }

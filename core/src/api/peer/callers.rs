@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
-use crate::api::transport::peers::{Calling, Peer};
+use crate::api::transport::peers::{OpenCall, Peer};
 use crate::api::transport::protocol::DUPLICATE;
 use crate::api::worker::context::Context;
 
@@ -24,9 +24,9 @@ pub(super) async fn verify<'c>(
     context: &'c Context,
     hello: &Hello,
     source: IpAddr,
-) -> Result<Calling<'c>, Status> {
+) -> Result<OpenCall<'c>, Status> {
     check_single(context, hello).await?;
-    let calling = record_claim(context, hello).ok_or_else(|| {
+    let call = record_claim(context, hello).ok_or_else(|| {
         Status::permission_denied(format!(
             "{:x} is no other member of this cluster, as far as this one knows",
             hello.from
@@ -49,7 +49,7 @@ pub(super) async fn verify<'c>(
         }
     };
     timeout(RESPONSE_TIMEOUT, reached).await.map_err(|_late| unreached(context, hello))?;
-    Ok(calling)
+    Ok(call)
 }
 
 /// Whether the link has reached the caller. The earliest releases send no boot id.
@@ -59,7 +59,7 @@ pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
 
 /// An unknown caller is recorded only while this member has no leader: it may then be the leader,
 /// without which this member cannot apply its addition.
-fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<Calling<'c>> {
+fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>> {
     let is_of_member = context.replica.status.members().iter().any(|it| it.id == hello.from);
     let may_be_new = context.peers.get(hello.from).is_some()
         || !context.reaches_leader() && !hello.peer_urls.is_empty();
@@ -92,12 +92,12 @@ fn unreached(context: &Context, hello: &Hello) -> Status {
 async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
     let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
     let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));
-    let (Some(peer), Some(mut client)) = (linked, context.peers.client(hello.from)) else {
-        return Ok(());
-    };
+    let Some(peer) = linked else { return Ok(()) };
+    let Some(mut client) = context.peers.client(hello.from) else { return Ok(()) };
     match call_with_timeout(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
         Ok(response) if response.member_id == hello.from && is_other(response.boot) => {
-            let (first, second) = (peer.urls.join(","), hello.peer_urls.join(","));
+            let first = peer.urls.join(",");
+            let second = hello.peer_urls.join(",");
             tracing::error!(
                 member = format!("{:x}", hello.from),
                 first,

@@ -28,7 +28,7 @@ pub(super) fn own_report(context: &Context) -> Report {
     Report {
         waits_for_disk: status.has_waited_for_disk(election_timeout_ms(context).min(WAIT_MAX_MS)),
         is_leader: status.role() == Role::Leader,
-        has_leader: status.leader() != 0,
+        refuses_keep_alives: context.readiness.refuses_keep_alives(),
         voted_term: status.voted_term(),
     }
 }
@@ -50,14 +50,15 @@ pub async fn watch(context: Arc<Context>) {
         };
         let reports: Vec<_> = voter_ids(&context).into_iter().map(report).collect();
         status.set_others_can_serve(Voters(&reports).can_serve());
+        context.replica.leases.set_refusing(Voters(&reports).refuse_keep_alives());
         if Voters(&reports).are_stalled() {
             context.readiness.note_stalled_disks();
         }
         // The consensus thread allows renewals for a third of an election timeout.
-        let is_troubled = leader == 0
+        let needs_fresh_reports = leader == 0
             || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
             || reports.iter().flatten().any(|it| it.waits_for_disk);
-        if is_troubled && round.is_finished() {
+        if needs_fresh_reports && round.is_finished() {
             round = tokio::spawn(ask_voters(Arc::clone(&context)));
         }
     }
@@ -74,8 +75,6 @@ async fn ask_voters(context: Arc<Context>) {
     let leases = &context.replica.leases;
     let led_term = leases.led_term();
     let asked_at = clock::monotonic_ms();
-    // A new leader adds an election timeout to every lease.
-    let valid_ms = election_timeout_ms(&context) * 9 / 10;
     let ids = voter_ids(&context);
     let mut reports = vec![None; ids.len()];
     let ask_at = |(at, id): (usize, u64)| {
@@ -88,7 +87,7 @@ async fn ask_voters(context: Arc<Context>) {
             *slot = report;
         }
         if Voters(&reports).confirm(led_term) {
-            return leases.confirm_until(asked_at + valid_ms);
+            return leases.confirm(asked_at);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metastore_messages::peer::peers_client::PeersClient;
@@ -12,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::link_log::{LinkLog, reason};
-use super::moves::Search;
+use super::moves::Attempts;
 use crate::api::transport::delivery::Delivery;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::known;
@@ -40,18 +41,18 @@ const MEASURE: Duration = Duration::from_secs(2);
 /// breaks. Returns when the member was removed, or has other URLs.
 pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
     let context = Arc::clone(&worker.context);
-    let mut search = Search::default();
+    let mut attempts = Attempts::default();
     let (mut pause, mut attempt, mut log) = (PAUSE_MIN, 0, LinkLog::default());
     while is_current(&context, &peer) {
-        let since = Instant::now();
         let url = peer.urls.get(attempt % peer.urls.len().max(1)).cloned().unwrap_or_default();
         let ended = tokio::select! {
             ended = stream_packets(&context, &peer, &url, &mut log) => ended,
             () = watch(&context, &peer) => break,
         };
         // The URL may belong to another member by now, which refuses this one.
-        let is_refused = ended.code() == Code::PermissionDenied;
-        let has_worked = peer.is_linked() && !is_refused && since.elapsed() > PAUSE_MAX;
+        let is_refused = matches!(ended.code(), Code::PermissionDenied | Code::FailedPrecondition);
+        let has_worked = peer.is_linked() && peer.has_accepted() && !is_refused;
+        peer.was_rejected.store(is_refused, Ordering::Relaxed);
         peer.outbox.close();
         context.peers.set_due();
         context.telemetry.metrics.peers.disconnected(peer.id);
@@ -71,7 +72,7 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
         } else {
             attempt += 1;
         }
-        search.after_attempt(&worker, &peer).await;
+        attempts.after_attempt(&worker, &peer).await;
         // The backoff ends early when the peer connects to this member, as it does after a restart.
         drop(timeout(pause, peer.arrived.notified()).await);
         pause = (pause * 2).min(PAUSE_MAX);

@@ -20,7 +20,7 @@ const URLS_MAX: usize = 8;
 
 /// The attempts of one link to reach a caller.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(super) struct Attempts {
     /// The claim that was there when the attempts began.
     claim: Option<Claim>,
     failures: usize,
@@ -28,7 +28,7 @@ pub(super) struct Search {
     logged: String,
 }
 
-impl Search {
+impl Attempts {
     /// To be called after each attempt of the link, which must stay closed until this returns: the
     /// member must not take part in the commit.
     pub(super) async fn after_attempt(&mut self, worker: &Worker, peer: &Peer) {

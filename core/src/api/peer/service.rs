@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::uri::Authority;
+use metastore_domain::cluster::links::Process;
 use metastore_domain::cluster::rollout::Availability;
 use metastore_domain::machine::level::LEVEL;
 use metastore_messages::peer as pb;
@@ -396,7 +397,7 @@ impl Peers for PeerService {
             let disk = disks::own_report(context);
             response.is_leader = disk.is_leader;
             response.waits_for_disk = disk.waits_for_disk;
-            response.has_leader = disk.has_leader;
+            response.refuses_keep_alives = disk.refuses_keep_alives;
             response.voted_term = disk.voted_term;
             response.sync_us = replica.status.last_sync_us();
             response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();
@@ -410,7 +411,8 @@ impl Peers for PeerService {
             if check_handshake(&request).is_ok() {
                 response.addresses = context.peers.addresses();
             }
-            let list = context.view().own.list;
+            let Process { list, keeps_urls, .. } = context.view().own;
+            response.keeps_peer_urls = keeps_urls;
             response.applied_index = list.index;
             response.members = known::to_wire(list);
             let newest = self.shared.newest.lock();
@@ -432,7 +434,7 @@ impl Peers for PeerService {
         let hello = first.and_then(|frame| frame.hello);
         let hello = hello.ok_or_else(|| Status::invalid_argument("no handshake"))?;
         self.check(&hello)?;
-        let _calling = callers::verify(&self.worker()?.context, &hello, caller.address).await?;
+        let _call = callers::verify(&self.worker()?.context, &hello, caller.address).await?;
         let from = hello.from;
         let _handshake = caller.complete_handshake();
         let number = rand::random();
@@ -452,7 +454,7 @@ impl Peers for PeerService {
     ) -> Result<Response<pb::LeaseResponse>, Status> {
         check_handshake(&request)?;
         let worker = self.worker()?;
-        if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
+        if !leases::may_answer(&worker.context, clock::monotonic_ms()).await {
             return Err(Status::failed_precondition("this member does not lead"));
         }
         let found = leases::answer(worker, request.into_inner()).await?;

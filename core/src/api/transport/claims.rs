@@ -11,7 +11,7 @@ const UNKNOWN_MAX: usize = 8;
 const KEPT_MS: i64 = 30_000;
 
 #[derive(Debug)]
-struct Kept {
+struct Caller {
     claim: Claim,
     is_of_member: bool,
     /// The calls with this id that are open.
@@ -21,7 +21,7 @@ struct Kept {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Claims(BTreeMap<u64, Kept>);
+pub(super) struct Claims(BTreeMap<u64, Caller>);
 
 impl Claims {
     /// Records the handshake of a call. Returns false if there is no space for an unknown caller.
@@ -31,14 +31,14 @@ impl Claims {
             return false;
         }
         let calls = self.0.get(&id).map_or(0, |it| it.calls) + 1;
-        self.0.insert(id, Kept { claim, is_of_member, calls, ended_at: 0 });
+        self.0.insert(id, Caller { claim, is_of_member, calls, ended_at: 0 });
         true
     }
 
     pub(super) fn end(&mut self, id: u64, now_ms: i64) {
-        if let Some(kept) = self.0.get_mut(&id) {
-            kept.calls = kept.calls.saturating_sub(1);
-            kept.ended_at = now_ms;
+        if let Some(caller) = self.0.get_mut(&id) {
+            caller.calls = caller.calls.saturating_sub(1);
+            caller.ended_at = now_ms;
         }
     }
 

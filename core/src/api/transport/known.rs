@@ -61,7 +61,8 @@ pub(crate) fn process(introduction: &Introduction) -> Process {
         id: introduction.member_id,
         boot: introduction.boot,
         advertised: introduction.peer_urls.clone(),
-        last_index: introduction.last_index,
+        keeps_urls: introduction.keeps_peer_urls,
+        log_end: (introduction.last_term, introduction.last_index),
         list: MemberList { index: introduction.applied_index, members },
     }
 }

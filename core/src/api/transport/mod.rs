@@ -16,7 +16,7 @@ pub use dial::{
     RESPONSE_TIMEOUT, call_with_timeout, dial, handshake, is_of_transport, was_never_sent,
 };
 pub use known::{may_be_of_original, member_list};
-pub use names::{UNRESOLVED, had_same_address, have_same_address, is_unknown_name};
+pub use names::{UNRESOLVED, had_same_address, have_same_address, is_local, is_unknown_name};
 pub use peers::{Peer, Peers};
 pub use pending::{CallerStream, PendingConnections};
 pub use protocol::{TOO_SMALL, UNCONFIRMED, WINDOW};

@@ -59,6 +59,12 @@ pub(super) fn learn(authority: &str, address: SocketAddr) {
     }
 }
 
+/// Whether a peer URL works only on this host: it is a Unix socket, or has a loopback address.
+pub async fn is_local(url: &str) -> bool {
+    let Some(("http" | "https", authority)) = url.split_once("://") else { return true };
+    resolve(authority).await.is_ok_and(|name| name.addresses.iter().all(|it| it.ip().is_loopback()))
+}
+
 /// Whether two peer URLs resolve to a common address and port.
 pub async fn have_same_address(one: &str, other: &str) -> bool {
     let Some((one, other)) = comparable(one, other) else { return false };

@@ -60,6 +60,8 @@ pub struct Peer {
     version: ArcSwap<String>,
     /// Why there is no connection to it, if there is none.
     pub(crate) trouble: Mutex<String>,
+    /// It has rejected the last handshake after a wait, and will probably reject the next.
+    pub(crate) was_rejected: AtomicBool,
     /// Wakes the link when the other member has connected to this one: then it can be reached
     /// again.
     pub(crate) arrived: Notify,
@@ -94,6 +96,7 @@ impl Peer {
             list: Mutex::default(),
             version: ArcSwap::default(),
             trouble: Mutex::new("core is still connecting".to_owned()),
+            was_rejected: AtomicBool::new(false),
             arrived: Notify::new(),
             seen_at: watch::Sender::new(seen_at),
             reached_at: Mutex::default(),
@@ -104,6 +107,18 @@ impl Peer {
     /// Whether there is a connection to it.
     pub fn is_linked(&self) -> bool {
         self.outbox.is_open()
+    }
+
+    /// Whether it has accepted the handshake of the newest connection. That is known after 2 s.
+    pub(crate) fn has_accepted(&self) -> bool {
+        self.list.lock().is_some()
+    }
+
+    /// The URL at which a process was last accepted as this member. Another of its URLs may lead to
+    /// a directory that it has left.
+    pub fn checked_urls(&self) -> Vec<String> {
+        let url = self.url.lock().clone();
+        if url.is_empty() { self.urls.clone() } else { vec![url] }
     }
 
     pub fn heard_at(&self) -> i64 {
@@ -136,7 +151,8 @@ impl Peer {
 
     /// Why there is no connection to it; `None`: there is one.
     pub fn trouble(&self) -> Option<String> {
-        (!self.is_linked()).then(|| self.trouble.lock().clone())
+        let is_rejected = self.was_rejected.load(Ordering::Relaxed) && !self.has_accepted();
+        (!self.is_linked() || is_rejected).then(|| self.trouble.lock().clone())
     }
 
     /// Records that the peer has answered at this address.
@@ -203,11 +219,14 @@ impl Peer {
     }
 
     pub(crate) fn record_disk_report(&self, introduction: &Introduction) -> Report {
-        let Introduction { waits_for_disk, is_leader, has_leader, voted_term, sync_us, .. } =
-            *introduction;
-        let report = Report { waits_for_disk, is_leader, has_leader, voted_term };
+        let report = Report {
+            waits_for_disk: introduction.waits_for_disk,
+            is_leader: introduction.is_leader,
+            refuses_keep_alives: introduction.refuses_keep_alives,
+            voted_term: introduction.voted_term,
+        };
         *self.disk.lock() = (report, clock::monotonic_ms());
-        self.sync_us.store(sync_us, Ordering::Relaxed);
+        self.sync_us.store(introduction.sync_us, Ordering::Relaxed);
         report
     }
 
@@ -260,6 +279,8 @@ pub struct Peers {
     pub first_urls: OnceLock<Vec<String>>,
     is_unconfirmed: AtomicBool,
     last_leader: AtomicU64,
+    /// This member's peer URLs differ from those of its last start.
+    pub has_new_urls: AtomicBool,
 }
 
 impl Peers {
@@ -347,10 +368,10 @@ impl Peers {
 
     /// Records the handshake of a caller, until the result is dropped. Up to 8 callers may be
     /// missing from the member list; `None`: there are more.
-    pub(crate) fn claim(&self, id: u64, claim: Claim, is_of_member: bool) -> Option<Calling<'_>> {
+    pub(crate) fn claim(&self, id: u64, claim: Claim, is_of_member: bool) -> Option<OpenCall<'_>> {
         self.claims.lock().begin(id, claim, is_of_member).then(|| {
             self.set_due();
-            Calling { peers: self, id }
+            OpenCall { peers: self, id }
         })
     }
 
@@ -408,12 +429,12 @@ impl Peers {
 
 /// An open call of a process that claims to be a member.
 #[derive(Debug)]
-pub(crate) struct Calling<'p> {
+pub(crate) struct OpenCall<'p> {
     peers: &'p Peers,
     id: u64,
 }
 
-impl Drop for Calling<'_> {
+impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
         self.peers.claims.lock().end(self.id, clock::monotonic_ms());
     }

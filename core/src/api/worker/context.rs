@@ -212,7 +212,8 @@ impl Context {
             id: self.identity.member_id,
             boot: self.replica.proposer.boot,
             advertised: settings.member.advertise_peer_urls.clone(),
-            last_index: status.log_end().1,
+            keeps_urls: !self.peers.has_new_urls.load(Ordering::Relaxed),
+            log_end: status.log_end(),
             list: member_list(&status.members(), index, &settings),
         })
     }

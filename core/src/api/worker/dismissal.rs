@@ -117,7 +117,7 @@ impl Context {
             if refuses {
                 self.is_leaderless.notify_waiters();
             }
-            self.replica.leases.set_refusing(refuses);
+            self.readiness.set_refuses_keep_alives(refuses);
             let status = &self.replica.status;
             let has_advanced = status.visible_revision() > revision;
             let misses =

@@ -23,6 +23,7 @@ pub struct Readiness {
     ages: Mutex<Vec<Arc<AtomicU32>>>,
     /// Written with `ages` locked. Calls read it without the lock.
     is_stalled: AtomicBool,
+    refuses_keep_alives: AtomicBool,
     ticked_at: Mutex<Instant>,
     overloaded_at: Mutex<Option<Instant>>,
     disks_stalled_at: Mutex<Option<Instant>>,
@@ -42,6 +43,7 @@ impl Readiness {
             timeout: Duration::from_secs(2) + 4 * election_timeout.max(Duration::from_secs(1)),
             ages: Mutex::default(),
             is_stalled: AtomicBool::new(false),
+            refuses_keep_alives: AtomicBool::new(false),
             ticked_at: Mutex::new(Instant::now()),
             overloaded_at: Mutex::default(),
             disks_stalled_at: Mutex::default(),
@@ -85,6 +87,15 @@ impl Readiness {
 
     pub fn is_leader_overloaded(&self) -> bool {
         self.overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
+    }
+
+    /// Whether this member ends keep-alive streams, at least those that require a leader.
+    pub fn refuses_keep_alives(&self) -> bool {
+        self.refuses_keep_alives.load(Relaxed)
+    }
+
+    pub(super) fn set_refuses_keep_alives(&self, refuses: bool) {
+        self.refuses_keep_alives.store(refuses, Relaxed);
     }
 
     /// See `Voters::are_stalled` in `domain/src/cluster/disks.rs`.

@@ -65,8 +65,8 @@ pub struct LeaseKeeper {
     renewal: AtomicRenewal,
     /// The last term in which this process has led. 0: none.
     led_term: AtomicU64,
-    /// See [`Self::confirm_until`].
-    confirmed_until_ms: AtomicI64,
+    /// See [`Self::confirm`].
+    confirmed_at_ms: AtomicI64,
     is_refusing: AtomicBool,
     /// The replica's newest reading of the monotonic clock.
     now_ms: AtomicI64,
@@ -90,12 +90,11 @@ impl LeaseKeeper {
     /// Whether a lease may be renewed now. A leader that was stopped for a while does not know
     /// whether another member leads.
     pub fn may_renew(&self, now_ms: i64) -> bool {
-        let leads = match self.renewal.load() {
+        match self.renewal.load() {
             Renewal::NotLeader | Renewal::Suspended => false,
             Renewal::Always => true,
             Renewal::Until(until_ms) => now_ms < until_ms,
-        };
-        leads || now_ms < self.confirmed_until_ms.load(Ordering::Acquire)
+        }
     }
 
     pub fn led_term(&self) -> u64 {
@@ -106,15 +105,19 @@ impl LeaseKeeper {
         self.led_term.store(term, Ordering::Release);
     }
 
-    /// Allows renewals without the consensus thread, which may wait for the disk. A majority must
-    /// have confirmed that [`Self::led_term`] has no successor, less than an election timeout
-    /// before `until_ms`.
-    pub fn confirm_until(&self, until_ms: i64) {
-        self.confirmed_until_ms.fetch_max(until_ms, Ordering::AcqRel);
+    /// Records that [`Self::led_term`] had no successor at this time, as a majority has confirmed.
+    /// A renewal that arrived earlier may then be answered without the consensus thread, which may
+    /// wait for the disk: a successor restarts the lease later.
+    pub fn confirm(&self, at_ms: i64) {
+        self.confirmed_at_ms.fetch_max(at_ms, Ordering::AcqRel);
     }
 
-    /// While this member refuses keep-alives, the others may refuse them too. So the lease clock
-    /// stands still.
+    /// 0: never.
+    pub fn confirmed_at(&self) -> i64 {
+        self.confirmed_at_ms.load(Ordering::Acquire)
+    }
+
+    /// The lease clock stands still while every member refuses keep-alives.
     pub fn set_refusing(&self, is_refusing: bool) {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
@@ -220,8 +223,8 @@ impl LeaseKeeper {
         }
     }
 
-    /// Sets whether this member renews leases. Unless that is suspended, the lease clock runs for
-    /// `span_ms` from `now_ms` on. Each iteration calls this again.
+    /// Sets whether this member renews leases. Unless that is suspended or refused, the lease clock
+    /// runs for `span_ms` from `now_ms` on. Each iteration calls this again.
     pub(crate) fn set_renewal(&self, renewal: Renewal, now_ms: i64, span_ms: i64) {
         self.run_clock(now_ms, if renewal == Renewal::Suspended { 0 } else { span_ms });
         self.renewal.store(renewal);
@@ -263,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn no_lease_runs_down_while_the_leader_refuses_keep_alives() {
+    fn no_lease_runs_down_while_all_members_refuse_keep_alives() {
         let keeper = LeaseKeeper::default();
         keeper.granted(7, 6, 1000);
         for (is_refusing, seconds, expired) in [(true, 1..30, vec![]), (false, 30..38, vec![7])] {

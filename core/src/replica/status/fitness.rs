@@ -13,7 +13,7 @@ const HANGS_MS: i64 = 5000;
 const READ_EXTRA_MS: i64 = 25_000;
 
 /// Why a member of a cluster sends its clients to the other members. The texts are in errors and
-/// probes.
+/// probes, which report a hung disk also if the member keeps its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// If it passed for healthy, the next member would be replaced too early.

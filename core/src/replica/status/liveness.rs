@@ -46,10 +46,10 @@ impl MemberStatus {
     /// The oldest disk call that is under way, and since when, in microseconds of the monotonic
     /// clock. A sync of the log in the background counts, too.
     pub fn operation(&self) -> (Operation, i64) {
-        // A background sync is reported only while the loop ticks: it cannot explain a stalled
-        // loop.
+        // A background sync cannot explain a stalled loop, unless that waits for the same log.
         let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
-        let syncing_since = self.syncing_since().filter(|_| is_ticking);
+        let is_appending = self.liveness.consensus.get().0 == Operation::LogAppend;
+        let syncing_since = self.syncing_since().filter(|_| is_ticking || is_appending);
         let syncing = syncing_since.map(|since_ms| (Operation::LogSync, 1000 * since_ms));
         let (consensus, apply) = (self.liveness.consensus.get(), self.liveness.apply.get());
         let calls = [consensus, apply].into_iter().chain(syncing);

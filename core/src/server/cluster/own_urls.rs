@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metastore_domain::auth::Caller;
@@ -15,6 +16,7 @@ use tokio::time::sleep;
 
 use super::relocation;
 use crate::api::peer::reach_at;
+use crate::api::transport::is_local;
 use crate::api::{Context, Worker};
 use crate::server::poll;
 use crate::store::directory::{Directory, Incarnation, Name};
@@ -39,11 +41,11 @@ pub(super) async fn record_former(
     let last = directory.incarnation()?;
     let urls = relocation::after_replay(&worker.context, &last).await;
     worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
-    let is_suspect = !urls.is_empty();
+    let may_be_copy = !urls.is_empty();
     if urls != last.former_urls {
         update(Arc::clone(directory), |it| it.former_urls = urls).await;
     }
-    if is_suspect {
+    if may_be_copy {
         tokio::spawn(forget_former(Arc::clone(&worker.context), Arc::clone(directory)));
     }
     Ok(last)
@@ -60,6 +62,7 @@ async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
 /// alone, because an operator may have edited it with `etcdctl member update`.
 pub(super) async fn follow(worker: &Arc<Worker>, directory: &Arc<Directory>, last: &Incarnation) {
     let now = worker.context.settings().member.advertise_peer_urls.clone();
+    worker.context.peers.has_new_urls.store(last.advertised != now, Ordering::Relaxed);
     if last.advertised.is_empty() {
         update(Arc::clone(directory), |it| it.advertised = now).await;
     } else if last.advertised != now {
@@ -107,18 +110,24 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
         }
         sleep(if is_taken { TAKEN_RETRY } else { RETRY }).await;
     }
+    context.peers.has_new_urls.store(false, Ordering::Relaxed);
     update(directory, |it| it.advertised = urls).await;
 }
 
 /// Those of `urls` that have the address of a `listed` one, or at which this process is reached.
 async fn confirmed(context: &Context, urls: &[String], listed: &[String]) -> Vec<String> {
     let view = context.view();
+    let is_on_one_host = match listed.first() {
+        Some(url) => is_local(url).await,
+        None => false,
+    };
     let mut confirmed = Vec::new();
     for url in urls {
-        if is_among(url, listed)
-            || view.is_reached_at(url)
-            || reach_at(url, view.own.boot).await.is_some()
-        {
+        // A loopback address leads every other host to itself.
+        let reaches_itself = async {
+            (is_on_one_host || !is_local(url).await) && reach_at(url, view.own.boot).await.is_some()
+        };
+        if is_among(url, listed) || view.is_reached_at(url) || reaches_itself.await {
             confirmed.push(url.clone());
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! | the member's peer URL | the directory is in place if |
 //! |---|---|
-//! | is configured | the last start had that URL, or the member list has it or another name of it |
+//! | is configured | the last start had that URL, the member list has it or another name of it, or the settings name the same cluster |
 //! | is taken from the directory, and so is the same in a copy | another member calls it at that URL, or connects from its own stored URL |
 
 use std::sync::Arc;
@@ -32,12 +32,14 @@ fn decide(
 ) -> FormerUrls {
     let advertised = &settings.member.advertise_peer_urls;
     let aliases = [advertised, settings.member.listed_peer_urls(), aliases].concat();
+    let first = last.environment.iter().flat_map(|it| &it.members);
     former_urls(&Start {
         id,
         list: &member_list(members, 0, settings),
         advertised,
-        // A pod may have joined a cluster of copies, whose list still contains originals.
-        aliases: if settings.pod.is_some() { &[] } else { &aliases },
+        aliases: &aliases,
+        first_urls: &first.flat_map(|(_, urls)| urls.clone()).collect::<Vec<_>>(),
+        is_pod: settings.pod.is_some(),
         last_advertised: &last.advertised,
         last_former_urls: &last.former_urls,
     })

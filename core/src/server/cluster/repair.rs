@@ -85,7 +85,7 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
     let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
     // The leader has the newest data.
     peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != status.leader()));
-    let urls: Vec<_> = peers.iter().flat_map(|peer| peer.urls.clone()).collect();
+    let urls: Vec<_> = peers.iter().flat_map(|peer| peer.checked_urls()).collect();
     let request = resync::request_while_serving(context, incoming)?;
     let request = FilesRequest { from_any_member: true, ..request };
     resync::get_newer(&settings, &urls, request, status.applied_index()).await?;

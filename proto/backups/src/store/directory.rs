@@ -56,7 +56,11 @@ pub(super) fn subdirectories(directory: &Path) -> io::Result<Vec<String>> {
     for entry in entries(directory)? {
         let (name, path) = entry?;
         // An entry that cannot be examined may be a cluster's directory, whose listing then fails.
-        let is_directory = metadata(&path).map_or(true, |it| it.is_some_and(|it| it.is_dir()));
+        let is_directory = match metadata(&path) {
+            Ok(Some(about)) => about.is_dir(),
+            Ok(None) => path.is_symlink() && name.bytes().all(|it| it.is_ascii_hexdigit()),
+            Err(_unreadable) => true,
+        };
         if is_directory && !name.contains(char::is_control) {
             names.push(name);
         }

@@ -132,8 +132,10 @@ fn without_invalid_names(listing: &str) -> String {
         quick_xml::escape::unescape(name).map_or(name.contains("&#"), |it| Path::parse(it).is_err())
     };
     LISTED.iter().fold(listing.to_owned(), |listing, (element, child)| {
-        let (open, close) = (format!("<{element}>"), format!("</{element}>"));
-        let (name_open, name_close) = (format!("<{child}>"), format!("</{child}>"));
+        let open = format!("<{element}>");
+        let close = format!("</{element}>");
+        let name_open = format!("<{child}>");
+        let name_close = format!("</{child}>");
         let mut kept = String::with_capacity(listing.len());
         for part in listing.split_inclusive(&close) {
             let (before, inside) = part.split_once(&open).unwrap_or((part, ""));

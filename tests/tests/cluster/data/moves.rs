@@ -1,10 +1,11 @@
 //! Members whose peer URLs change, on purpose or by mistake.
 
+use metastore_messages::etcdserverpb::MemberUpdateRequest;
 use metastore_tests::client::requests::put;
 use metastore_tests::cluster::{LIMIT, Members, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, free_port};
-use metastore_tests::operator::{listed, logged, make_leader};
+use metastore_tests::operator::{id_of, listed, logged, make_leader};
 
 const ADVERTISED: &str = "METASTORE_INITIAL_ADVERTISE_PEER_URLS";
 const LIST: &str = "METASTORE_INITIAL_CLUSTER";
@@ -101,6 +102,24 @@ async fn a_url_that_does_not_lead_to_its_member_is_not_published() {
     assert!(listed(core).await.iter().all(|it| urls.contains(&it.peer_ur_ls[0])));
 }
 
+/// As with a proxy that is down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_does_not_undo_an_update_by_an_operator() {
+    let mut members = without_list().await;
+    for core in &mut members.cores {
+        core.restart().await;
+    }
+    make_leader(&members, 0).await;
+    let url = format!("http://127.0.0.1:{}", free_port());
+    let update =
+        MemberUpdateRequest { id: id_of(&members.cores[1]).await, peer_ur_ls: vec![url.clone()] };
+    members.client(1).member_update(update).await.unwrap();
+    members.cores[1].kill();
+    members.cores[1].launch_again();
+    logged(&members.cores[0], "its peer URLs have not changed").await;
+    is_listed(&members.cores[0], &[url]).await;
+}
+
 /// Changes only the member's own entry in its settings.
 async fn move_member(members: &mut Members, index: usize) -> String {
     let mut own = members.list.clone();
@@ -116,9 +135,9 @@ async fn members_move_one_by_one_by_their_own_settings() {
     let mut members = Members::start(3, &[]).await;
     let mut urls = Vec::new();
     for index in 0..3 {
+        // From the second move on, the settings have the leader at a URL that it has left.
+        make_leader(&members, (index + 2) % 3).await;
         urls.push(move_member(&mut members, index).await);
-        // The next one finds the others by its settings, so these are now updated.
-        members.list[index] = format!("m{index}={}", urls[index]);
     }
     is_listed(&members.cores[0], &urls).await;
     assert_any_two_are_a_quorum(&mut members).await;

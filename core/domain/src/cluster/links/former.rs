@@ -30,6 +30,9 @@ pub struct Start<'s> {
     pub advertised: &'s [String],
     /// The URLs under which the member list may expect this process, as after `member update`.
     pub aliases: &'s [String],
+    /// The URLs with which the cluster was bootstrapped. Empty for a member that has joined.
+    pub first_urls: &'s [String],
+    pub is_pod: bool,
     /// The two values that earlier starts have stored.
     pub last_advertised: &'s [String],
     pub last_former_urls: &'s [String],
@@ -39,12 +42,14 @@ pub struct Start<'s> {
 /// recognizes that it is back.
 pub fn former_urls(start: &Start<'_>) -> FormerUrls {
     let Start { id, list, advertised, last_former_urls, .. } = *start;
-    let is_in_place = shares_place(start.last_advertised, advertised)
-        || shares_place(start.aliases, list.urls_of(id));
-    if !is_in_place && list.members.is_empty() {
+    // A pod's settings follow its StatefulSet, and it may have joined a cluster of copies.
+    let has_known_url = shares_place(start.last_advertised, advertised)
+        || !start.is_pod
+            && (shares_place(start.aliases, list.urls_of(id)) || names_own_cluster(start));
+    if !has_known_url && list.members.is_empty() {
         return FormerUrls::All;
     }
-    if !is_in_place {
+    if !has_known_url {
         return FormerUrls::Listed(
             list.members.values().flat_map(|it| it.listed.clone()).collect(),
         );
@@ -57,4 +62,15 @@ pub fn former_urls(start: &Start<'_>) -> FormerUrls {
     let is_back = shares_place(advertised, last_former_urls)
         || !list.members.is_empty() && !has_member_to_dial;
     FormerUrls::Listed(if is_back { Vec::new() } else { last_former_urls.to_vec() })
+}
+
+/// Whether the settings have this member at a first URL, or another member at a first or listed
+/// one. The operator then means the cluster that is there.
+fn names_own_cluster(start: &Start<'_>) -> bool {
+    let mut others = start.list.members.iter().filter(|(id, _)| **id != start.id);
+    shares_place(start.advertised, start.first_urls)
+        || others.any(|(_, it)| {
+            shares_place(&it.configured, &it.listed)
+                || shares_place(&it.configured, start.first_urls)
+        })
 }

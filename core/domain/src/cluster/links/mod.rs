@@ -7,8 +7,8 @@
 //!    member list or its settings ([`View::urls_to_dial`], [`View::check_reached`]).
 //! 2. A new URL enters the member list only if it leads to the process. For a process that rule 1
 //!    does not accept, the leader proposes it, and the others commit it ([`View::check_move`]).
-//! 3. A directory that starts at a new URL does not dial its stored URLs until a link at one of
-//!    them has worked, or it is back at its own ([`former_urls`]).
+//! 3. A directory whose settings contain only new URLs does not dial its stored URLs until a link
+//!    at one of them has worked, or it is back at its own ([`former_urls`]).
 //!
 //! The first two protect a cluster from copies, whatever their settings are. The third keeps copies
 //! away from their originals, which may run a release without these rules.

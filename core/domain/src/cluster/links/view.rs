@@ -13,8 +13,10 @@ pub struct Process {
     /// Random at each start.
     pub boot: u64,
     pub advertised: Vec<String>,
-    /// The newest entry of its log.
-    pub last_index: u64,
+    /// Its settings have the peer URLs of its last start.
+    pub keeps_urls: bool,
+    /// The term and the index of the newest entry of its log.
+    pub log_end: (u64, u64),
     /// Empty at earlier releases.
     pub list: MemberList,
 }
@@ -36,8 +38,13 @@ pub enum Refusal {
          outdated data directory; a majority of the other members must admit it"
     )]
     MissedMove,
-    #[error("the caller's member list does not contain this member's peer URL")]
+    #[error(
+        "its member list or its log does not match this member's, so it may belong to a cluster of \
+         copies; if members have moved, list them at their current URLs in METASTORE_INITIAL_CLUSTER"
+    )]
     OtherCluster,
+    #[error("its peer URLs have not changed, so the member list is left as an operator has set it")]
+    NotMoved,
     #[error("its log lacks entries that the member has acknowledged, so it is an outdated copy")]
     Outdated,
     #[error("another member is connected to another process with this member's id")]
@@ -97,7 +104,7 @@ impl View {
         let is_caller = self.claims.get(&found.id).is_some_and(|it| it.boot == found.boot);
         let Some(entry) = self.own.list.members.get(&found.id) else {
             return if is_caller {
-                self.check_lists_own(found)
+                self.check_new_member(url, found)
             } else {
                 Err(Refusal::NotTheCaller)
             };
@@ -106,22 +113,33 @@ impl View {
             return Err(Refusal::NotTheCaller);
         }
         // A copy may have taken its place. Stale settings would otherwise let both vote in turn.
-        let known = found.list.urls_of(found.id);
-        let is_as_listed = |urls: &[String]| are_same_places(urls, &entry.listed);
-        let has_missed_move =
-            !known.is_empty() && !is_as_listed(known) && found.list.index <= self.own.list.index;
-        let has_followed = is_as_listed(&found.advertised)
-            || is_among(url, &entry.listed) && !is_among(url, known);
-        if has_missed_move && !has_followed { Err(Refusal::MissedMove) } else { Ok(()) }
+        let is_outdated = self.has_missed_move(found) && !is_among(url, &entry.listed);
+        if is_outdated { Err(Refusal::MissedMove) } else { Ok(()) }
     }
 
-    /// A new member of a cluster of copies lists only copies.
-    fn check_lists_own(&self, found: &Process) -> Result<(), Refusal> {
-        let expected = found.list.urls_of(self.own.id);
-        let is_listed = found.list.members.is_empty()
-            || shares_place(expected, &self.own.advertised)
-            || shares_place(expected, self.own.list.urls_of(self.own.id));
-        if is_listed { Ok(()) } else { Err(Refusal::OtherCluster) }
+    fn has_missed_move(&self, found: &Process) -> bool {
+        let known = found.list.urls_of(found.id);
+        !known.is_empty()
+            && !are_same_places(known, self.own.list.urls_of(found.id))
+            && found.list.index <= self.own.list.index
+    }
+
+    /// A member that has joined while this one was absent is listed at its URL, and knows the other
+    /// members where this one does. Neither holds for a copy at a new URL.
+    fn check_new_member(&self, url: &str, found: &Process) -> Result<(), Refusal> {
+        let agrees = |(id, entry): (&u64, &Entry)| {
+            let own: &[String] = if *id == self.own.id { &self.own.advertised } else { &[] };
+            let known = [&self.listed_urls(*id), &entry.configured, own].concat();
+            found
+                .list
+                .members
+                .get(id)
+                .map_or(*id != self.own.id, |it| shares_place(&it.listed, &known))
+        };
+        let is_listed = is_among(url, found.list.urls_of(found.id));
+        let is_member =
+            found.list.members.is_empty() || is_listed && self.own.list.members.iter().all(agrees);
+        if is_member { Ok(()) } else { Err(Refusal::OtherCluster) }
     }
 
     /// Whether a link works at a former URL, from this member or from one that it works with. The
@@ -153,20 +171,28 @@ impl View {
         if self.claims.get(&found.id).is_none_or(|it| it.boot != found.boot) {
             return Err(Refusal::NotTheCaller);
         }
-        if found.last_index < acknowledged {
+        if found.keeps_urls && !self.has_missed_move(found) {
+            return Err(Refusal::NotMoved);
+        }
+        if found.log_end.1 < acknowledged {
             return Err(Refusal::Outdated);
+        }
+        if found.log_end > self.own.log_end {
+            return Err(Refusal::OtherCluster);
         }
         let mut links = self.others.iter().filter_map(|it| it.members.get(&found.id));
         if links.any(|it| ![0, found.boot].contains(&it.linked_boot)) {
             return Err(Refusal::StillRuns);
         }
-        // Once it is the member, its settings vouch for other processes.
+        // Once it is the member, it trusts the processes at the URLs of its list and its settings.
         for (id, entry) in self.own.list.members.iter().filter(|(id, _)| **id != found.id) {
+            let Some(of_caller) = found.list.members.get(id) else { continue };
             let known = [&entry.listed, &entry.configured, first_urls].concat();
-            let mut configured =
-                found.list.members.get(id).into_iter().flat_map(|it| &it.configured);
-            if let Some(url) = configured.find(|url| !is_among(url, &known)) {
+            if let Some(url) = of_caller.configured.iter().find(|url| !is_among(url, &known)) {
                 return Err(Refusal::UnknownUrl(url.clone()));
+            }
+            if !of_caller.listed.iter().all(|url| is_among(url, &known)) {
+                return Err(Refusal::OtherCluster);
             }
         }
         Ok(())
@@ -195,7 +221,7 @@ mod tests {
         let mut list = list(10, &[listed]);
         list.members.get_mut(&2).unwrap().configured = urls(configured);
         View {
-            own: Process { id: 1, boot: 1, advertised: urls(&["own"]), last_index: 0, list },
+            own: Process { id: 1, boot: 1, advertised: urls(&["own"]), list, ..Process::default() },
             former: FormerUrls::Listed(Vec::new()),
             others: Vec::new(),
             claims: [(2, Claim { boot: 7, urls: urls(claimed) })].into(),
@@ -225,8 +251,8 @@ mod tests {
             id: 2,
             boot: 7,
             advertised: urls(&["old"]),
-            last_index: 0,
             list: list(9, &["old"]),
+            ..Process::default()
         };
         let view = view("proxy", &["old"], &["old"]);
         assert_eq!(view.check_reached("proxy", &found), Ok(()));
@@ -234,28 +260,33 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_caller_must_list_this_member_at_its_url() {
+    fn an_unknown_caller_must_be_listed_at_its_url_and_agree_on_the_others() {
         let mut view = view("b", &[], &[]);
         view.claims.insert(3, Claim { boot: 7, urls: urls(&["c"]) });
         assert_eq!(view.urls_to_dial()[&3], ["c"]);
-        let mut found = Process {
-            id: 3,
-            boot: 7,
-            advertised: urls(&["c"]),
-            last_index: 0,
-            list: list(99, &["b"]),
-        };
+        let mut found = Process { id: 3, boot: 7, list: list(99, &["b"]), ..Process::default() };
+        found.list.members.insert(3, Entry { listed: urls(&["c"]), ..Entry::default() });
         assert_eq!(view.check_reached("c", &found), Ok(()));
-        found.list.members.get_mut(&1).unwrap().listed = urls(&["copy"]);
-        assert_eq!(view.check_reached("c", &found), Err(Refusal::OtherCluster));
+        for id in 1..=3 {
+            let mut copy = found.clone();
+            copy.list.members.get_mut(&id).unwrap().listed = urls(&["elsewhere"]);
+            assert_eq!(view.check_reached("c", &copy), Err(Refusal::OtherCluster), "{id}");
+        }
+        found.list.members.remove(&2);
+        assert_eq!(view.check_reached("c", &found), Ok(()), "the member 2 was replaced");
     }
 
     #[test]
-    fn a_member_does_not_move_while_a_follower_reaches_its_old_process() {
-        let found = Process { id: 2, boot: 7, ..Process::default() };
+    fn only_a_member_with_new_settings_and_this_history_moves_and_only_if_it_has_stopped() {
+        let found = Process { id: 2, boot: 7, list: list(9, &["old"]), ..Process::default() };
         let mut view = view("old", &[], &["new"]);
         view.others = vec![list(10, &["old"])];
         assert_eq!(view.check_move(&found, &[], 0), Ok(()));
+        assert_eq!(view.check_move(&found, &[], 1), Err(Refusal::Outdated));
+        let behind_proxy = Process { keeps_urls: true, ..found.clone() };
+        assert_eq!(view.check_move(&behind_proxy, &[], 0), Err(Refusal::NotMoved));
+        let ahead = Process { log_end: (1, 1), ..found.clone() };
+        assert_eq!(view.check_move(&ahead, &[], 0), Err(Refusal::OtherCluster));
         view.others[0].members.get_mut(&2).unwrap().linked_boot = 6;
         assert_eq!(view.check_move(&found, &[], 0), Err(Refusal::StillRuns));
     }

@@ -29,9 +29,9 @@ fn places(urls: &[String]) -> Places {
 enum Rules {
     Current,
     /// As release 5a593b7: a member dials the URLs that a caller claims.
-    ClaimsVouch,
+    TrustClaims,
     /// As release 5a593b7: a directory that is back at its URL keeps its former URLs.
-    SuspicionLasts,
+    KeepFormerUrls,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -82,7 +82,8 @@ impl World {
             id: directory.member as u64,
             boot: at as u64 + 1,
             advertised: urls(directory.process.map_or(0, |it| it.advertised)),
-            last_index: 0,
+            keeps_urls: directory.process.is_some_and(|it| it.advertised == directory.advertised),
+            log_end: (0, 0),
             list: MemberList { index: directory.changes.into(), members },
         }
     }
@@ -144,7 +145,7 @@ impl World {
             for at in self.running() {
                 let view = self.view(at, &links);
                 for (id, mut urls) in view.urls_to_dial() {
-                    if rules == Rules::ClaimsVouch {
+                    if rules == Rules::TrustClaims {
                         urls.extend(
                             view.claims.get(&id).into_iter().flat_map(|it| it.urls.clone()),
                         );
@@ -177,8 +178,8 @@ impl World {
             let mut has_led = HashSet::new();
             for leader in before.running() {
                 let mut quorum = before.partners(&links, leader);
-                let is_suspect = self.directories[leader].former != 0 && !quorum.is_empty();
-                let may_clear = is_suspect && rules != Rules::SuspicionLasts;
+                let has_former = self.directories[leader].former != 0 && !quorum.is_empty();
+                let may_clear = has_former && rules != Rules::KeepFormerUrls;
                 if may_clear && before.view(leader, &links).has_link_at_former_url() {
                     self.directories[leader].former = 0;
                 }
@@ -249,11 +250,13 @@ impl World {
             list: &process.list,
             advertised: &process.advertised,
             aliases: &process.advertised,
+            first_urls: &urls(7),
+            is_pod: false,
             last_advertised: &urls(directory.advertised),
             last_former_urls: &urls(directory.former),
         };
         let FormerUrls::Listed(former) = former_urls(&start) else { panic!("the list is known") };
-        if rules != Rules::SuspicionLasts || !former.is_empty() {
+        if rules != Rules::KeepFormerUrls || !former.is_empty() {
             directory.former = places(&former);
         }
     }
@@ -355,6 +358,12 @@ fn successors(world: &World, scenario: Scenario, rules: Rules) -> Vec<(String, W
         }
         let unusual = match at {
             _ if world.unusual_starts == scenario.unusual_starts => Vec::new(),
+            // A copy that was admitted is a member, whose settings must not lead to other copies.
+            3.. if directory.is_of_cluster => {
+                let mut urls = FIRST;
+                urls[member] = OF_COPIES[member];
+                all_settings(member, OF_COPIES[member], urls)
+            }
             3.. => all_settings(member, OF_COPIES[member], OF_COPIES),
             _ => (scenario.unusual)(at),
         };
@@ -425,6 +434,13 @@ fn copies_with_any_settings_lose_no_write() {
     assert_holds(COPIES);
 }
 
+/// The third start lets a copy from a cluster of copies return to the settings of its original.
+#[test]
+#[ignore = "takes minutes; make test-cluster runs it"]
+fn copies_lose_no_write_in_three_starts() {
+    assert_holds(Scenario { unusual_starts: 3, ..COPIES });
+}
+
 #[test]
 fn corrected_settings_have_a_quorum_after_wrong_starts() {
     assert_holds(WRONG_STARTS);
@@ -436,14 +452,14 @@ fn members_move_one_by_one_or_all_at_once() {
 }
 
 #[test]
-fn the_walk_finds_the_lost_write_if_claims_vouch() {
+fn the_walk_finds_the_lost_write_if_claims_are_trusted() {
     let scenario = Scenario { copies: 1, list: Some(FIRST), ..COPIES };
-    let failure = walk(scenario, Rules::ClaimsVouch).unwrap_err();
+    let failure = walk(scenario, Rules::TrustClaims).unwrap_err();
     assert!(failure.starts_with("an acknowledged write is lost"), "{failure}");
 }
 
 #[test]
-fn the_walk_finds_the_lost_quorum_if_suspicion_lasts() {
-    let failure = walk(MOVES, Rules::SuspicionLasts).unwrap_err();
+fn the_walk_finds_the_lost_quorum_if_former_urls_are_kept() {
+    let failure = walk(MOVES, Rules::KeepFormerUrls).unwrap_err();
     assert!(failure.starts_with("correct settings have no quorum"), "{failure}");
 }

@@ -7,6 +7,8 @@ pub struct Report {
     /// A call to its disk has taken about an election timeout so far.
     pub waits_for_disk: bool,
     pub is_leader: bool,
+    /// It has just applied entries. A member does not report this to itself.
+    pub applies_entries: bool,
     /// It sends its clients away, or at least those that require a leader.
     pub refuses_keep_alives: bool,
     /// No vote for a later term has left it. 0: not known.
@@ -33,12 +35,13 @@ impl Voters<'_> {
             && self.count(|it| !it.waits_for_disk && it.is_leader) > 0
     }
 
-    /// Whether a majority responds, but cannot serve because disks hang. No member would serve a
-    /// watch or a keep-alive better then, so each keeps its own.
+    /// Whether a majority responds, but cannot serve because disks hang, and no other member gets
+    /// new events. None would serve a watch or a keep-alive better then, so each keeps its own.
     pub fn are_stalled(self) -> bool {
         self.count(|_| true) >= self.majority()
             && self.count(|it| it.waits_for_disk) > 0
             && !self.can_serve()
+            && self.count(|it| it.applies_entries) == 0
     }
 
     /// Whether no voter would renew a lease, so that none may run down.
@@ -90,6 +93,13 @@ mod tests {
                 "{letters}"
             );
         }
+    }
+
+    #[test]
+    fn a_leader_that_commits_with_an_unreachable_member_is_no_stall() {
+        let mut reports = reports("Fl-");
+        reports[1].as_mut().unwrap().applies_entries = true;
+        assert!(!Voters(&reports).are_stalled());
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub(super) fn own_report(context: &Context) -> Report {
         waits_for_disk: status.has_waited_for_disk(election_timeout_ms(context).min(WAIT_MAX_MS)),
         is_leader: status.role() == Role::Leader,
         refuses_keep_alives: context.readiness.refuses_keep_alives(),
+        applies_entries: false,
         voted_term: status.voted_term(),
     }
 }
@@ -57,7 +58,7 @@ pub async fn watch(context: Arc<Context>) {
         // The consensus thread allows renewals for a third of an election timeout.
         let needs_fresh_reports = leader == 0
             || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
-            || reports.iter().flatten().any(|it| it.waits_for_disk);
+            || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives);
         if needs_fresh_reports && round.is_finished() {
             round = tokio::spawn(ask_voters(Arc::clone(&context)));
         }

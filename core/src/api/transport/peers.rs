@@ -25,6 +25,8 @@ use crate::clock;
 
 /// A link asks for a report every 2 s.
 const REPORT_AGE_MAX_MS: i64 = 3000;
+/// A member counts as applying entries for this time after its applied index has changed.
+const APPLIES_WITHIN_MS: i64 = 1500;
 /// The most characters that are kept of a peer's version.
 const VERSION_MAX: usize = 32;
 
@@ -51,6 +53,8 @@ pub struct Peer {
     expects_copy: AtomicBool,
     /// What it last said about its disk, and when, on the monotonic clock.
     disk: Mutex<(Report, i64)>,
+    /// Its applied index, and when that last changed.
+    applied: Mutex<(u64, i64)>,
     sync_us: AtomicU64,
     /// The URL of the newest connection.
     pub(crate) url: Mutex<String>,
@@ -91,6 +95,7 @@ impl Peer {
             is_damaged: AtomicBool::new(false),
             expects_copy: AtomicBool::new(false),
             disk: Mutex::default(),
+            applied: Mutex::default(),
             sync_us: AtomicU64::new(0),
             url: Mutex::default(),
             list: Mutex::default(),
@@ -219,13 +224,19 @@ impl Peer {
     }
 
     pub(crate) fn record_disk_report(&self, introduction: &Introduction) -> Report {
+        let now_ms = clock::monotonic_ms();
+        let mut applied = self.applied.lock();
+        if applied.0 != introduction.applied_index {
+            *applied = (introduction.applied_index, now_ms);
+        }
         let report = Report {
+            applies_entries: now_ms - applied.1 <= APPLIES_WITHIN_MS,
             waits_for_disk: introduction.waits_for_disk,
             is_leader: introduction.is_leader,
             refuses_keep_alives: introduction.refuses_keep_alives,
             voted_term: introduction.voted_term,
         };
-        *self.disk.lock() = (report, clock::monotonic_ms());
+        *self.disk.lock() = (report, now_ms);
         self.sync_us.store(introduction.sync_us, Ordering::Relaxed);
         report
     }
@@ -239,7 +250,7 @@ impl Peer {
         self.record_disk_report(introduction);
         self.level.store(introduction.level.max(LEVEL_FIRST), Ordering::Relaxed);
         self.boot.store(introduction.boot, Ordering::Relaxed);
-        let is_accepted = introduction.frames_taken != Some(0);
+        let is_accepted = introduction.member_id == self.id && introduction.frames_taken != Some(0);
         *self.list.lock() = is_accepted.then(|| known::process(introduction).list);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);

@@ -62,10 +62,15 @@ async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
 /// alone, because an operator may have edited it with `etcdctl member update`.
 pub(super) async fn follow(worker: &Arc<Worker>, directory: &Arc<Directory>, last: &Incarnation) {
     let now = worker.context.settings().member.advertise_peer_urls.clone();
-    worker.context.peers.has_new_urls.store(last.advertised != now, Ordering::Relaxed);
+    let has_new_urls = last.advertised != now || last.is_moving;
+    if has_new_urls && !last.is_moving && !last.advertised.is_empty() {
+        // If this start is a mistake, the corrected one must publish its URLs again.
+        update(Arc::clone(directory), |it| it.is_moving = true).await;
+    }
+    worker.context.peers.has_new_urls.store(has_new_urls, Ordering::Relaxed);
     if last.advertised.is_empty() {
         update(Arc::clone(directory), |it| it.advertised = now).await;
-    } else if last.advertised != now {
+    } else if has_new_urls {
         tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), now));
     }
 }
@@ -111,7 +116,11 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
         sleep(if is_taken { TAKEN_RETRY } else { RETRY }).await;
     }
     context.peers.has_new_urls.store(false, Ordering::Relaxed);
-    update(directory, |it| it.advertised = urls).await;
+    let finish = |it: &mut Incarnation| {
+        it.advertised = urls;
+        it.is_moving = false;
+    };
+    update(directory, finish).await;
 }
 
 /// Those of `urls` that have the address of a `listed` one, or at which this process is reached.

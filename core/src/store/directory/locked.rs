@@ -68,6 +68,9 @@ pub struct Incarnation {
     /// copied (`server/cluster/relocation.rs`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_urls: Vec<String>,
+    /// A start had other peer URLs than `advertised`, and the member list may contain them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_moving: bool,
 }
 
 /// The settings that must be the same at all first members.

@@ -102,6 +102,23 @@ async fn a_url_that_does_not_lead_to_its_member_is_not_published() {
     assert!(listed(core).await.iter().all(|it| urls.contains(&it.peer_ur_ls[0])));
 }
 
+/// The wrong start publishes only one of its two URLs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_url_that_was_published_is_replaced_after_the_correction() {
+    let mut members = Members::start(3, &[]).await;
+    let urls = members.urls();
+    let [wrong, unused] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+    let core = &mut members.cores[0];
+    core.set("METASTORE_LISTEN_PEER_URLS", &wrong);
+    core.set(ADVERTISED, &format!("{wrong},{unused}"));
+    core.restart().await;
+    is_listed(core, &[wrong]).await;
+    core.unset("METASTORE_LISTEN_PEER_URLS");
+    core.unset(ADVERTISED);
+    core.restart().await;
+    is_listed(core, &urls).await;
+}
+
 /// As with a proxy that is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_does_not_undo_an_update_by_an_operator() {

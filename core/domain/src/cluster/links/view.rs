@@ -71,9 +71,16 @@ pub struct View {
 impl View {
     /// The other members, each with its URLs in the order in which they are tried.
     pub fn urls_to_dial(&self) -> BTreeMap<u64, Vec<String>> {
-        let unknown = self.claims.iter().map(|(id, claim)| (*id, claim.urls.clone()));
+        let unknown = self.claims.iter().map(|(id, claim)| (*id, self.urls_of_unknown(*id, claim)));
         let known = self.own.list.members.iter().map(|(id, it)| (*id, self.urls_of(*id, it)));
         unknown.chain(known).filter(|(id, _)| *id != self.own.id).collect()
+    }
+
+    /// The member may be listed at another URL than its own, such as that of a proxy.
+    fn urls_of_unknown(&self, id: u64, claim: &Claim) -> Vec<String> {
+        let newer = self.others.iter().filter(|it| it.index > self.own.list.index);
+        let listed = newer.map(|it| it.urls_of(id)).find(|urls| !urls.is_empty());
+        listed.unwrap_or(&claim.urls).to_vec()
     }
 
     fn urls_of(&self, id: u64, entry: &Entry) -> Vec<String> {

@@ -22,10 +22,9 @@ use tonic::{Code, Status};
 use super::client;
 use crate::api::auth::audit::Actor;
 use crate::api::status;
-use crate::api::transport::may_be_of_original;
 use crate::api::transport::{
     RESPONSE_TIMEOUT, call_with_timeout, handshake, have_same_address, is_of_transport,
-    was_never_sent,
+    may_be_of_original, was_never_sent,
 };
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
@@ -366,7 +365,7 @@ pub async fn ask_for_leadership(context: &Context) -> Result<(), Status> {
 
 /// A new member dials each listed URL, so a cluster of copies first has to remove the originals.
 fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), Status> {
-    let Some(former) = context.peers.former_urls() else { return Ok(()) };
+    let former = context.peers.former_urls();
     let (members, settings) = (context.replica.status.members(), context.settings());
     let others = members.iter().filter(|it| it.id != context.identity.member_id);
     let mut absent =

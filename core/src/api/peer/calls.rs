@@ -1,7 +1,7 @@
 //! The URLs that the latest call to the peer port has named. They tell a member without a
 //! configured peer URL whether it is where its cluster expects it (`server/cluster/relocation.rs`).
 
-use metastore_domain::cluster::member::is_same_place;
+use metastore_domain::cluster::member::{is_among, shares_place};
 use tokio::sync::watch;
 
 /// Callers repeat their calls, so only the latest one is kept.
@@ -26,11 +26,10 @@ impl Calls {
     /// Returns when a call has arrived at one of the URLs `own`, or from a member at one of
     /// `others`.
     pub async fn wait_for(&self, own: &[String], others: &[String]) {
-        let is_among = |url: &String, urls: &[String]| urls.iter().any(|it| is_same_place(it, url));
         let is_expected = |call: &Call| match call {
             Call::None => false,
             Call::To(dialled) => is_among(dialled, own),
-            Call::From(urls) => urls.iter().any(|url| is_among(url, others)),
+            Call::From(urls) => shares_place(urls, others),
         };
         // This fails only without a sender, and `self` is one.
         drop(self.0.subscribe().wait_for(is_expected).await);

@@ -49,7 +49,7 @@ pub async fn watch(context: Arc<Context>) {
             true => Some(own_report(&context)),
             false => context.peers.get(id)?.disk_report(),
         };
-        let reports: Vec<_> = voter_ids(&context).into_iter().map(report).collect();
+        let reports: Vec<_> = context.voter_ids().into_iter().map(report).collect();
         status.set_others_can_serve(Voters(&reports).can_serve());
         context.replica.leases.set_refusing(Voters(&reports).refuse_keep_alives());
         if Voters(&reports).are_stalled() {
@@ -65,18 +65,13 @@ pub async fn watch(context: Arc<Context>) {
     }
 }
 
-fn voter_ids(context: &Context) -> Vec<u64> {
-    let members = context.replica.status.members();
-    members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect()
-}
-
 /// Refreshes the reports, and lets the last leader renew leases if a majority confirms its term.
 /// Does not wait for the remaining voters then: one of them may be gone.
 async fn ask_voters(context: Arc<Context>) {
     let leases = &context.replica.leases;
     let led_term = leases.led_term();
     let asked_at = clock::monotonic_ms();
-    let ids = voter_ids(&context);
+    let ids = context.voter_ids();
     let mut reports = vec![None; ids.len()];
     let ask_at = |(at, id): (usize, u64)| {
         let context = Arc::clone(&context);

@@ -285,7 +285,7 @@ pub struct Peers {
     is_due: AtomicBool,
     /// The error with which a member has refused this process as a second one with its id.
     pub(crate) duplicate: OnceLock<String>,
-    former_urls: Mutex<Option<FormerUrls>>,
+    former_urls: Mutex<FormerUrls>,
     /// The URLs with which the cluster was bootstrapped, if this member was among the first.
     pub first_urls: OnceLock<Vec<String>>,
     is_unconfirmed: AtomicBool,
@@ -337,9 +337,8 @@ impl Peers {
         }
     }
 
-    /// `None` until the thread `peers` has begun.
-    pub fn former_urls(&self) -> Option<FormerUrls> {
-        if self.is_unconfirmed() { Some(FormerUrls::All) } else { self.former_urls.lock().clone() }
+    pub fn former_urls(&self) -> FormerUrls {
+        if self.is_unconfirmed() { FormerUrls::All } else { self.former_urls.lock().clone() }
     }
 
     /// Whether this member has only a stored peer URL, and no call has shown yet that it is in
@@ -354,7 +353,7 @@ impl Peers {
     }
 
     pub fn set_former_urls(&self, former: FormerUrls) {
-        *self.former_urls.lock() = Some(former);
+        *self.former_urls.lock() = former;
         self.set_due();
     }
 
@@ -399,8 +398,7 @@ impl Peers {
             }
             others.extend(list);
         }
-        let former = self.former_urls().unwrap_or(FormerUrls::All);
-        View { own, former, others, claims: self.claims.lock().all() }
+        View { own, former: self.former_urls(), others, claims: self.claims.lock().all() }
     }
 
     /// The URLs of a member may have changed.

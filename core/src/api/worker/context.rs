@@ -33,8 +33,7 @@ use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::record::CallRecord;
 use crate::api::telemetry::slow::SlowCalls;
 use crate::api::telemetry::traces::Traces;
-use crate::api::transport::member_list;
-use crate::api::transport::{Peer, Peers};
+use crate::api::transport::{Peer, Peers, member_list};
 use crate::api::usage::{self, Usage};
 use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
@@ -288,11 +287,15 @@ impl Context {
         }
     }
 
+    /// This member's id too, if it votes.
+    pub(crate) fn voter_ids(&self) -> Vec<u64> {
+        let members = self.replica.status.members();
+        members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect()
+    }
+
     /// The round trip to the most distant other voter.
     fn longest_round_trip(&self) -> Duration {
-        let members = self.replica.status.members();
-        let voters = members.iter().filter(|member| !member.is_learner);
-        let peers = voters.filter_map(|member| self.peers.get(member.id));
+        let peers = self.voter_ids().into_iter().filter_map(|id| self.peers.get(id));
         peers.map(|peer| peer.round_trip()).max().unwrap_or_default()
     }
 
@@ -300,9 +303,7 @@ impl Context {
     fn quorum_sync(&self) -> Duration {
         let status = &self.replica.status;
         let of = |id| self.peers.get(id).map_or(status.last_sync_us(), |peer| peer.sync_us());
-        let members = status.members();
-        let mut syncs: Vec<_> =
-            members.iter().filter(|it| !it.is_learner).map(|it| of(it.id)).collect();
+        let mut syncs: Vec<_> = self.voter_ids().into_iter().map(of).collect();
         syncs.sort_unstable();
         Duration::from_micros(syncs.get(syncs.len() / 2).copied().unwrap_or_default())
     }

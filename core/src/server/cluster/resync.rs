@@ -201,11 +201,8 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let (settings, request) =
         (context.settings().clone(), request_while_serving(context, incoming)?);
-    let former = context.peers.former_urls().ok_or("core is still starting")?;
-    let (source, members) = (
-        Source::choose(&settings, &former, &leader.checked_urls()),
-        context.replica.status.members(),
-    );
+    let source = Source::choose(&settings, &context.peers.former_urls(), &leader.checked_urls());
+    let members = context.replica.status.members();
     let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));
     let is_lost = another_leads(context, sender.map_or(leader.id, |peer| peer.id));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_domain::cluster::member::is_same_place;
+use metastore_domain::cluster::member::is_among;
 use metastore_domain::cluster::siblings::{Sibling, Siblings};
 use metastore_messages::peer::Introduction;
 use metastore_settings::PodSettings;
@@ -46,9 +46,7 @@ fn sibling(name: &str, url: &str, response: Result<Introduction, String>) -> Sib
     let Introduction { cluster_id, is_leader, agreed, peer_urls, .. } = response;
     if response.volume == 0 {
         Sibling::Starting
-    } else if response.name != name
-        || !(peer_urls.is_empty() || peer_urls.iter().any(|it| is_same_place(it, url)))
-    {
+    } else if response.name != name || !(peer_urls.is_empty() || is_among(url, &peer_urls)) {
         Sibling::Unreachable("another pod has its last known address".to_owned())
     } else if cluster_id == 0 {
         Sibling::Empty

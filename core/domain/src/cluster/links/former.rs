@@ -4,9 +4,10 @@ use super::list::MemberList;
 use crate::cluster::member::{is_among, shares_place};
 
 /// A member dials a former URL only if its settings contain it, or a caller claims it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum FormerUrls {
     /// Every stored URL. The member list is not known until the log is replayed.
+    #[default]
     All,
     Listed(Vec<String>),
 }

@@ -78,8 +78,7 @@ impl View {
 
     /// The member may be listed at another URL than its own, such as that of a proxy.
     fn urls_of_unknown(&self, id: u64, claim: &Claim) -> Vec<String> {
-        let newer = self.others.iter().filter(|it| it.index > self.own.list.index);
-        let listed = newer.map(|it| it.urls_of(id)).find(|urls| !urls.is_empty());
+        let listed = self.newer_lists().map(|it| it.urls_of(id)).find(|urls| !urls.is_empty());
         listed.unwrap_or(&claim.urls).to_vec()
     }
 
@@ -101,9 +100,13 @@ impl View {
     }
 
     /// A member that has been absent also uses the newer lists of the members that it has found.
+    fn newer_lists(&self) -> impl Iterator<Item = &MemberList> {
+        self.others.iter().filter(|it| it.index > self.own.list.index)
+    }
+
     fn listed_urls(&self, id: u64) -> Vec<String> {
-        let newer = self.others.iter().filter(|it| it.index > self.own.list.index);
-        [&self.own.list].into_iter().chain(newer).flat_map(|it| it.urls_of(id).to_vec()).collect()
+        let lists = [&self.own.list].into_iter().chain(self.newer_lists());
+        lists.flat_map(|it| it.urls_of(id).to_vec()).collect()
     }
 
     /// Whether the process `found`, which has responded at `url`, counts as its member.

@@ -17,6 +17,8 @@ mod txn;
 
 mod watch;
 mod watch_headers;
+mod watch_loads;
+mod watch_shape;
 
 mod lease;
 

@@ -60,6 +60,20 @@ pub struct Delivery<'e> {
 }
 
 impl Delivery<'_> {
+    /// Divides the watchers, so that those in `starts` get no event from before their start.
+    fn split_by_start(&self, starts: &HashMap<WatcherId, i64>) -> Vec<Self> {
+        let mut by_skipped: BTreeMap<usize, Vec<WatcherId>> = BTreeMap::new();
+        for id in &self.watchers {
+            let before = |start: &i64| self.events.partition_point(|it| it.at.main < *start);
+            by_skipped.entry(starts.get(id).map_or(0, before)).or_default().push(*id);
+        }
+        let delivery = |(skipped, watchers)| {
+            let events = self.events.get(skipped..).filter(|events| !events.is_empty())?.to_vec();
+            Some(Self { spec: self.spec.clone(), watchers, events, revision: self.revision })
+        };
+        by_skipped.into_iter().filter_map(delivery).collect()
+    }
+
     /// Bytes of the previous versions, including large values that are not read from the store yet.
     fn previous_len(&self) -> usize {
         let previous = self.events.iter().filter_map(|event| event.previous.as_ref());
@@ -77,6 +91,8 @@ pub struct CaughtUp {
     /// Watchers whose next event is compacted, with the compacted revision. The hub has removed
     /// them.
     pub compacted: Vec<(WatcherId, i64)>,
+    /// Watchers that are live with these events.
+    pub live: Vec<WatcherId>,
     /// The number of events that were read, and that no watcher needed.
     skipped: usize,
     /// Whether another pass may find something at once.
@@ -168,9 +184,8 @@ impl WatchHub {
     }
 
     /// Adds a watcher from revision `start` on. It is live at once if that is the hub's next
-    /// revision. With an older or a later start it lags. So does a watcher "from now on" while
-    /// events for this thread wait, because its start is counted from the member's visible
-    /// revision. The right of `caller` must have been checked just before, on this thread.
+    /// revision. With an older start it lags, and with a later one it waits for that revision. The
+    /// right of `caller` must have been checked just before, on this thread.
     pub fn watch(&mut self, stream: StreamId, spec: Spec, start: i64, caller: Caller) -> WatcherId {
         self.next_id += 1;
         let id = WatcherId(self.next_id);
@@ -235,6 +250,11 @@ impl WatchHub {
         behind.or_else(|| self.is_live(id).then_some(self.revision))
     }
 
+    /// Whether a lagging watcher of the stream needs `revision` or a later one next.
+    pub fn lags_from(&self, stream: StreamId, revision: i64) -> bool {
+        self.backlog.oldest(&[stream], revision).is_some()
+    }
+
     pub fn live_count(&self, stream: StreamId) -> usize {
         self.live_counts.get(&stream).copied().unwrap_or_default()
     }
@@ -290,6 +310,7 @@ impl WatchHub {
 
     /// The deliveries of the events after the revision `known`.
     fn match_live<'b>(&mut self, batch: &'b EventBatch, known: i64) -> Vec<Delivery<'b>> {
+        let starts = self.start_early_within_batch();
         if self.live.is_empty() {
             return Vec::new();
         }
@@ -307,9 +328,13 @@ impl WatchHub {
             let watchers = self.live.watchers(id).collect();
             Some(Delivery { spec, watchers, events, revision: batch.revision })
         };
-        let deliveries = shares.into_iter().filter_map(delivery);
-        let (heavy, light): (Vec<_>, Vec<_>) =
-            deliveries.partition(|delivery| delivery.previous_len() > self.pass.bytes_max);
+        let mut deliveries: Vec<_> = shares.into_iter().filter_map(delivery).collect();
+        if !starts.is_empty() {
+            deliveries = deliveries.iter().flat_map(|it| it.split_by_start(&starts)).collect();
+        }
+        let (heavy, light): (Vec<_>, Vec<_>) = deliveries
+            .into_iter()
+            .partition(|delivery| delivery.previous_len() > self.pass.bytes_max);
         for Delivery { watchers, events, .. } in heavy {
             let next = events.first().map_or(batch.revision, |event| event.at.main);
             for id in watchers {
@@ -378,8 +403,8 @@ impl WatchHub {
         } else if reached < self.revision {
             streams.iter().for_each(|stream| self.backlog.advance(*stream, from, reached + 1));
         } else {
-            let done = self.backlog.watchers(&streams, from..=reached);
-            done.into_iter().for_each(|id| self.place(id, reached + 1));
+            caught.live = self.backlog.watchers(&streams, from..=reached);
+            caught.live.iter().for_each(|id| self.place(*id, reached + 1));
         }
         Ok(caught)
     }
@@ -436,6 +461,19 @@ impl WatchHub {
         ended.iter().for_each(|id| self.cancel(*id));
         let compacted: Vec<_> = ended.into_iter().map(|id| (id, compacted)).collect();
         (!compacted.is_empty()).then(|| CaughtUp { compacted, again: true, ..CaughtUp::default() })
+    }
+
+    /// Makes the watchers live that start within the newest batch, and returns their starts. They
+    /// are up to date, so they must not lag.
+    fn start_early_within_batch(&mut self) -> HashMap<WatcherId, i64> {
+        let mut starts = HashMap::new();
+        while let Some(&(start, id)) = self.early.first()
+            && start <= self.revision
+        {
+            starts.insert(id, start);
+            self.place(id, self.revision + 1);
+        }
+        starts
     }
 
     /// Places the watchers whose start revision is no longer after the hub's next one.

@@ -3,13 +3,13 @@
 //! `stream.rs` reads the requests of a stream. New watchers that a limit delays wait in
 //! `delayed.rs`. `Watching` has all watchers of a worker: it asks the hub of the replica which
 //! watchers get an event, encodes the event once for all of them, and puts it into the outbox of
-//! each stream.
+//! each stream. `api/worker/watchers/owner.rs` describes the shape of the responses.
 //!
 //! # Watchers that lag
 //!
 //! A watcher is live if it starts at the next revision that its thread expects. It lags
 //!
-//! * if it starts at another revision, an older or a later one;
+//! * if it starts at an older revision;
 //! * if the outbox of its stream is full;
 //! * if a delete in its range is too large for memory;
 //! * if its thread was so far behind that events were dropped (`api/worker/mailbox.rs`).

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use metastore_domain::KeyRange;
 use metastore_domain::auth::{Caller, Need};
 use metastore_domain::command::Access;
@@ -13,8 +14,9 @@ use metastore_messages::etcdserverpb as pb;
 use parking_lot::Mutex;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
+use prost::Message;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::StreamExt;
 use tonic::Status;
 
@@ -58,6 +60,7 @@ pub async fn watch(
         delayed: DelayedCreates::default(),
         reservation: None,
         needs_leader,
+        visible_at_arrival: 0,
         progress_request: None,
         has_next_progress_request: false,
     };
@@ -99,6 +102,8 @@ struct StreamReader {
     reservation: Option<Reservation>,
     /// The client wants an error when this member has had no leader for three election timeouts.
     needs_leader: bool,
+    /// The visible revision when the newest requests for watchers had arrived.
+    visible_at_arrival: i64,
     /// A progress request that waits for the read index.
     progress_request: Option<JoinHandle<bool>>,
     /// Another progress request came while the first one waits.
@@ -107,6 +112,36 @@ struct StreamReader {
 
 /// How often a delayed watcher checks whether the rate limits have changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Requests that have already arrived are taken together, up to about this many bytes.
+const GROUP_BYTES: usize = 16 << 10;
+/// A new watcher waits at most this long for the events of visible writes to reach its thread.
+const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a stream of requests yields. `None` is its end.
+type Arrival = Option<Result<pb::WatchRequest, Status>>;
+
+/// Returns `first`, and the requests that can be read without waiting.
+fn group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<Arrival> {
+    let mut group = vec![first];
+    let mut bytes = 0;
+    while let Some(Some(Ok(request))) = group.last() {
+        bytes += 1 + request.encoded_len();
+        let Some(next) = (bytes < GROUP_BYTES).then(|| requests.next().now_or_never()).flatten()
+        else {
+            break;
+        };
+        group.push(next);
+    }
+    group
+}
+
+fn is_create(arrival: &Arrival) -> bool {
+    matches!(
+        arrival,
+        Some(Ok(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(_)) }))
+    )
+}
 
 /// Sleeps until `time`, but at most for [`POLL_INTERVAL`]. Returns at once if `time` is `None`.
 async fn until(time: Option<Instant>) {
@@ -140,18 +175,33 @@ impl StreamReader {
                         self.request_progress();
                     }
                 }
-                request = requests.next(), if is_open && self.delayed.has_space() => {
-                    match request {
-                        Some(Ok(request)) => self.take(request).await,
-                        None => is_open = false,
-                        Some(Err(status)) => {
-                            self.outbox.end(Some(status));
-                            return;
+                first = requests.next(), if is_open && self.delayed.has_space() => {
+                    let group = group(first, &mut requests);
+                    if group.iter().any(is_create) {
+                        self.wait_for_visible_events().await;
+                    }
+                    for request in group {
+                        match request {
+                            Some(Ok(request)) => self.take(request).await,
+                            None => is_open = false,
+                            Some(Err(status)) => return self.outbox.end(Some(status)),
                         }
                     }
                 }
             }
         }
+    }
+
+    /// The header of a creation must not be older than a write that the client has seen. The other
+    /// watchers of the stream must get their events up to that revision first, because later
+    /// headers cannot be lower.
+    async fn wait_for_visible_events(&mut self) {
+        let worker = &self.worker;
+        let visible = worker.context.replica.status.visible_revision();
+        self.visible_at_arrival = visible;
+        let dispatched = worker.until(|| worker.watching.revision() >= visible);
+        // After the timeout, those events get the header of the creation.
+        let _late = timeout(DISPATCH_TIMEOUT, dispatched).await;
     }
 
     async fn take(&mut self, request: pb::WatchRequest) {
@@ -230,7 +280,11 @@ impl StreamReader {
             Ok(Ok(caller)) => {
                 self.token = self.token.take().or_else(|| call.hold_token());
                 let is_go_client = call.metadata.headers.contains_key("client-api-version");
-                let new = || Arc::new(Holder { actor: call.actor(), is_go_client });
+                let new = || {
+                    let budget = &call.worker.context.admission.stream_memory;
+                    let memory = budget.share(&call.record.connection.client);
+                    Arc::new(Holder { actor: call.actor(), is_go_client, memory })
+                };
                 return Some((caller, Arc::clone(self.holder.get_or_insert_with(new))));
             }
             Ok(Err(error)) => {
@@ -243,8 +297,8 @@ impl StreamReader {
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
-        // The newest visible revision. A watcher without a start revision begins after it.
-        let revision = self.worker.context.replica.status.visible_revision();
+        // A watcher without a start revision begins after this revision.
+        let revision = self.worker.watching.revision().max(self.visible_at_arrival);
         if request.start_revision < 0 {
             return self.refuse(revision, status::COMPACTED.text);
         }
@@ -289,9 +343,8 @@ impl StreamReader {
         ids.tidy(&self.worker);
     }
 
-    /// The header of the next response. No earlier one is ahead of the visible revision.
-    fn header(&self, visible: i64) -> pb::ResponseHeader {
-        header::at(&self.worker.context, self.outbox.header_revision(visible))
+    fn header(&self, revision: i64) -> pb::ResponseHeader {
+        header::at(&self.worker.context, self.outbox.header_revision(revision))
     }
 
     fn refuse(&self, revision: i64, reason: &str) {
@@ -319,7 +372,7 @@ impl StreamReader {
         };
         self.worker.watching.cancel([watcher]);
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
-            header: Some(self.header(self.worker.context.replica.status.visible_revision())),
+            header: Some(self.header(self.worker.watching.revision())),
             watch_id,
             canceled: true,
             ..pb::WatchResponse::default()

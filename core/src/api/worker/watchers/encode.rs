@@ -7,7 +7,8 @@ use metastore_domain::{Event, Version};
 use metastore_messages::etcdserverpb as pb;
 use prost::Message;
 
-use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse};
+use super::chunk::{Boundary, Chunk};
+use crate::api::wire::response::EncodedResponse;
 
 const EVENTS_TAG: u8 = (11 << 3) | 2;
 const EVENT_TYPE_TAG: u8 = 1 << 3;
@@ -16,53 +17,16 @@ const EVENT_PREV_TAG: u8 = (3 << 3) | 2;
 const KEY_TAG: u8 = (1 << 3) | 2;
 const MODIFIED_TAG: u8 = 3 << 3;
 
-/// About the most bytes of events in one response. The events of one revision are split only for a
-/// client that takes fragments.
-const CHUNK_BYTES: usize = 1 << 20;
-
-/// The encoded events of one or more whole revisions.
-#[derive(Debug, Clone)]
-pub(super) struct Chunk {
-    /// The revision of the first event.
-    pub first: i64,
-    /// The revision of the last event.
-    pub last: i64,
-    pub events: Bytes,
-    /// Where each event ends in `events`.
-    pub ends: Vec<usize>,
-}
-
-/// Encodes events in order. The cuts are between revisions.
-pub(super) fn chunks(events: &[&Event], with_previous: bool) -> Vec<Chunk> {
-    let mut chunks = Vec::new();
-    let mut out = BytesMut::with_capacity(capacity(events, with_previous));
-    let mut ends = Vec::new();
-    let mut first = 0;
-    let mut last = 0;
-    for revision in events.chunk_by(|one, next| one.at.main == next.at.main) {
-        let bytes = || revision.iter().map(|event| len(event, with_previous)).sum::<usize>();
-        if !ends.is_empty() && (out.len() >= CHUNK_BYTES || out.len() + bytes() > BATCH_BYTES_MAX) {
-            let events = out.split().freeze();
-            chunks.push(Chunk { first, last, events, ends: std::mem::take(&mut ends) });
-        }
-        for event in revision {
-            if ends.is_empty() {
-                first = event.at.main;
-            }
-            last = event.at.main;
-            put_event(&mut out, event, with_previous);
-            ends.push(out.len());
-        }
+/// Encodes events, so that responses can take any part of them.
+pub(super) fn chunk(events: &[&Event], with_previous: bool) -> Chunk {
+    let capacity = events.iter().map(|event| len(event, with_previous)).sum();
+    let mut out = BytesMut::with_capacity(capacity);
+    let mut boundaries = Vec::with_capacity(events.len());
+    for event in events {
+        put_event(&mut out, event, with_previous);
+        boundaries.push(Boundary { end: out.len(), revision: event.at.main });
     }
-    if !ends.is_empty() {
-        chunks.push(Chunk { first, last, events: out.freeze(), ends });
-    }
-    chunks
-}
-
-fn capacity(events: &[&Event], with_previous: bool) -> usize {
-    let lens = events.iter().map(|event| len(event, with_previous));
-    lens.sum::<usize>().min(2 * CHUNK_BYTES)
+    Chunk::new(out.freeze(), boundaries)
 }
 
 /// Encodes events in one piece.
@@ -182,9 +146,9 @@ mod tests {
         changed.previous = Some(Version::encode(3, Revision::new(3, 0), 1, b"old", 9));
         let mut deleted = put(8, "a", b"");
         deleted.version = None;
-        let chunks = chunks(&[&changed, &deleted], true);
+        let chunk = chunk(&[&changed, &deleted], true);
         let header = pb::ResponseHeader::default();
-        let response = response(header, 5, false, chunks[0].events.clone());
+        let response = response(header, 5, false, chunk.bytes());
         let bytes = [response.head, response.body].concat();
         let decoded = pb::WatchResponse::decode(bytes.as_slice()).unwrap();
         assert_eq!(decoded.watch_id, 5);
@@ -198,16 +162,5 @@ mod tests {
             let both = [changed.clone(), deleted.clone()];
             assert_eq!(events(&both, with_previous).len(), events_len(&both, with_previous));
         }
-    }
-
-    #[test]
-    fn a_revision_is_in_one_response() {
-        let value = vec![7; CHUNK_BYTES / 2];
-        let events = [put(1, "a", &value), put(2, "b", &value), put(3, "c", &value)];
-        let mut same = put(2, "c", &value);
-        same.at.sub = 1;
-        let all = [&events[0], &events[1], &same, &events[2]];
-        let cut: Vec<_> = chunks(&all, false).iter().map(|it| (it.first, it.ends.len())).collect();
-        assert_eq!(cut, vec![(1, 3), (3, 1)]);
     }
 }

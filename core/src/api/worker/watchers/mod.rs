@@ -1,8 +1,10 @@
 //! The watchers of one worker, and how events reach their streams.
 
+mod chunk;
 mod encode;
 mod long;
 pub(crate) mod outbox;
 pub(crate) mod owner;
 mod pacing;
+mod round;
 pub(crate) mod watching;

@@ -7,17 +7,23 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::Stream;
-use metastore_domain::watch::StreamId;
+use metastore_domain::watch::{OVERHEAD_BYTES, StreamId};
+use metastore_messages::etcdserverpb as pb;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::Status;
 
+use super::chunk::Chunk;
+use super::encode;
 use crate::api::wire::response::EncodedResponse;
 use crate::replica::read::watch_hub::PASS;
 
-/// An outbox with this many bytes takes no more events. An outbox with fewer takes one more message
-/// of any length.
-const BYTES_MAX: usize = PASS.bytes;
+/// An outbox with this many bytes takes no more events. An outbox with fewer takes as many again in
+/// one round, and the rest of a revision of any length.
+pub(super) const BYTES_MAX: usize = PASS.bytes;
+
+/// An empty queue keeps memory for this many entries.
+const IDLE_CAPACITY: usize = 16;
 
 /// The sending end of the queue, which watchers fill. [`Drain`] is the receiving end.
 #[derive(Debug)]
@@ -32,11 +38,60 @@ pub(crate) struct Outbox {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Each response with the number of its events.
-    queue: VecDeque<(EncodedResponse, i64)>,
+    queue: VecDeque<Queued>,
     bytes: usize,
     waker: Option<Waker>,
     end: Option<Option<Status>>,
+}
+
+#[derive(Debug)]
+enum Queued {
+    /// A response, and the number of its events.
+    Response(Box<EncodedResponse>, usize),
+    /// A response for each revision. They are made while the client takes them: in advance they
+    /// would take memory for each watcher and revision, whereas watchers share the events.
+    Revisions { header: pb::ResponseHeader, watch_id: i64, events: Chunk },
+}
+
+impl Queued {
+    fn events(&self) -> usize {
+        match self {
+            Self::Response(_, events) => *events,
+            Self::Revisions { events, .. } => events.count(),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Response(response, _) => response.held_len(),
+            Self::Revisions { events, .. } => events.len() + OVERHEAD_BYTES * events.count(),
+        }
+    }
+}
+
+impl Inner {
+    /// Removes the next response, and returns it with the number of its events.
+    fn pop(&mut self) -> Option<(EncodedResponse, usize)> {
+        let mut first = self.queue.pop_front()?;
+        self.bytes -= first.bytes();
+        let next = match &mut first {
+            Queued::Response(response, events) => {
+                (std::mem::take(&mut **response), std::mem::take(events))
+            }
+            Queued::Revisions { header, watch_id, events } => {
+                let (revision, events) = events.take_revision()?;
+                let header = pb::ResponseHeader { revision, ..*header };
+                (encode::response(header, *watch_id, false, events.bytes()), events.count())
+            }
+        };
+        if first.events() > 0 {
+            self.bytes += first.bytes();
+            self.queue.push_front(first);
+        } else if self.queue.is_empty() {
+            self.queue.shrink_to(IDLE_CAPACITY);
+        }
+        Some(next)
+    }
 }
 
 impl Outbox {
@@ -68,11 +123,6 @@ impl Outbox {
         self.inner.lock().bytes < BYTES_MAX
     }
 
-    /// Whether the outbox would still take events with `bytes` more.
-    pub(super) fn has_space_after(&self, bytes: usize) -> bool {
-        self.inner.lock().bytes + bytes < BYTES_MAX
-    }
-
     /// Waits until the outbox has space. The stream's next request is read after that, so a client
     /// that does not read cannot fill the outbox with responses.
     pub(crate) async fn wait_for_space(&self) {
@@ -87,15 +137,23 @@ impl Outbox {
     }
 
     pub(super) fn push_events(&self, response: EncodedResponse, events: usize) {
-        let events = i64::try_from(events).unwrap_or_default();
+        self.enqueue(Queued::Response(Box::new(response), events));
+    }
+
+    /// Queues a response for each revision of `events`, with that revision in its header.
+    pub(super) fn push_revisions(&self, header: pb::ResponseHeader, watch_id: i64, events: Chunk) {
+        self.enqueue(Queued::Revisions { header, watch_id, events });
+    }
+
+    fn enqueue(&self, queued: Queued) {
         let mut inner = self.inner.lock();
         // Other watchers would keep a stream from ever reaching its end.
         if inner.end.is_some() {
             return;
         }
-        inner.bytes += response.held_len();
-        inner.queue.push_back((response, events));
-        self.pending_events.fetch_add(events, Ordering::Relaxed);
+        inner.bytes += queued.bytes();
+        self.pending_events.fetch_add(signed(queued.events()), Ordering::Relaxed);
+        inner.queue.push_back(queued);
         if let Some(waker) = inner.waker.take() {
             waker.wake();
         }
@@ -109,6 +167,10 @@ impl Outbox {
             waker.wake();
         }
     }
+}
+
+fn signed(events: usize) -> i64 {
+    i64::try_from(events).unwrap_or_default()
 }
 
 /// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space
@@ -134,10 +196,9 @@ impl Stream for Drain {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut inner = self.outbox.inner.lock();
-        if let Some((response, events)) = inner.queue.pop_front() {
-            self.outbox.pending_events.fetch_sub(events, Ordering::Relaxed);
-            let was_full = inner.bytes >= BYTES_MAX;
-            inner.bytes -= response.held_len();
+        let was_full = inner.bytes >= BYTES_MAX;
+        if let Some((response, events)) = inner.pop() {
+            self.outbox.pending_events.fetch_sub(signed(events), Ordering::Relaxed);
             let has_space = was_full && inner.bytes < BYTES_MAX;
             drop(inner);
             if has_space {
@@ -160,7 +221,7 @@ impl Drop for Drain {
     fn drop(&mut self) {
         self.outbox.end(None);
         let unsent = std::mem::take(&mut self.outbox.inner.lock().queue);
-        let events: i64 = unsent.iter().map(|(_, events)| events).sum();
+        let events = signed(unsent.iter().map(Queued::events).sum());
         self.outbox.pending_events.fetch_sub(events, Ordering::Relaxed);
         (self.on_end)();
     }

@@ -1,31 +1,35 @@
 //! The watchers of one worker, and the streams to which they belong.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
+use metastore_domain::Fault;
 use metastore_domain::auth::Caller;
 use metastore_domain::rejection::AuthError;
 use metastore_domain::watch::{Spec, StreamId, WatcherId};
-use metastore_domain::{Event, Fault};
 use metastore_messages::etcdserverpb as pb;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::encode::{self, Chunk};
 use super::long::{self, Fragments, Measured, Measuring};
 use super::outbox::Outbox;
-use super::owner::{Gathered, Holder, Owner};
+use super::owner::{Holder, Moment, Owner};
 use super::pacing::{Pacing, in_turn};
+use super::round::{Origin, Round, Stream};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
 use crate::replica::{EventBatch, Unreadable};
+
+/// How often passes look for gathered events that are due although their watcher still lags.
+const GATHERED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// All watchers of a worker.
 #[derive(Debug)]
@@ -40,11 +44,10 @@ struct Inner {
     context: Arc<Context>,
     hub: WatchHub,
     owners: BTreeMap<WatcherId, Owner>,
-    /// The streams that have watchers, and how many.
-    outboxes: HashMap<StreamId, (Arc<Outbox>, usize)>,
+    streams: HashMap<StreamId, Stream>,
     pacing: Pacing,
-    /// All open streams. They are ended when the member stops.
-    streams: Vec<Weak<Outbox>>,
+    /// All open streams, also those without watchers. They are ended when the member stops.
+    outboxes: Vec<Weak<Outbox>>,
     /// Revisions with too many events for memory, whose lengths are being added up.
     measuring: VecDeque<Measuring>,
     /// Revisions with too many events for memory that are being sent in fragments.
@@ -54,8 +57,9 @@ struct Inner {
     progress_requests: Vec<(Arc<Outbox>, i64)>,
     /// Watchers whose periodic progress notification is due.
     notifications: Vec<WatcherId>,
-    /// Events that wait until their header is true (`owner.rs`). One entry per stream at most.
-    gathered: BTreeMap<WatcherId, Gathered>,
+    /// Watchers that may have gathered events (`owner.rs`), and when they were last checked.
+    gathering: BTreeSet<WatcherId>,
+    gathering_checked: Instant,
     pending_events: Arc<AtomicI64>,
 }
 
@@ -77,14 +81,15 @@ impl Watching {
             context: Arc::clone(context),
             hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
             owners: BTreeMap::new(),
-            outboxes: HashMap::new(),
+            streams: HashMap::new(),
             pacing: Pacing::default(),
-            streams: Vec::new(),
+            outboxes: Vec::new(),
             measuring: VecDeque::new(),
             fragments: VecDeque::new(),
             progress_requests: Vec::new(),
             notifications: Vec::new(),
-            gathered: BTreeMap::new(),
+            gathering: BTreeSet::new(),
+            gathering_checked: Instant::now(),
             pending_events: context.telemetry.metrics.store.pending_events.for_worker(),
         };
         Self { inner: Mutex::new(inner), lagging: Notify::new() }
@@ -92,31 +97,37 @@ impl Watching {
 
     /// The outbox for a new stream.
     pub(crate) fn open(&self) -> Arc<Outbox> {
-        let Inner { streams, pending_events, .. } = &mut *self.inner.lock();
+        let Inner { outboxes, pending_events, .. } = &mut *self.inner.lock();
         let outbox = Arc::new(Outbox::new(Arc::clone(pending_events)));
-        if streams.len() == streams.capacity() {
-            streams.retain(|stream| stream.strong_count() > 0);
+        if outboxes.len() == outboxes.capacity() {
+            outboxes.retain(|outbox| outbox.strong_count() > 0);
         }
-        streams.push(Arc::downgrade(&outbox));
+        outboxes.push(Arc::downgrade(&outbox));
         outbox
     }
 
     /// Ends all streams with an error, because the member stops. Clients then continue at another
     /// member.
     pub fn end(&self) {
-        let streams = std::mem::take(&mut self.inner.lock().streams);
-        for stream in streams.iter().filter_map(Weak::upgrade) {
-            stream.end(Some(status::STOPPED.into()));
+        let outboxes = std::mem::take(&mut self.inner.lock().outboxes);
+        for outbox in outboxes.iter().filter_map(Weak::upgrade) {
+            outbox.end(Some(status::STOPPED.into()));
         }
+    }
+
+    /// The revision up to which the events of all writes have been passed to the watchers.
+    pub(crate) fn revision(&self) -> i64 {
+        self.inner.lock().hub.revision()
     }
 
     /// Starts a watcher. The response to its creation must already be in the outbox: clients expect
     /// it before the first event.
     pub(crate) fn start(&self, outbox: &Arc<Outbox>, request: Request) -> WatcherId {
         let mut inner = self.inner.lock();
-        let Inner { hub, outboxes, pacing, .. } = &mut *inner;
+        let Inner { hub, streams, pacing, .. } = &mut *inner;
         let id = hub.watch(outbox.id(), request.spec, request.start, request.caller);
-        outboxes.entry(outbox.id()).or_insert_with(|| (Arc::clone(outbox), 0)).1 += 1;
+        let new = || Stream { outbox: Arc::clone(outbox), watchers: 0, has_overflowed: false };
+        streams.entry(outbox.id()).or_insert_with(new).watchers += 1;
         if request.start <= hub.revision() {
             pacing.resumed(outbox.id(), hub.is_scanning());
         }
@@ -127,6 +138,8 @@ impl Watching {
             fragments: request.fragments,
             progress_notify: request.progress_notify,
             got_events: false,
+            revision: outbox.revision(),
+            gathered: None,
         };
         inner.owners.insert(id, owner);
         if inner.hub.take_fallen_behind() {
@@ -163,7 +176,7 @@ impl Watching {
     pub fn deliver(&self, batch: &EventBatch) {
         let mut inner = self.inner.lock();
         let deliveries = inner.hub.live_deliveries(batch);
-        inner.deliver(deliveries.into_iter());
+        inner.deliver(Origin::Live, deliveries.into_iter());
         inner.answer_progress();
         if inner.hub.take_fallen_behind() {
             self.lagging.notify_one();
@@ -185,8 +198,8 @@ impl Watching {
                 outbox.end(Some(Status::unavailable(status::auth(error).text)));
                 continue;
             }
-            outbox.push(revoked_notice(&inner.context, &outbox, watch_id, error));
-            if !inner.outboxes.contains_key(&outbox.id()) {
+            outbox.push(revoked_notice(inner.now(), &outbox, watch_id, error));
+            if !inner.streams.contains_key(&outbox.id()) {
                 outbox.end(Some(status::auth(error).into()));
             }
         }
@@ -247,14 +260,23 @@ impl Watching {
 }
 
 impl Inner {
+    fn now(&self) -> Moment<'_> {
+        Moment { context: &self.context, newest: self.hub.revision() }
+    }
+
+    fn owner(&mut self, id: WatcherId) -> Option<(&mut Owner, Moment<'_>)> {
+        let now = Moment { context: &self.context, newest: self.hub.revision() };
+        Some((self.owners.get_mut(&id)?, now))
+    }
+
     fn remove(&mut self, id: WatcherId) -> Option<Owner> {
         let owner = self.owners.remove(&id)?;
-        self.gathered.remove(&id);
+        self.gathering.remove(&id);
         let stream = owner.outbox.id();
-        if let Some((_, count @ 2..)) = self.outboxes.get_mut(&stream) {
-            *count -= 1;
+        if let Some(Stream { watchers: watchers @ 2.., .. }) = self.streams.get_mut(&stream) {
+            *watchers -= 1;
         } else {
-            self.outboxes.remove(&stream);
+            self.streams.remove(&stream);
             self.pacing.forget(stream);
         }
         Some(owner)
@@ -263,22 +285,24 @@ impl Inner {
     fn pass(&mut self) -> Result<bool, Fault> {
         self.pacing.before_pass(Instant::now());
         let sends_more = self.send_long()?;
-        let Self { context, hub, outboxes, pacing, .. } = self;
-        let has_space = |stream| outboxes.get(&stream).is_some_and(|(it, _)| it.has_space());
+        let Self { context, hub, streams, pacing, .. } = self;
+        let has_space = |stream| streams.get(&stream).is_some_and(|it| it.outbox.has_space());
         let ready = |stream| has_space(stream) && !pacing.holds(stream);
         let began = Instant::now();
         let caught = hub.catch_up(&context.replica.reader, &ready)?;
         let skipping = began.elapsed().mul_f64(caught.skipping_share());
         pacing.after_pass(skipping, hub.is_scanning(), Instant::now());
         for (id, compacted) in &caught.compacted {
-            let gathered = self.gathered.remove(id);
-            let Some(owner) = self.remove(*id) else { continue };
-            if let Some(events) = gathered {
-                owner.send_gathered(&self.context, owner.outbox.revision(), events);
-            }
+            let Some(mut owner) = self.remove(*id) else { continue };
+            owner.send_gathered(self.now(), 0);
             owner.outbox.push(compacted_notice(&self.context, owner.watch_id, *compacted));
         }
-        self.deliver(caught.deliveries());
+        self.deliver(Origin::Pass, caught.deliveries());
+        caught.live.iter().for_each(|id| self.send_gathered_if_due(*id));
+        if self.gathering_checked.elapsed() >= GATHERED_CHECK_INTERVAL {
+            self.gathering_checked = Instant::now();
+            self.gathering.clone().into_iter().for_each(|id| self.send_gathered_if_due(id));
+        }
         self.answer_progress();
         self.measuring.extend(caught.long.map(Measuring::new));
         Ok(sends_more || caught.again)
@@ -311,27 +335,30 @@ impl Inner {
         let (revision, mut in_parts) = (measuring.revision(), HashSet::new());
         for Measured { watchers, spec, len, count, events } in measuring.finish() {
             for id in watchers {
-                let Some(owner) = self.owners.get_mut(&id) else { continue };
+                let Some((owner, now)) = self.owner(id) else { continue };
                 owner.got_events = true;
-                self.context.telemetry.metrics.events.inc_by(count);
+                owner.send_gathered(now, revision - 1);
+                now.context.telemetry.metrics.events.inc_by(count);
                 if owner.fragments {
                     self.fragments.push_back(Fragments::new(id, &events, spec.clone(), len));
                     in_parts.insert(id);
                 } else {
-                    let response = owner.response(&self.context, revision, false, Bytes::new());
+                    let response = owner.response(now, revision, false, Bytes::new());
                     let count = usize::try_from(count).unwrap_or_default();
                     owner.outbox.push_events(long::whole(response, &events, &spec, len), count);
                 }
             }
         }
-        let done = measuring.watchers.iter().filter(|id| !in_parts.contains(*id));
-        done.for_each(|id| self.hub.passed(*id, revision));
+        for id in measuring.watchers.iter().filter(|id| !in_parts.contains(*id)) {
+            self.hub.passed(*id, revision);
+            self.send_gathered_if_due(*id);
+        }
     }
 
     /// Sends the next fragment. Returns `false` if the outbox is full.
     fn send_fragment(&mut self, mut fragments: Fragments) -> Result<bool, Fault> {
         let (watcher, revision) = (fragments.watcher, fragments.revision());
-        let Some(owner) = self.owners.get(&watcher) else { return Ok(true) };
+        let Some((owner, now)) = self.owner(watcher) else { return Ok(true) };
         if !owner.outbox.has_space() {
             self.fragments.push_back(fragments);
             return Ok(false);
@@ -342,7 +369,7 @@ impl Inner {
         };
         let has_more = fragments.has_more();
         if !events.is_empty() {
-            let response = owner.response(&self.context, revision, has_more, events);
+            let response = owner.response(now, revision, has_more, events);
             owner.outbox.push_events(response, count);
         }
         match has_more {
@@ -362,96 +389,31 @@ impl Inner {
         }
     }
 
-    fn deliver<'e>(&mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
-        for delivery in deliveries {
-            let Some(first) = delivery.events.first().map(|event| event.at.main) else { continue };
-            let has_space = |id| self.owners.get(id).is_some_and(|it| it.outbox.has_space());
-            let is_taken = delivery.watchers.iter().any(has_space);
-            let chunks = if is_taken { self.encode(&delivery) } else { Vec::new() };
-            for id in delivery.watchers {
-                let left = self.send_chunks(id, &chunks, delivery.revision);
-                if !is_taken || left.is_some() {
-                    self.hub.lag(id, left.unwrap_or(first));
-                }
-            }
+    fn deliver<'e>(&mut self, origin: Origin, deliveries: impl Iterator<Item = Delivery<'e>>) {
+        let Self { context, hub, owners, streams, gathering, .. } = self;
+        let now = Moment { context, newest: hub.revision() };
+        Round { now, hub, owners, streams, gathering, origin }.send(deliveries);
+    }
+
+    fn send_gathered_if_due(&mut self, id: WatcherId) {
+        if self.gathering.contains(&id)
+            && let Some(reached) = self.hub.reached(id)
+            && let Some((owner, now)) = self.owner(id)
+            && (owner.gathered.is_none() || owner.is_gathered_due(now, reached))
+        {
+            owner.send_gathered(now, reached);
+            self.gathering.remove(&id);
         }
-        self.send_gathered();
-    }
-
-    /// Sends chunks while the stream has space. With all of them the watcher has everything up to
-    /// `revision`. Returns the first revision that was not sent, if there is one.
-    fn send_chunks(&mut self, id: WatcherId, chunks: &[Chunk], revision: i64) -> Option<i64> {
-        let Self { context, owners, outboxes, gathered, .. } = self;
-        let owner = owners.get_mut(&id)?;
-        owner.got_events = true;
-        for (number, chunk) in chunks.iter().enumerate() {
-            if !owner.outbox.has_space() {
-                return Some(chunk.first);
-            }
-            context.telemetry.metrics.events.inc_by(chunk.ends.len() as u64);
-            let revision = if number + 1 < chunks.len() { chunk.last } else { revision };
-            let is_alone =
-                || outboxes.get(&owner.outbox.id()).is_some_and(|(_, count)| *count == 1);
-            let is_early = revision < owner.outbox.revision() && !owner.fragments && is_alone();
-            let Some(mut events) =
-                gathered.remove(&id).or_else(|| is_early.then(Gathered::default))
-            else {
-                owner.send(context, revision, chunk);
-                continue;
-            };
-            if !events.has_space_for(chunk) {
-                owner.send_gathered(context, chunk.first - 1, std::mem::take(&mut events));
-            }
-            events.add(chunk);
-            if is_early && owner.outbox.has_space_after(events.bytes()) {
-                gathered.insert(id, events);
-            } else {
-                owner.send_gathered(context, revision, events);
-            }
-        }
-        None
-    }
-
-    /// Sends the gathered events of watchers that have reached the revision of their stream, or
-    /// that get a long revision next.
-    fn send_gathered(&mut self) {
-        let Self { context, hub, owners, gathered, .. } = self;
-        gathered.retain(|id, events| {
-            let Some(owner) = owners.get(id) else { return false };
-            let reached = hub.reached(*id).unwrap_or(owner.outbox.revision());
-            let is_early = reached < owner.outbox.revision();
-            if !is_early {
-                owner.send_gathered(context, reached, std::mem::take(events));
-            }
-            is_early
-        });
-    }
-
-    fn encode(&self, delivery: &Delivery<'_>) -> Vec<Chunk> {
-        let with_values = self.with_previous_values(delivery);
-        let events = with_values.as_ref().map(|events| events.iter().collect());
-        let events: &Vec<&Event> = events.as_ref().unwrap_or(&delivery.events);
-        encode::chunks(events, delivery.spec.prev_kv)
-    }
-
-    /// The events with their previous values, if the watchers want these values and the store keeps
-    /// one of them apart from its row. Otherwise `None`.
-    fn with_previous_values(&self, delivery: &Delivery<'_>) -> Option<Vec<Event>> {
-        let lies_apart = |event: &&Event| {
-            event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())
-        };
-        let needs_them = delivery.spec.prev_kv && delivery.events.iter().any(lies_apart);
-        needs_them.then(|| self.context.replica.reader.with_previous_values(&delivery.events))
     }
 
     /// Sends the progress notifications that are due. One waits while the hub is behind a header
     /// that its stream has sent.
     fn answer_progress(&mut self) {
-        let Self { context, hub, owners, outboxes, progress_requests, notifications, .. } = self;
+        let Self { context, hub, owners, streams, progress_requests, notifications, .. } = self;
         let revision = hub.revision();
         progress_requests.retain(|(outbox, target)| {
             let waits = revision < outbox.revision().max(*target);
-            let count = outboxes.get(&outbox.id()).map(|(_, count)| *count);
+            let count = streams.get(&outbox.id()).map(|stream| stream.watchers);
             if !waits && outbox.has_space() && count == Some(hub.live_count(outbox.id())) {
                 send_progress(context, outbox, -1, revision);
             }
@@ -491,14 +453,13 @@ fn compacted_notice(context: &Context, watch_id: i64, compacted: i64) -> Encoded
 }
 
 fn revoked_notice(
-    context: &Context,
+    now: Moment<'_>,
     outbox: &Outbox,
     watch_id: i64,
     error: AuthError,
 ) -> EncodedResponse {
-    let revision = outbox.header_revision(context.replica.status.visible_revision());
     EncodedResponse::of(&pb::WatchResponse {
-        header: Some(header::at(context, revision)),
+        header: Some(header::at(now.context, outbox.header_revision(now.newest))),
         watch_id,
         canceled: true,
         cancel_reason: status::cancel_reason(status::auth(error)),

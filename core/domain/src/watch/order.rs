@@ -1,0 +1,125 @@
+//! The order in which the watchers of one stream get their events.
+//!
+//! The header of a response contains the revision of its events, and the headers of a stream never
+//! decrease. Both hold only if all watchers get one revision before any of them gets the next.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::Range;
+
+use crate::effects::Event;
+
+/// About the bytes of a response's header, or of the fields around an event.
+pub const OVERHEAD_BYTES: usize = 64;
+
+/// The events that a watcher needs next, in order.
+#[derive(Debug, Clone, Copy)]
+pub struct Pending<'e> {
+    pub events: &'e [&'e Event],
+    pub prev_kv: bool,
+}
+
+impl Pending<'_> {
+    /// Takes whole revisions from the index `from` on, up to the revision `until`, while `space`
+    /// is not used up. Returns the index after them.
+    pub fn take(&self, from: usize, until: i64, space: &mut usize) -> usize {
+        let mut current = None;
+        for (index, event) in self.events.iter().enumerate().skip(from) {
+            let is_new = current.replace(event.at.main) != Some(event.at.main);
+            if is_new && (*space == 0 || event.at.main > until) {
+                return index;
+            }
+            *space = space.saturating_sub(self.bytes(event));
+        }
+        self.events.len()
+    }
+
+    /// Includes a previous value that has not been read from the store yet.
+    fn bytes(&self, event: &Event) -> usize {
+        let written = event.version.as_ref().map_or(0, |version| version.fields.len());
+        let previous = event.previous.as_ref().filter(|_| self.prev_kv);
+        let previous = previous.map_or(0, |version| event.key.len() + version.whole_len());
+        OVERHEAD_BYTES + event.key.len() + written + previous
+    }
+
+    fn revision_at(&self, index: usize) -> Option<i64> {
+        self.events.get(index).map(|event| event.at.main)
+    }
+}
+
+/// Whole revisions that one watcher gets without another watcher's response in between.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Run {
+    /// An index into the watchers.
+    pub watcher: usize,
+    /// Indexes into its events.
+    pub events: Range<usize>,
+}
+
+/// Orders the events of `watchers` by revision, and stops when `space` is used up.
+pub fn interleave(watchers: &[Pending<'_>], space: &mut usize) -> Vec<Run> {
+    let head = |watcher: usize, index| {
+        Some(Reverse((watchers.get(watcher)?.revision_at(index)?, watcher, index)))
+    };
+    let mut heads: BinaryHeap<_> = (0..watchers.len()).filter_map(|it| head(it, 0)).collect();
+    let mut runs = Vec::new();
+    while *space > 0
+        && let Some(Reverse((_, watcher, from))) = heads.pop()
+        && let Some(pending) = watchers.get(watcher)
+    {
+        let until = heads.peek().map_or(i64::MAX, |Reverse((revision, ..))| *revision);
+        let end = pending.take(from, until, space);
+        runs.push(Run { watcher, events: from..end });
+        heads.extend(head(watcher, end));
+    }
+    runs
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Revision;
+
+    fn deletes(mut revisions: Vec<i64>) -> Vec<Event> {
+        revisions.sort_unstable();
+        let delete = |main| Event {
+            at: Revision::start_of(main),
+            key: "k".into(),
+            version: None,
+            previous: None,
+        };
+        revisions.into_iter().map(delete).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn revisions_are_whole_and_in_order_and_none_is_passed_over(
+            revisions in vec(vec(1i64..12, 0..10), 0..6),
+            allowed in 0usize..3000,
+        ) {
+            let events: Vec<_> = revisions.into_iter().map(deletes).collect();
+            let events: Vec<Vec<_>> = events.iter().map(|it| it.iter().collect()).collect();
+            let watchers: Vec<_> =
+                events.iter().map(|events| Pending { events, prev_kv: false }).collect();
+            let mut space = allowed;
+            let mut taken = vec![0; watchers.len()];
+            let mut sent = Vec::new();
+            for Run { watcher, events: run } in interleave(&watchers, &mut space) {
+                prop_assert_eq!(run.start, std::mem::replace(&mut taken[watcher], run.end));
+                sent.extend(events[watcher][run.clone()].iter().map(|it| it.at.main));
+                prop_assert_ne!(watchers[watcher].revision_at(run.end), sent.last().copied());
+            }
+            prop_assert!(sent.is_sorted());
+            let left = watchers.iter().zip(&taken).filter_map(|(it, end)| it.revision_at(*end));
+            if let Some(oldest) = left.min() {
+                prop_assert_eq!(space, 0);
+                prop_assert!(sent.last().is_none_or(|newest| *newest <= oldest));
+            }
+            let before_last = sent.iter().filter(|it| Some(*it) != sent.last()).count();
+            prop_assert!(before_last * (OVERHEAD_BYTES + 1) <= allowed);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Encoded events that the responses of several watchers share.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+/// Where an event ends in the encoded bytes, and its revision.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Boundary {
+    pub end: usize,
+    pub revision: i64,
+}
+
+#[derive(Debug)]
+struct Encoded {
+    bytes: Bytes,
+    boundaries: Vec<Boundary>,
+}
+
+/// Consecutive events. Cloning and splitting a chunk copies none of them.
+#[derive(Debug, Clone)]
+pub(super) struct Chunk {
+    encoded: Arc<Encoded>,
+    events: Range<usize>,
+}
+
+impl Chunk {
+    pub(super) fn new(bytes: Bytes, boundaries: Vec<Boundary>) -> Self {
+        Self { events: 0..boundaries.len(), encoded: Arc::new(Encoded { bytes, boundaries }) }
+    }
+
+    /// The number of events.
+    pub(super) fn count(&self) -> usize {
+        self.events.len()
+    }
+
+    /// The number of bytes.
+    pub(super) fn len(&self) -> usize {
+        self.offset(self.events.end) - self.offset(self.events.start)
+    }
+
+    pub(super) fn bytes(&self) -> Bytes {
+        self.encoded.bytes.slice(self.offset(self.events.start)..self.offset(self.events.end))
+    }
+
+    pub(super) fn first_revision(&self) -> Option<i64> {
+        self.boundaries().first().map(|it| it.revision)
+    }
+
+    pub(super) fn last_revision(&self) -> Option<i64> {
+        self.boundaries().last().map(|it| it.revision)
+    }
+
+    /// The boundaries that the events have in a buffer to which they are added at `offset`.
+    pub(super) fn boundaries_at(&self, offset: usize) -> impl Iterator<Item = Boundary> {
+        let start = self.offset(self.events.start);
+        self.boundaries().iter().map(move |it| Boundary { end: it.end - start + offset, ..*it })
+    }
+
+    /// The events with these indexes.
+    pub(super) fn slice(&self, events: Range<usize>) -> Self {
+        let at = |index| self.events.end.min(self.events.start + index);
+        Self { encoded: Arc::clone(&self.encoded), events: at(events.start)..at(events.end) }
+    }
+
+    /// Removes the events of the first revision, and returns them with that revision.
+    pub(super) fn take_revision(&mut self) -> Option<(i64, Self)> {
+        let revision = self.first_revision()?;
+        let count = self.boundaries().iter().take_while(|it| it.revision == revision).count();
+        Some((revision, self.take(count)))
+    }
+
+    /// Removes the whole revisions that fit into `bytes`. Returns `None` if the first does not fit.
+    pub(super) fn take_revisions(&mut self, bytes: usize) -> Option<Self> {
+        let boundaries = self.boundaries();
+        let count = match boundaries.get(self.fitting(bytes)) {
+            Some(cut) => boundaries.partition_point(|it| it.revision < cut.revision),
+            None => boundaries.len(),
+        };
+        (count > 0).then(|| self.take(count))
+    }
+
+    /// Removes the events that fit into `bytes`, but at least one.
+    pub(super) fn take_events(&mut self, bytes: usize) -> Option<Self> {
+        (self.count() > 0).then(|| self.take(self.fitting(bytes).max(1)))
+    }
+
+    fn take(&mut self, count: usize) -> Self {
+        let taken = self.slice(0..count);
+        self.events.start = taken.events.end;
+        taken
+    }
+
+    fn fitting(&self, bytes: usize) -> usize {
+        let start = self.offset(self.events.start);
+        self.boundaries().partition_point(|it| it.end - start <= bytes)
+    }
+
+    fn boundaries(&self) -> &[Boundary] {
+        self.encoded.boundaries.get(self.events.clone()).unwrap_or_default()
+    }
+
+    /// Where the event with this index in the shared bytes begins.
+    fn offset(&self, index: usize) -> usize {
+        let before = index.checked_sub(1).and_then(|it| self.encoded.boundaries.get(it));
+        before.map_or(0, |it| it.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Events of two bytes: `aa` at revision 1, `bb` and `cc` at 2, and `dd` at 5.
+    fn chunk() -> Chunk {
+        let boundaries = [(2, 1), (4, 2), (6, 2), (8, 5)];
+        let boundaries = boundaries.map(|(end, revision)| Boundary { end, revision });
+        Chunk::new("aabbccdd".into(), boundaries.into())
+    }
+
+    #[test]
+    fn revisions_are_taken_whole() {
+        let mut rest = chunk();
+        assert_eq!(rest.take_revisions(5).unwrap().bytes(), "aa");
+        assert!(rest.take_revisions(3).is_none());
+        let (revision, events) = rest.take_revision().unwrap();
+        assert_eq!((revision, events.bytes()), (2, "bbcc".into()));
+        assert_eq!(rest.boundaries_at(10).map(|it| it.end).collect::<Vec<_>>(), [12]);
+        assert_eq!(rest.take_revisions(2).unwrap().bytes(), "dd");
+        assert!(rest.take_revision().is_none() && rest.take_revisions(9).is_none());
+    }
+
+    #[test]
+    fn a_fragment_contains_at_least_one_event() {
+        for (bytes, expected) in [(1, vec!["bb", "cc", "dd"]), (5, vec!["bbcc", "dd"])] {
+            let mut rest = chunk().slice(1..4);
+            let fragments = std::iter::from_fn(|| rest.take_events(bytes)).map(|it| it.bytes());
+            assert_eq!(fragments.collect::<Vec<_>>(), expected);
+        }
+    }
+}

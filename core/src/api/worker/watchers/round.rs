@@ -1,0 +1,188 @@
+//! Puts the events of one batch of writes, or of one pass, into the outboxes of their streams.
+//!
+//! A stream takes events in the order of their revisions until it is full, and its watchers lag
+//! from there. Only the events that a stream takes are encoded.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use metastore_domain::Event;
+use metastore_domain::watch::{Pending, Run, StreamId, WatcherId, interleave};
+
+use super::chunk::Chunk;
+use super::encode;
+use super::outbox::{self, Outbox};
+use super::owner::{Moment, Owner};
+use crate::api::worker::context::Context;
+use crate::replica::read::watch_hub::{Delivery, WatchHub};
+
+/// A pass joins the revisions of a watcher if it has found more than this many, so that a slow
+/// client can catch up. etcd also queues 128 responses before it joins any.
+const SEPARATE_REVISIONS_MAX: usize = 128;
+
+/// A stream that has watchers.
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub outbox: Arc<Outbox>,
+    pub watchers: usize,
+    /// A watcher that was up to date lags because the outbox was full. While it can still get each
+    /// revision in its own response, the stream's other watchers must not overtake it.
+    pub has_overflowed: bool,
+}
+
+/// Where the events come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Live,
+    Pass,
+}
+
+pub(super) struct Round<'r> {
+    pub now: Moment<'r>,
+    pub hub: &'r mut WatchHub,
+    pub owners: &'r mut BTreeMap<WatcherId, Owner>,
+    pub streams: &'r mut HashMap<StreamId, Stream>,
+    pub gathering: &'r mut BTreeSet<WatcherId>,
+    pub origin: Origin,
+}
+
+/// A delivery, and as many of its first events encoded as a stream has taken so far.
+struct Offer<'e> {
+    delivery: Delivery<'e>,
+    encoded: RefCell<Option<Chunk>>,
+}
+
+/// A watcher that has events in this round.
+struct Recipient<'r> {
+    stream: StreamId,
+    is_joined: bool,
+    id: WatcherId,
+    offer: &'r Offer<'r>,
+}
+
+impl Round<'_> {
+    pub(super) fn send<'e>(mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
+        let offers: Vec<_> =
+            deliveries.map(|delivery| Offer { delivery, encoded: None.into() }).collect();
+        let mut recipients = Vec::new();
+        for offer in &offers {
+            let Some(first) = offer.revision_at(0) else { continue };
+            let is_backlog = self.origin == Origin::Pass && offer.has_many_revisions();
+            for id in offer.delivery.watchers.iter().copied() {
+                let Some(owner) = self.owners.get(&id) else { continue };
+                let is_late = owner.gathered.is_some() || first < owner.lowest_header(self.now);
+                let is_joined = is_backlog || is_late;
+                recipients.push(Recipient { stream: owner.outbox.id(), is_joined, id, offer });
+            }
+        }
+        // The sort is stable, so of the joined watchers the one with the oldest event stays first.
+        recipients.sort_by_key(|it| (it.stream, it.is_joined));
+        for of_stream in recipients.chunk_by(|one, next| one.stream == next.stream) {
+            let Some(stream) = of_stream.first().map(|it| it.stream) else { continue };
+            let (each, joined) = of_stream.split_at(of_stream.partition_point(|it| !it.is_joined));
+            let mut space = self.space(stream);
+            // Joined revisions come last, because their header is the newest of the round.
+            self.send_each(stream, each, &mut space);
+            joined.iter().for_each(|recipient| self.send_joined(recipient, &mut space));
+        }
+    }
+
+    /// The bytes that the stream takes in this round. The last revision may exceed them.
+    fn space(&mut self, id: StreamId) -> usize {
+        let Some(stream) = self.streams.get_mut(&id) else { return 0 };
+        if self.origin == Origin::Live && stream.has_overflowed {
+            if self.hub.lags_from(id, stream.outbox.revision()) {
+                return 0;
+            }
+            stream.has_overflowed = false;
+        }
+        if stream.outbox.has_space() { outbox::BYTES_MAX } else { 0 }
+    }
+
+    fn send_each(&mut self, stream: StreamId, recipients: &[Recipient<'_>], space: &mut usize) {
+        let now = self.now;
+        let pending: Vec<_> = recipients.iter().map(|it| it.offer.pending()).collect();
+        let runs = interleave(&pending, space);
+        let mut taken = vec![0; recipients.len()];
+        for run in &runs {
+            taken.get_mut(run.watcher).into_iter().for_each(|it| *it = run.events.end);
+        }
+        for Run { watcher, events } in runs {
+            if let Some((recipient, count)) = recipients.get(watcher).zip(taken.get(watcher))
+                && let Some(owner) = self.owners.get_mut(&recipient.id)
+            {
+                owner.got_events = true;
+                owner.send_each(now, recipient.offer.first(now.context, *count).slice(events));
+            }
+        }
+        for (recipient, count) in recipients.iter().zip(taken) {
+            if self.finish(recipient, count).is_some()
+                && let Some(stream) = self.streams.get_mut(&stream)
+            {
+                stream.has_overflowed = true;
+            }
+        }
+    }
+
+    fn send_joined(&mut self, recipient: &Recipient<'_>, space: &mut usize) {
+        let Recipient { stream, id, offer, .. } = *recipient;
+        let count = offer.pending().take(0, i64::MAX, space);
+        let reached = self.finish(recipient, count).map_or(offer.delivery.revision, |it| it - 1);
+        let now = self.now;
+        let Some(owner) = self.owners.get_mut(&id).filter(|_| count > 0) else { return };
+        let is_alone = self.streams.get(&stream).is_some_and(|it| it.watchers == 1);
+        owner.got_events = true;
+        owner.send_joined(now, offer.first(now.context, count), reached, is_alone);
+        if owner.is_gathered_due(now, reached) {
+            owner.send_gathered(now, reached);
+        } else if owner.gathered.is_some() {
+            self.gathering.insert(id);
+        }
+    }
+
+    /// Records that the watcher has taken `count` events. If others remain, it lags, and this
+    /// returns the revision that it needs next.
+    fn finish(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
+        self.now.context.telemetry.metrics.events.inc_by(count as u64);
+        let next = recipient.offer.revision_at(count)?;
+        self.hub.lag(recipient.id, next);
+        Some(next)
+    }
+}
+
+impl Offer<'_> {
+    fn pending(&self) -> Pending<'_> {
+        Pending { events: &self.delivery.events, prev_kv: self.delivery.spec.prev_kv }
+    }
+
+    fn revision_at(&self, index: usize) -> Option<i64> {
+        self.delivery.events.get(index).map(|event| event.at.main)
+    }
+
+    fn has_many_revisions(&self) -> bool {
+        let mut revisions = self.delivery.events.chunk_by(|one, next| one.at.main == next.at.main);
+        revisions.nth(SEPARATE_REVISIONS_MAX).is_some()
+    }
+
+    /// The first `count` events, encoded.
+    fn first(&self, context: &Context, count: usize) -> Chunk {
+        let mut encoded = self.encoded.borrow_mut();
+        encoded.take_if(|chunk| chunk.count() < count);
+        let events = self.delivery.events.get(..count).unwrap_or_default();
+        let prev_kv = self.delivery.spec.prev_kv;
+        encoded.get_or_insert_with(|| with_values(context, events, prev_kv)).slice(0..count)
+    }
+}
+
+/// Encodes events. Previous values that the store keeps apart from their rows are read first.
+fn with_values(context: &Context, events: &[&Event], prev_kv: bool) -> Chunk {
+    let lies_apart = |event: &&Event| {
+        event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())
+    };
+    if !(prev_kv && events.iter().any(lies_apart)) {
+        return encode::chunk(events, prev_kv);
+    }
+    let whole = context.replica.reader.with_previous_values(events);
+    encode::chunk(&whole.iter().collect::<Vec<_>>(), prev_kv)
+}

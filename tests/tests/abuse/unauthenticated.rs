@@ -100,7 +100,8 @@ impl Load {
     /// A tenth of what takes more than [`COST_MAX`] without a budget. Core may refuse any of it.
     async fn send(self, from: Ipv4Addr, address: &str) -> Held {
         let long = "m".repeat(200_000);
-        let wrong = |number: usize| login(&format!("u{}", number % 8), "wrong").encode_to_vec();
+        let wrong =
+            |number: usize| login(&format!("u{}", number % 8), &number.to_string()).encode_to_vec();
         let sending = async {
             match self {
                 Self::EmptyStreams => {

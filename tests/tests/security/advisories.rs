@@ -134,7 +134,8 @@ async fn cve_2020_15115_a_guesser_is_slowed_and_locks_no_other_address_out() {
         let guesser = server.dial.with_source(2).caller();
         guessers.spawn(async move {
             let mut judged = 0;
-            while let Ok(answer) = timeout_at(end, guesser.try_login("root", "guess")).await {
+            let guess = || rand::random::<u64>().to_string();
+            while let Ok(answer) = timeout_at(end, guesser.try_login("root", &guess())).await {
                 judged += usize::from(answer.unwrap_err().message().contains("invalid user ID"));
             }
             judged

@@ -4,6 +4,9 @@
 //! and only then is looked up among the recent right logins. If it is not there, it counts as a
 //! failure until its hash proves it right. So neither parallel guesses nor cancelled ones get round
 //! the throttle, and equal right logins cost one hash together.
+//!
+//! A wrong password that an address repeats is no new guess. It is refused at once, without being
+//! counted or taking a turn, so a client with an outdated password delays nobody.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -30,7 +33,8 @@ const FOREIGN_COST_MAX: u32 = 16;
 const DELAY_MAX: Duration = Duration::from_secs(3);
 /// How many logins of one user from one address may wait for their turn.
 const WAITING_MAX: usize = 4096;
-/// At least this many of the latest right logins are remembered, and at most twice as many.
+/// At least this many of the latest right logins are remembered, and at most twice as many. The
+/// same applies to wrong ones.
 const REMEMBERED: usize = 8192;
 
 /// An attempt to log in. It has no `Debug`, because it has a password.
@@ -68,7 +72,10 @@ pub struct Passwords {
     hashers: Hashers,
     turns: Turns,
     throttle: Mutex<Throttle>,
-    right_logins: Arc<Mutex<RightLogins>>,
+    right_logins: Arc<Mutex<RecentLogins>>,
+    /// Their digests include the address. Otherwise a quick refusal would tell a guesser that
+    /// another client has tried this password.
+    wrong_logins: Arc<Mutex<RecentLogins>>,
 }
 
 impl fmt::Debug for Passwords {
@@ -94,6 +101,7 @@ impl Passwords {
             turns: Turns::default(),
             throttle: Mutex::default(),
             right_logins: Arc::default(),
+            wrong_logins: Arc::default(),
         }
     }
 
@@ -122,9 +130,17 @@ impl Passwords {
             _ => (String::new(), Bytes::new()),
         };
         let digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
+        let attempt = self.digest(&[&digest.to_le_bytes(), address.to_string().as_bytes()]);
+        let is_repeated = || self.wrong_logins.lock().touch(attempt);
+        if is_repeated() {
+            return Ok(false);
+        }
         let place = self.turns.enter(caller)?;
         let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
         let origin = loop {
+            if is_repeated() {
+                return Ok(false);
+            }
             let now = Instant::now();
             match self.step(caller, digest, now) {
                 Step::Wait(delay) if now + delay > deadline => {
@@ -135,13 +151,18 @@ impl Passwords {
                 Step::Hash(origin) => break origin,
             }
         };
-        let (cost, right_logins) = (self.cost, Arc::clone(&self.right_logins));
+        let cost = self.cost;
+        let right_logins = Arc::clone(&self.right_logins);
+        let wrong_logins = Arc::clone(&self.wrong_logins);
         // The thread remembers the login, so a client that gave up finds it at its next attempt.
         let work = move || {
-            is_match(&password, &hash, cost).then(|| {
+            if is_match(&password, &hash, cost) {
                 right_logins.lock().insert(digest);
-                hash.clone()
-            })
+                Some(hash)
+            } else {
+                wrong_logins.lock().insert(attempt);
+                None
+            }
         };
         let is_right = self.hashers.run(Source::Login(origin), work).await?.is_some();
         if is_right {
@@ -195,15 +216,15 @@ fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
     is_right
 }
 
-/// The digests of recent right logins. The stored hash is a part of each, so a new password makes
+/// The digests of recent logins. The stored hash is a part of each, so a new password makes
 /// the old digest useless.
 #[derive(Default)]
-struct RightLogins {
+struct RecentLogins {
     newer: HashSet<u128>,
     older: HashSet<u128>,
 }
 
-impl RightLogins {
+impl RecentLogins {
     fn insert(&mut self, digest: u128) {
         if self.newer.len() >= REMEMBERED {
             self.older = std::mem::take(&mut self.newer);

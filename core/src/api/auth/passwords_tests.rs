@@ -96,11 +96,33 @@ async fn a_remembered_login_waits_for_the_throttle_but_not_at_another_address() 
 }
 
 #[tokio::test]
+async fn a_repeated_wrong_password_counts_once_for_each_address_and_stored_hash() {
+    let (passwords, hash) = with_hash("new").await;
+    let outcomes = join_all((0..100).map(|_| passwords.verify(login("old", &hash)))).await;
+    assert_eq!(outcomes, vec![Ok(false); 100]);
+    assert!(passwords.throttle.lock().delay(caller(&passwords), Instant::now()).is_zero());
+    assert_eq!(passwords.verify(login("old", &hash)).now_or_never(), Some(Ok(false)));
+
+    let elsewhere = Caller { address: IpAddr::from([192, 0, 2, 2]), ..caller(&passwords) };
+    for _ in 0..1000 {
+        passwords.throttle.lock().charge(elsewhere, Instant::now());
+    }
+    let refused = passwords.verify(Login { address: elsewhere.address, ..login("old", &hash) });
+    assert!(matches!(refused.await, Err(PasswordError::TooMany(_))));
+
+    let reverted = passwords.hash("old".into()).await.unwrap();
+    assert_eq!(passwords.verify(login("old", &reverted)).await, Ok(true));
+}
+
+#[tokio::test]
 async fn a_cancelled_guess_counts_as_a_failure() {
     let (passwords, hash) = with_hash("right").await;
     let began = Instant::now();
-    for _ in 0..FREE_FAILURES {
-        assert_ne!(passwords.verify(login("wrong", &hash)).now_or_never(), Some(Ok(true)));
+    for guess in 0..FREE_FAILURES {
+        assert_ne!(
+            passwords.verify(login(&guess.to_string(), &hash)).now_or_never(),
+            Some(Ok(true))
+        );
     }
     assert!(passwords.throttle.lock().delay(caller(&passwords), began) >= INTERVAL);
     assert!(passwords.turns.0.lock().is_empty());
@@ -108,7 +130,7 @@ async fn a_cancelled_guess_counts_as_a_failure() {
 
 #[test]
 fn the_remembered_logins_are_bounded_and_keep_those_in_use() {
-    let mut logins = RightLogins::default();
+    let mut logins = RecentLogins::default();
     logins.insert(0);
     for digest in 1..5 * REMEMBERED as u128 {
         logins.insert(digest);

@@ -2,9 +2,11 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::process::Command;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::gateway::Gateway;
 use metastore_tests::member::free_port;
 use metastore_tests::skip::skip;
@@ -40,6 +42,35 @@ async fn an_unknown_user_costs_a_hash_and_a_repeated_login_none() {
     let unknown = ticks(&server, 3, "nobody", "wrong").await;
     let repeated = ticks(&server, 1, "root", &password("root")).await;
     assert!(2 * unknown > wrong && 2 * repeated < wrong, "{wrong}, {unknown}, {repeated} ticks");
+}
+
+#[tokio::test]
+async fn clients_with_an_outdated_password_do_not_lock_out_the_new_one() {
+    let (server, root) = Server::with_auth(&setting("BCRYPT_COST", 10)).await;
+    root.add_user("app", &[]).await;
+    let caller = server.caller();
+    caller.login("app").await;
+    let change = pb::AuthUserChangePasswordRequest {
+        name: "app".to_owned(),
+        password: "new".to_owned(),
+        ..Default::default()
+    };
+    root.ask("UserChangePassword", change).await.unwrap();
+    let outdated = async |old: String| {
+        for _ in 0..20 {
+            let refused = caller.try_login("app", &old).await.unwrap_err();
+            assert!(refused.message().contains("invalid user ID or password"), "{refused}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let current = async {
+        for _ in 0..20 {
+            caller.try_login("app", "new").await.expect("the new password logs in");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let passwords = [password("app"), "even older".to_owned()].into_iter().cycle().take(12);
+    tokio::join!(futures_util::future::join_all(passwords.map(outdated)), current);
 }
 
 /// The HTTP status of root's login from `fd00::host`.
@@ -81,15 +112,16 @@ async fn a_guesser_keeps_no_other_address_of_its_ipv6_network_out() {
     let mut server = Server::launch(&["http"], &settings);
     server.logged(&["ready to serve"]).await;
     server.caller().enable_auth().await;
-    let guess = |_| tokio::spawn(log_in_from(2, port, "wrong"));
+    let guess =
+        |number: u32| tokio::spawn(async move { log_in_from(2, port, &number.to_string()).await });
     let mut guesses: FuturesUnordered<_> = (0..30).map(guess).collect();
     // The sixth has waited for a second, and the others wait behind it.
     for _ in 0..6 {
         guesses.next().await.unwrap().unwrap();
     }
     // Later guesses keep the address's queue busy for longer than a login may wait.
-    let _later: Vec<_> = (0..10).map(guess).collect();
-    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    let _later: Vec<_> = (30..40).map(guess).collect();
+    tokio::time::sleep(Duration::from_millis(200)).await;
     let right = password("root");
     let statuses = tokio::join!(log_in_from(3, port, &right), log_in_from(2, port, &right));
     assert_eq!(statuses, (200, 429));

@@ -18,7 +18,7 @@ use metastore_domain::kv::version::put_varint;
 use metastore_messages::etcdserverpb as pb;
 use prost::Message;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -32,8 +32,12 @@ use crate::api::{status, version};
 use crate::clock;
 use crate::replica::{Exported, Frozen, HASH_LEN, Scratch, SnapshotFile, Supervisor, WriteError};
 
-/// Each stream takes a thread, up to 32 MiB of memory, and disk space. A third one is refused.
+/// Each stream takes a thread, up to 32 MiB of memory, and disk space. Further calls wait.
 static STREAMS: Semaphore = Semaphore::const_new(2);
+/// The calls that wait for a stream, in the order of their arrival. Further calls are refused.
+static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
+const WAITING_MAX: usize = 64;
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// Blobs that are made before the client takes them. Then the thread waits.
 const QUEUE: usize = 4;
 /// A stream ends when its client has taken nothing for 30 s.
@@ -45,11 +49,11 @@ const BLOB_TAG: u8 = (3 << 3) | 2;
 
 pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<ResponseStream, Status> {
     check_trust(&call)?;
-    let permit = STREAMS.try_acquire().map_err(|_none| {
-        Status::resource_exhausted(
-            "metastore: this member is sending two snapshots already; try again when one has ended",
-        )
-    })?;
+    let token = call.hold_token();
+    let permit = wait_for_stream(&call).await?;
+    // Both may have changed during the wait.
+    call.authorize_rpc().await?;
+    check_trust(&call)?;
     let (blobs, queue) = mpsc::channel(QUEUE);
     let (report, outcome) = oneshot::channel();
     let (context, runtime) = (Arc::clone(&call.worker.context), Handle::current());
@@ -64,7 +68,6 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
     thread.map_err(|error| {
         Status::internal(format!("metastore: cannot start a thread for the snapshot: {error}"))
     })?;
-    let token = call.hold_token();
     let stream = try_unfold((call, token, queue, outcome), |mut state| async move {
         let (call, _token, queue, outcome) = &mut state;
         let Some(response) = queue.recv().await else {
@@ -75,6 +78,26 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
         Ok(Some((response, state)))
     });
     Ok(Box::pin(stream))
+}
+
+async fn wait_for_stream(call: &Call) -> Result<SemaphorePermit<'static>, Status> {
+    let _place = WAITING.try_acquire().map_err(|_none| {
+        Status::resource_exhausted(format!(
+            "metastore: {WAITING_MAX} snapshots are waiting at this member already; try again \
+             later, or ask another member"
+        ))
+    })?;
+    let permit = tokio::select! {
+        biased;
+        () = call.worker.stopped() => return Err(status::STOPPED.into()),
+        permit = timeout(WAIT_MAX, STREAMS.acquire()) => permit,
+    };
+    permit.ok().and_then(Result::ok).ok_or_else(|| {
+        Status::resource_exhausted(
+            "metastore: the snapshot has waited for an hour for other snapshots to end; ask \
+             another member",
+        )
+    })
 }
 
 /// Wrong rows would get a valid hash, and no restore would notice them.

@@ -1,11 +1,14 @@
-//! A stream that is refused or breaks off ends with an error, and leaves no file.
+//! Snapshots wait for their turn. A stream that is refused or breaks off ends with an error, and
+//! leaves no file.
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::free_space::keep_free_bytes;
-use metastore_tests::client::{Client, TIMEOUT};
+use metastore_tests::client::{CallResult, Client, TIMEOUT};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler::fill_at_once;
@@ -13,9 +16,14 @@ use metastore_tests::member::Core;
 use metastore_tests::volume::{Volume, volume_bytes};
 use pb::alarm_request::AlarmAction;
 use pb::auth_client::AuthClient;
+use pb::maintenance_client::MaintenanceClient;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tonic::{Code, Request, Status};
 
 use super::stream::{Saving, all_files_go, fill, held_files};
+
+const WAITING_MAX: usize = 64;
 
 async fn filled(variables: &[(&str, &str)]) -> Core {
     let core = Core::start_with(variables).await;
@@ -31,13 +39,56 @@ fn assert_error<T>(result: Result<T, Status>, code: Code, text: &str) -> Status 
 }
 
 #[tokio::test]
-async fn a_third_stream_is_refused_until_one_is_cancelled_or_not_read() {
+async fn snapshots_that_are_requested_together_are_all_sent() {
+    let core = Core::start().await;
+    let revision = core.client().set("a", "1").await;
+    let save = async |_| {
+        let saving = Saving::begin(&core).await.unwrap();
+        assert_eq!(saving.revision(), revision);
+        saving.finish().await.unwrap();
+    };
+    join_all((0..12).map(save)).await;
+}
+
+/// Fills the queue behind two running streams. Returns the calls that wait.
+async fn queued(core: &Core) -> JoinSet<CallResult<()>> {
+    let mut calls = JoinSet::new();
+    for _ in 0..=WAITING_MAX {
+        let mut client = MaintenanceClient::new(core.client().channel());
+        calls.spawn(async move { client.snapshot(pb::SnapshotRequest {}).await.map(drop) });
+    }
+    let first = timeout(TIMEOUT, calls.join_next()).await.unwrap().unwrap().unwrap();
+    assert_error(first, Code::ResourceExhausted, "64 snapshots are waiting");
+    calls
+}
+
+#[tokio::test]
+async fn the_queue_of_snapshots_is_bounded_and_ends_when_core_stops() {
+    let mut core = filled(&[("METASTORE_SHUTDOWN_GRACE", "1s")]).await;
+    let _unread = (Saving::begin(&core).await.unwrap(), Saving::begin(&core).await.unwrap());
+    let waiting = queued(&core).await;
+    assert!(core.stop().await.success());
+    for ended in waiting.join_all().await {
+        assert_error(ended, Code::Unavailable, "server stopped");
+    }
+}
+
+#[tokio::test]
+async fn a_third_stream_waits_until_one_is_cancelled_or_not_read() {
     let mut core = filled(&[]).await;
     let (unread, cancelled) = (Saving::begin(&core).await, Saving::begin(&core).await);
-    assert_error(Saving::begin(&core).await, Code::ResourceExhausted, "two snapshots");
+    // Cancelled calls must give up their places.
+    queued(&core).await.shutdown().await;
+    let third = eventually("a place is free", TIMEOUT, async || {
+        let mut third = Box::pin(Saving::begin(&core));
+        timeout(Duration::from_millis(500), &mut third).await.is_err().then_some(third)
+    });
+    let third = third.await;
+    let newest = core.client().set("during the wait", "1").await;
     drop(cancelled.unwrap());
-    let third = eventually("a place is free", TIMEOUT, async || Saving::begin(&core).await.ok());
-    third.await.finish().await.unwrap();
+    let third = third.await.unwrap();
+    assert_eq!(third.revision(), newest);
+    third.finish().await.unwrap();
     assert!(!held_files(&mut core).is_empty(), "the stream that is not read has files");
     all_files_go(&mut core).await;
     assert_error(unread.unwrap().finish().await, Code::Aborted, "has read nothing for 30 s");

@@ -169,6 +169,13 @@ async fn a_member_with_the_values_of_etcds_tests_serves() {
     assert!(refused.message().contains("database space exceeded"), "{refused}");
 }
 
+/// Monitors divide by this value, or take 0 for etcd's default of 2 GiB.
+#[tokio::test]
+async fn without_a_quota_the_status_reports_a_negative_one() {
+    let core = Core::start_with(&[("METASTORE_QUOTA_BACKEND_BYTES", "-1")]).await;
+    assert_eq!(core.client().status(Default::default()).await.unwrap().db_size_quota, -1);
+}
+
 #[tokio::test]
 async fn a_member_without_an_advertised_url_tells_each_client_the_one_it_used() {
     let port = free_port();

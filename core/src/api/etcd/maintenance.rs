@@ -55,7 +55,7 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedRe
         db_size_in_use: bytes,
         is_learner: status.role() == Role::Learner,
         storage_version: version::STORAGE.to_owned(),
-        db_size_quota: status.quota_bytes().max(0),
+        db_size_quota: status.quota_bytes(),
         downgrade_info: Some(pb::DowngradeInfo::default()),
     }))
 }

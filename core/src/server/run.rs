@@ -118,7 +118,11 @@ async fn serve(
         Ok(end) => match finish(running, end, &mut faulted).await {
             // A requested stop does not become a restart.
             Some(fault) => failed(fault).map(|_again| end),
-            None => Ok(end),
+            None => {
+                // A copy of `member` that a script has made while core ran is now outdated.
+                directory.guard();
+                Ok(end)
+            }
         },
         Err(fault) => failed(fault),
     }

@@ -1,4 +1,4 @@
-//! Numbers in words for people. Pure.
+//! Numbers and commands as people read them. Pure.
 
 use std::time::Duration;
 
@@ -22,6 +22,12 @@ pub fn bytes(count: u64) -> String {
         10..100 => format!("{whole}.{} {unit}", part / 10),
         _ => format!("{whole} {unit}"),
     }
+}
+
+/// One word of a shell command.
+pub fn shell_quoted(word: &str) -> String {
+    let is_plain = word.bytes().all(|it| it.is_ascii_alphanumeric() || b"/:._-".contains(&it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// With commas: `12,345`.

@@ -49,21 +49,6 @@ async fn a_member_joins_beside_the_data_of_etcd() {
 }
 
 #[tokio::test]
-async fn the_data_of_etcd_beside_a_store_is_named_and_kept() {
-    let mut core = Core::start().await;
-    core.client().set("a", "1").await;
-    core.stop().await;
-    let member = core.data().join("member");
-    fs::remove_file(&member).unwrap();
-    fs::create_dir_all(member.join("snap")).unwrap();
-    fs::write(member.join("snap/db"), "kept").unwrap();
-    core.restart().await;
-    assert!(core.output().contains("etcd has run on this data directory"), "{}", core.output());
-    assert_eq!(core.client().value("a").await, "1");
-    assert_eq!(fs::read_to_string(member.join("snap/db")).unwrap(), "kept");
-}
-
-#[tokio::test]
 async fn a_variable_without_effect_changes_no_default() {
     let output = tempfile::NamedTempFile::new().unwrap();
     let variables = [("ETCD_ENABLE_V2".to_owned(), "true".to_owned())];

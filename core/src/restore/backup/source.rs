@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_backups::{Error, ErrorKind, Identities, Location, Repository, Retry};
 use metastore_domain::{Fault, FaultKind};
+use metastore_messages::words::shell_quoted;
 
 use crate::disk::volume::check_space;
 use crate::restore::progress::{Progress, Stage};
@@ -33,15 +34,10 @@ impl Command {
             return format!("restore.from={source},restore.to={revision}");
         };
         let own = [source, "--to-revision", &revision.to_string()].map(str::to_owned);
-        let words: Vec<_> = before.iter().chain(&own).chain(rest).map(|it| quoted(it)).collect();
+        let words: Vec<_> =
+            before.iter().chain(&own).chain(rest).map(|it| shell_quoted(it)).collect();
         format!("metastore-core {}", words.join(" "))
     }
-}
-
-/// For a shell.
-fn quoted(word: &str) -> String {
-    let is_plain = word.bytes().all(|it| it.is_ascii_alphanumeric() || b"/:._-".contains(&it));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// Runs `requests`, which wait out an outage of the object store and report that.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_backups::{Location, Until};
 use metastore_domain::Fault;
-use metastore_messages::data_dir::{of_etcd_beside, renamed_member};
+use metastore_messages::data_dir::renamed_member;
 use metastore_settings::source_urls;
 
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
@@ -82,7 +82,7 @@ fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
 /// the operator knows which of the two stores is the right one.
 fn refuse_two_stores(path: &Path) -> Result<(), Fault> {
     let member = path.join(Name::EtcdMember);
-    let of_core = of_etcd_beside(path).map(|_| path.to_owned());
+    let of_core = stopped::is_at(path).then(|| path.to_owned());
     match of_core.or_else(|| renamed_member(path)).filter(|_| member.is_dir()) {
         Some(other) => Err(Fault::setting(format!(
             "{} and {} contain different stores; name the first one as the source, or move it away",

@@ -3,7 +3,7 @@
 use metastore_domain::Fault;
 use metastore_domain::cluster::siblings::{Replicas, Siblings};
 use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, Step, Wait};
-use metastore_messages::data_dir::{foreign, of_etcd_beside, unconverted};
+use metastore_messages::data_dir::{foreign, unconverted};
 use metastore_settings::{Finding, Settings, harmless};
 
 use super::facts;
@@ -66,9 +66,7 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
         let reason = "this value was used at an earlier start, and has no effect now";
         settings.finding("METASTORE_FORCE_NEW_CLUSTER", reason, remedy)
     });
-    let of_etcd = of_etcd_beside(&settings.member.data_dir)
-        .map(|found| settings.finding("METASTORE_DATA_DIR", found.reason, found.remedy));
-    of_force.into_iter().chain(of_etcd).collect()
+    Vec::from_iter(of_force)
 }
 
 pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {

@@ -1,7 +1,7 @@
 //! Reads what a start decides on. Nothing here writes, or needs the lock of the directory.
 
 use metastore_domain::Fault;
-use metastore_domain::cluster::start::{Data, Disk, Guard, Pod, Rejoin, ToPromote, Wishes};
+use metastore_domain::cluster::start::{Data, Disk, Pod, Rejoin, ToPromote, Wishes};
 use metastore_messages::data_dir::unconverted;
 use metastore_settings::{ClusterState, Settings, forces_without_data};
 
@@ -22,11 +22,7 @@ pub(super) fn disk(settings: &Settings) -> Disk {
         agreed: incarnation.agreed,
         is_restoring: has(Name::Restoring),
         is_restored: path.join(Name::State).join(Name::Restored).exists(),
-        guard: match path.join(Name::EtcdMember) {
-            found if found.is_dir() => Guard::Etcd,
-            found if found.exists() => Guard::File,
-            _ => Guard::Missing,
-        },
+        has_guard: has(Name::EtcdMember),
         has_etcd_data: data == Data::None && unconverted(path).is_some(),
         is_duplicate: has(Name::Duplicate),
         forced: force::used(settings),

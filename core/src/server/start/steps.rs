@@ -263,7 +263,12 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
         Step::DropRequest => directory.record(Name::Recover).remove(),
         Step::MarkJoining => directory.record(Name::Joining).mark(),
         Step::NameMembers => restored::name_members(opening),
-        Step::Prepare => prepare(opening, facts.disk.is_damaged),
+        Step::Prepare => {
+            if facts.disk.data == Data::Member {
+                directory.guard();
+            }
+            prepare(opening, facts.disk.is_damaged)
+        }
         Step::Install => {
             if facts.disk.is_damaged || incoming.stage.has(Name::Differs) {
                 status.set_was_different();

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
@@ -11,15 +10,12 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use super::guard;
 use super::record::Record;
 use super::stage::Stage;
 use crate::disk::directories::{create_durably, remove_if_exists};
 use crate::disk::faults::{damaged, directory_fault, io_fault, newer};
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
-
-/// The text of the file `member`.
-const GUARD: &str = "This is a data directory of metastore. This file keeps etcd from starting \
-    here, where it would serve an empty store.\n";
 
 /// A locked data directory. Dropping the value releases the lock.
 #[derive(Debug)]
@@ -183,21 +179,15 @@ impl Directory {
 
     /// Writes the identity. On return the directory has data, durably.
     pub fn finish(&self, identity: &Identity) -> Result<(), Fault> {
-        self.guard();
+        guard::begin(&self.path)?;
         self.write_identity(identity)?;
         self.record(Name::Creating).remove()
     }
 
-    /// Creates the file `member` unless that name is taken. etcd needs it for a directory, and so
-    /// refuses to start. A failure is only a warning: core must start on a full disk.
+    /// Creates or renews the file `member`. etcd needs that name for a directory, and so refuses to
+    /// start. A copy of the file from before this call is recognised as outdated.
     pub fn guard(&self) {
-        let path = self.path.join(Name::EtcdMember);
-        if path.symlink_metadata().is_err()
-            && let Err(error) =
-                File::create_new(&path).and_then(|mut file| file.write_all(GUARD.as_bytes()))
-        {
-            tracing::warn!(%error, path = %path.display(), "cannot write the file that keeps etcd from starting here");
-        }
+        guard::renew(&self.path);
     }
 
     /// Writes or replaces the file `IDENTITY`. Durable on return.

@@ -8,6 +8,7 @@
 //! | [`Aside`] | moves a pod's data out of the way |
 
 mod aside;
+mod guard;
 mod locked;
 mod record;
 mod stage;

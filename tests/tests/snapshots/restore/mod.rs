@@ -5,5 +5,6 @@ mod directories;
 mod export;
 mod files;
 mod manual;
+mod scripts;
 mod starts;
 mod targets;

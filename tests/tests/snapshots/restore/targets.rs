@@ -33,7 +33,9 @@ async fn etcd_refuses_a_new_a_restored_and_an_older_directory() {
     site.restore(&file, &restored, &[]).await.assert(0, "restored");
     let (mut new, mut older) = (Core::start().await, Core::start().await);
     older.stop().await;
-    fs::remove_file(older.data().join("member")).unwrap();
+    for name in ["member", "GUARD"] {
+        fs::remove_file(older.data().join(name)).unwrap();
+    }
     older.restart().await;
     assert!(new.stop().await.success() && older.stop().await.success());
     for data in [restored.as_path(), new.data(), older.data()] {

@@ -1,7 +1,7 @@
 //! What each step changes. A start reads the disk again, and needs only [`Known::note`]. The walk
 //! of all states and `validate --explain` predict the disk, too.
 
-use super::facts::{Data, Disk, Facts, Guard, Known, Rejoin, Request, ToPromote};
+use super::facts::{Data, Disk, Facts, Known, Rejoin, Request, ToPromote};
 use super::step::Step;
 
 impl Known {
@@ -38,12 +38,12 @@ impl Facts {
         match step {
             Step::KeepDamaged => disk.rejoin = None,
             Step::SetAside(_) => {
-                let Disk { is_restoring, guard, has_etcd_data, request, .. } = *disk;
+                let Disk { is_restoring, has_guard, has_etcd_data, request, .. } = *disk;
                 let is_joining = true;
                 let is_promoted = disk.rejoin == Some(Rejoin::Promoted);
                 *disk = Disk {
                     is_restoring,
-                    guard,
+                    has_guard,
                     has_etcd_data,
                     request,
                     is_joining,
@@ -54,7 +54,7 @@ impl Facts {
             Step::DiscardUnfinished => (disk.data, disk.is_restored) = (Data::None, false),
             Step::FinishCreation => disk.is_creating = false,
             Step::Migrate => disk.data = Data::Member,
-            Step::Guard => disk.guard = Guard::File,
+            Step::Guard => disk.has_guard = true,
             Step::DiscardRestore => disk.is_restoring = false,
             Step::RecordForce => disk.forced = self.wishes.force,
             Step::RecordRecovery | Step::DropRequest => disk.request = Request::None,
@@ -70,9 +70,7 @@ impl Facts {
                     (disk.differs, disk.is_damaged, disk.has_snapshot) = (false, false, false);
                     disk.is_joining = false;
                 }
-                if disk.guard == Guard::Missing {
-                    disk.guard = Guard::File;
-                }
+                disk.has_guard = true;
             }
             Step::Replace | Step::Repair => disk.has_snapshot = true,
             Step::Prepare => disk.is_joining &= self.wishes.pod.is_none(),

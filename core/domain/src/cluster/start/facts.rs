@@ -32,7 +32,8 @@ pub struct Disk {
     pub is_restoring: bool,
     /// `state/RESTORED` exists: the members of the restored data have no names yet.
     pub is_restored: bool,
-    pub guard: Guard,
+    /// The file `member` exists, so etcd refuses to start.
+    pub has_guard: bool,
     /// A subdirectory contains data of etcd, as `member.old` does.
     pub has_etcd_data: bool,
     /// `DUPLICATE` exists.
@@ -83,17 +84,6 @@ pub enum Data {
     Member,
     /// Data whose identity is missing, damaged or of an unknown format.
     Unusable,
-}
-
-/// What has the name `member`, under which etcd looks for its data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub enum Guard {
-    #[default]
-    Missing,
-    /// A file, so etcd refuses to start.
-    File,
-    /// A directory: etcd has run here.
-    Etcd,
 }
 
 /// The file `RECOVER`, with which a pod restarts itself into a forced recovery.

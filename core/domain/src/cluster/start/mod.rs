@@ -13,6 +13,6 @@ mod step;
 #[cfg(test)]
 mod walk_tests;
 
-pub use facts::{Data, Disk, Facts, Guard, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
+pub use facts::{Data, Disk, Facts, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
 pub use rules::next;
 pub use step::{Refusal, Step, Wait};

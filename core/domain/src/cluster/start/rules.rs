@@ -1,6 +1,6 @@
 //! The order of a start. The first rule that applies gives the next step.
 
-use super::facts::{Data, Facts, Guard, Listed, Pod, Rejoin, Request, ToPromote};
+use super::facts::{Data, Facts, Listed, Pod, Rejoin, Request, ToPromote};
 use super::step::{Refusal, Step, Wait};
 use crate::cluster::bootstrap;
 use crate::cluster::siblings::{self, Sibling};
@@ -63,7 +63,7 @@ fn make_readable(Facts { disk, .. }: &Facts) -> Option<Step> {
 
 /// Only beside data: release c39ef61 refuses an empty directory with an unknown file.
 fn guard(Facts { disk, known, .. }: &Facts) -> Option<Step> {
-    let is_due = disk.data == Data::Member && disk.guard == Guard::Missing;
+    let is_due = disk.data == Data::Member && !disk.has_guard;
     (is_due && !known.has_tried_guard).then_some(Step::Guard)
 }
 

@@ -8,9 +8,7 @@
 use std::collections::HashSet;
 use std::io::{Write, stderr};
 
-use super::facts::{
-    Data, Disk, Facts, Guard, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes,
-};
+use super::facts::{Data, Disk, Facts, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
 use super::rules::{RULES, Rule, next_by};
 use super::step::Step;
 use crate::cluster::bootstrap::Candidate;
@@ -90,7 +88,6 @@ fn check(run: &Run, step: &Step) -> Result<(), &'static str> {
         Step::Refuse(_) => {
             require(disk.rejoin.is_none() && !disk.is_setting_aside, "a pod does not rejoin")
         }
-        Step::Guard => require(disk.guard != Guard::Etcd, "a foreign file is gone"),
         Step::ClearMarkers => require(!world.is_wrong && !world.is_copy, "a marker is lost"),
         Step::Force => {
             let is_requested = disk.request == Request::Fresh && !world.is_request_spent;
@@ -100,7 +97,7 @@ fn check(run: &Run, step: &Step) -> Result<(), &'static str> {
             require(!world.is_wrong && !world.is_copy, "wrong data is served")?;
             require(!disk.is_restored && !disk.has_snapshot, "unfinished data is served")?;
             require(!disk.is_creating && !disk.is_setting_aside, "unfinished data is served")?;
-            require(disk.guard != Guard::Missing, "etcd could start")?;
+            require(disk.has_guard, "etcd could start")?;
             let promotes = wishes.pod.is_some_and(|it| it.promotes);
             require(!promotes || disk.to_promote != ToPromote::InUse, "a standby is not promoted")?;
             let is_due = run.owes_recovery || run.known.has_forced;
@@ -259,9 +256,6 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
     }
     if is_pod && disk.data == Data::Unusable && !disk.is_setting_aside {
         changes.push(|it| it.disk.rejoin = Some(Rejoin::Damaged));
-    }
-    if !is_pod && disk.data == Data::Member && disk.guard == Guard::Missing {
-        changes.push(|it| it.disk.guard = Guard::Etcd);
     }
     let mut worlds = changed(world, &changes);
     if !is_pod && is_empty(disk.data) {

@@ -1,0 +1,119 @@
+//! Finds the data of other programs in a data directory.
+
+use std::fmt;
+use std::io;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+
+use super::guard::Change;
+use super::names::Name;
+
+/// Entries by which the data of other stores is known: of etcd's directory `member` and its proxy,
+/// RocksDB and LevelDB, PostgreSQL, MySQL, MongoDB, Redis, ZooKeeper, Consul and Kafka.
+const OF_STORES: [&str; 14] = [
+    "snap",
+    "wal",
+    "proxy",
+    "CURRENT",
+    "PG_VERSION",
+    "base",
+    "ibdata1",
+    "WiredTiger",
+    "dump.rdb",
+    "appendonly.aof",
+    "appendonlydir",
+    "version-2",
+    "raft",
+    "meta.properties",
+];
+
+/// Data of another program: what it is, and what to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Foreign {
+    pub reason: String,
+    pub remedy: String,
+}
+
+impl fmt::Display for Foreign {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.reason, self.remedy)
+    }
+}
+
+/// The data of another program in this directory, or a change by a script for etcd; `None` if core
+/// may use the directory. It is an error if the directory does not exist, or if this user may not
+/// read it.
+pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
+    for own in [Name::Creating, Name::Identity] {
+        if directory.join(own).try_exists()? {
+            return Ok(Change::in_directory(directory).map(|change| Foreign {
+                reason: change.reason(directory),
+                remedy: change.remedy(directory),
+            }));
+        }
+    }
+    if directory.join(Name::EtcdMember).is_dir() {
+        let reason = "this is the data of etcd".to_owned();
+        let remedy = format!(
+            "to move it, stop etcd, run `metastore-core restore {} --data-dir NEW --bump-revision 0`, \
+             and make NEW the data directory: docs/deploy/migrate.md",
+            directory.display()
+        );
+        return Ok(Some(Foreign { reason, remedy }));
+    }
+    let mut names = Vec::new();
+    for entry in directory.read_dir()? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    names.retain(|name| !name.starts_with('.') && name != "lost+found");
+    names.sort();
+    let is_own = |name: &&String| Name::own().any(|own| own.as_str() == *name);
+    let (own, others): (Vec<_>, Vec<_>) = names.iter().partition(is_own);
+    let has_store = |name: &str| {
+        [Name::Identity.as_str(), "member/snap"]
+            .iter()
+            .any(|it| directory.join(name).join(it).exists())
+            || unconverted(&directory.join(name)).is_some()
+    };
+    if let Some(name) = others.iter().find(|name| has_store(name)) {
+        let reason = format!("the directory {name} in it has the data of a member");
+        let remedy = "set METASTORE_DATA_DIR to that directory, or to a new one".to_owned();
+        return Ok(Some(Foreign { reason, remedy }));
+    }
+    // Core makes `LOCK` first. Without it, a `checkpoint` among other files is not core's to
+    // remove.
+    let is_shared = !own.iter().any(|name| *name == Name::Lock.as_str())
+        && others.iter().any(|name| !is_socket(&directory.join(name)));
+    let of_store = others.iter().find(|name| OF_STORES.contains(&name.as_str()));
+    let in_the_way =
+        own.iter().find(|name| is_shared && name.as_str() != Name::SelfSigned.as_str());
+    Ok(of_store.or(in_the_way).map(|name| Foreign {
+        reason: format!("{name} belongs to another program"),
+        remedy: "METASTORE_DATA_DIR must be a directory of metastore, or a new one".to_owned(),
+    }))
+}
+
+/// etcd's directory `member` under another name, as a swap leaves it.
+pub fn renamed_member(directory: &Path) -> Option<PathBuf> {
+    let entries = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
+    entries.filter(|it| !it.ends_with(Name::EtcdMember) && it.join("snap/db").is_file()).min()
+}
+
+/// A member may join a cluster beside a [`renamed_member`]. It must not bootstrap one: the restore
+/// has failed, or was left out.
+pub fn unconverted(directory: &Path) -> Option<Foreign> {
+    let found = renamed_member(directory)?;
+    let (found, directory) = (found.display(), directory.display());
+    Some(Foreign {
+        reason: format!("{found} has the data of etcd, and a new cluster would be empty"),
+        remedy: format!(
+            "on one member, with core stopped, run `metastore-core restore {found} --data-dir \
+             {directory} --bump-revision 0`; to begin with an empty store, move it away"
+        ),
+    })
+}
+
+/// The admin socket may have any name.
+fn is_socket(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket())
+}

@@ -1,0 +1,166 @@
+//! The file `member`, which keeps etcd from starting here, and reveals what scripts for etcd did.
+//!
+//! etcd keeps its data in a directory of that name, so scripts remove or replace it to reset or to
+//! restore a member. Core must not serve its old data after that. The file `GUARD` proves that
+//! `member` has existed. Both contain a [`Stamp`], which reveals an older or a foreign copy.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+use super::names::Name;
+use crate::words::shell_quoted;
+
+/// The first line of `member`. Release 5a593b7 writes only this line.
+pub const NOTICE: &str = "This is a data directory of metastore. This file keeps etcd from starting \
+    here, where it would serve an empty store.\n";
+
+/// Core's own files are shorter than this.
+const READ_BYTES_MAX: u64 = 1024;
+
+/// Identifies a data directory at one time. Each start and each stop raises the counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// Random.
+    pub id: u64,
+    pub counter: u64,
+}
+
+impl Stamp {
+    /// The stamp in the last line of a text.
+    pub fn of(text: &str) -> Option<Self> {
+        let (id, counter) = text.strip_suffix('\n')?.lines().last()?.split_once(' ')?;
+        Some(Self { id: u64::from_str_radix(id, 16).ok()?, counter: counter.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:016x} {}", self.id, self.counter)
+    }
+}
+
+/// The beginning of `member` or `GUARD`.
+pub fn read(directory: &Path, name: Name) -> io::Result<String> {
+    let path = directory.join(name);
+    // Opening a pipe would block.
+    if !path.metadata()?.is_file() {
+        return Err(ErrorKind::InvalidInput.into());
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(READ_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// What has happened to `member` beside core's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Directory,
+    Removed,
+    /// It is an older copy, or that of another data directory.
+    Replaced,
+}
+
+impl Change {
+    /// `None` also for the directories of earlier releases, which contain no `GUARD`.
+    pub fn in_directory(directory: &Path) -> Option<Self> {
+        if directory.join(Name::EtcdMember).is_dir() {
+            return Some(Self::Directory);
+        }
+        if !directory.join(Name::Identity).exists() {
+            return None;
+        }
+        // Core writes `member` first. In this order, a running core cannot cause a mismatch.
+        let recorded = Stamp::of(&read(directory, Name::Guard).ok()?);
+        let found = match read(directory, Name::EtcdMember) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Some(Self::Removed),
+            text => Stamp::of(&text.ok()?),
+        };
+        let (found, recorded) = found.zip(recorded)?;
+        (found.id != recorded.id || found.counter < recorded.counter).then_some(Self::Replaced)
+    }
+
+    pub(super) fn reason(self, directory: &Path) -> String {
+        let member = directory.join(Name::EtcdMember);
+        let member = member.display();
+        match self {
+            Self::Directory => format!(
+                "{member} is a directory: a script has restored data of etcd there, or etcd has \
+                 run here, but core does not read etcd's files and still has its previous data"
+            ),
+            Self::Removed => format!(
+                "{member} was removed: that deletes the data of etcd, but core keeps its data in \
+                 other files and still has all of it"
+            ),
+            Self::Replaced => format!(
+                "{member} was replaced with a copy: that restores the data of etcd, but for core \
+                 this file contains no data, and core still has its previous data"
+            ),
+        }
+    }
+
+    /// A shell command for each intention. None of them deletes data.
+    pub(super) fn remedy(self, directory: &Path) -> String {
+        let directory = &std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+        let quoted = |path: &Path| shell_quoted(&path.to_string_lossy());
+        let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
+        let mut names = (1..u16::MAX).map(|number| format!("left.{number}"));
+        let left = names.find(|name| !exists(name)).unwrap_or_default();
+        // Two levels, because core refuses to start empty directly above a member's data.
+        let enter = format!("cd {} && mkdir -p {left}/old", quoted(directory));
+        let data = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
+        let mut data: Vec<_> = data.filter(|name| exists(name)).collect();
+        data.extend((self == Self::Directory).then_some(Name::EtcdMember.as_str()));
+        let empty = format!("{enter} && mv {} {left}/old", data.join(" "));
+        let (what, source, put_aside) = match self {
+            Self::Directory => (
+                "the data in that directory",
+                quoted(&directory.join(Name::EtcdMember)),
+                format!("{enter} && mv member {left}/old"),
+            ),
+            _ => ("a snapshot", "SNAPSHOT".to_owned(), format!("cd {}", quoted(directory))),
+        };
+        let new = quoted(&directory.join(&left).join("new"));
+        format!(
+            "to keep core's data, run `{put_aside} && rm -f GUARD`; to restore {what}, run \
+             `metastore-core restore {source} --data-dir {new} && {empty} && mv {left}/new/* . && \
+             chown -R --reference=. .`; to empty this member, run `{empty}`; to restore a cluster, \
+             restore one member and empty the others: docs/deploy/scripts.md"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn only_a_missing_an_older_or_a_foreign_file_is_a_change() {
+        let stamp = |id, counter| Some(format!("{NOTICE}{}", Stamp { id, counter }));
+        let recorded = Stamp { id: 7, counter: 5 }.to_string();
+        for (member, guard, expected) in [
+            (stamp(7, 5), Some(recorded.as_str()), None),
+            // A crash between the two writes.
+            (stamp(7, 6), Some(&recorded), None),
+            (stamp(7, 6), Some(""), None),
+            // Earlier releases.
+            (Some(NOTICE.to_owned()), Some(&recorded), None),
+            (None, None, None),
+            (None, Some(&recorded), Some(Change::Removed)),
+            (None, Some(""), Some(Change::Removed)),
+            (stamp(7, 4), Some(&recorded), Some(Change::Replaced)),
+            (stamp(8, 9), Some(&recorded), Some(Change::Replaced)),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            for (name, text) in [(Name::EtcdMember, member.as_deref()), (Name::Guard, guard)] {
+                text.into_iter().for_each(|it| fs::write(dir.path().join(name), it).unwrap());
+            }
+            assert_eq!(Change::in_directory(dir.path()), None, "there is no data");
+            fs::write(dir.path().join(Name::Identity), "").unwrap();
+            assert_eq!(Change::in_directory(dir.path()), expected, "{member:?}, {guard:?}");
+        }
+    }
+}

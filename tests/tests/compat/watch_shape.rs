@@ -32,6 +32,35 @@ async fn a_watch_that_is_up_to_date_gets_one_revision_in_each_response() {
     }
 }
 
+/// The large values fill the stream, and the small events must not overtake them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_of_large_values_is_not_joined_because_of_another_watch() {
+    const LARGE: usize = 8;
+    const SMALL: usize = 6;
+    let Store { client, .. } = &Store::start().await;
+    let create = |prefix| pb::WatchCreateRequest { prev_kv: true, ..watch_prefix(prefix) };
+    let creates = ["a/", "a/", "a/", "b/"].map(create).map(watch_create);
+    let mut stream = Watching::open(client, creates).await.unwrap();
+    for _ in 0..4 {
+        assert!(stream.next().await.created);
+    }
+    let value = Values::of(700_000).get(0);
+    for _ in 0..4 {
+        let large = join_all((0..LARGE).map(|number| client.set(numbered("a", number), &value)));
+        let small = async {
+            for number in 0..SMALL {
+                client.set(numbered("b", number), "1").await;
+            }
+        };
+        // The stream is read only afterwards, so that it is full.
+        tokio::join!(large, small);
+        for _ in 0..3 * LARGE + SMALL {
+            let response = stream.next().await;
+            assert_eq!(revisions(&response), [revision(&response.header)]);
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_send_one_revision_in_each_response_also_to_a_distant_client() {
     let members = Members::start(3, &[]).await;

@@ -70,6 +70,31 @@ async fn a_watcher_gets_a_large_delete_in_one_message() {
     assert_modest(&core);
 }
 
+/// etcd's Go client drops such a response, or the fragments before it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_other_response_comes_between_the_fragments_of_a_revision() {
+    const KEYS: usize = 400;
+    let core = Core::start().await;
+    let client = core.client();
+    Values::of(VALUE_BYTES).fill(&client, "k", 0..KEYS, |_| 0).await;
+    let mut stream = watching(&core.client(), true, true).await;
+    stream.create(watch_prefix("other/")).await;
+    assert!(stream.next().await.created);
+    delete(&client, false).await;
+    let mut response = stream.next().await;
+    let mut fragments = 1;
+    let mut events = response.events.len();
+    while response.fragment {
+        client.set("other/a", "1").await;
+        stream.create(watch_prefix("third/")).await;
+        response = stream.next().await;
+        assert_eq!((response.watch_id, response.created), (0, false));
+        fragments += 1;
+        events += response.events.len();
+    }
+    assert!(fragments > 10 && events == KEYS, "{events} events in {fragments} fragments");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delete_returns_all_that_it_removed() {
     let core = Core::start().await;

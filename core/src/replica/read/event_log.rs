@@ -20,8 +20,8 @@ pub struct Pass {
     pub events: usize,
     /// The approximate size of the events, in bytes.
     pub bytes: usize,
-    /// The same if many streams lag. A live watcher that needs more bytes of previous values at
-    /// once lags.
+    /// The same if many streams lag. A live watcher that needs more bytes of previous values for
+    /// one revision lags.
     pub bytes_max: usize,
     /// A revision that takes more bytes than this is read in slices
     /// ([`LongEvents`](crate::replica::LongEvents)).

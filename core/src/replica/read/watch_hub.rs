@@ -13,6 +13,7 @@
 //! its watchers before it looks at events, so a watcher gets none from after its revocation.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -74,10 +75,15 @@ impl Delivery<'_> {
         by_skipped.into_iter().filter_map(delivery).collect()
     }
 
-    /// Bytes of the previous versions, including large values that are not read from the store yet.
+    /// The most bytes of previous versions in one revision, including large values that are not
+    /// read from the store yet.
     fn previous_len(&self) -> usize {
-        let previous = self.events.iter().filter_map(|event| event.previous.as_ref());
-        if self.spec.prev_kv { previous.map(Version::whole_len).sum() } else { 0 }
+        let len = |events: &[&Event]| {
+            let previous = events.iter().filter_map(|event| event.previous.as_ref());
+            previous.map(Version::whole_len).sum()
+        };
+        let revisions = self.events.chunk_by(|one, next| one.at.main == next.at.main);
+        if self.spec.prev_kv { revisions.map(len).max().unwrap_or_default() } else { 0 }
     }
 }
 
@@ -86,7 +92,8 @@ impl Delivery<'_> {
 pub struct CaughtUp {
     events: Vec<Event>,
     shares: Vec<Share>,
-    revision: i64,
+    /// The last revision that was read.
+    pub revision: i64,
     pub long: Option<LongRevision>,
     /// Watchers whose next event is compacted, with the compacted revision. The hub has removed
     /// them.
@@ -250,9 +257,10 @@ impl WatchHub {
         behind.or_else(|| self.is_live(id).then_some(self.revision))
     }
 
-    /// Whether a lagging watcher of the stream needs `revision` or a later one next.
-    pub fn lags_from(&self, stream: StreamId, revision: i64) -> bool {
-        self.backlog.oldest(&[stream], revision).is_some()
+    /// Whether a lagging watcher of the stream needs one of these revisions next.
+    pub fn lags_within(&self, stream: StreamId, revisions: RangeInclusive<i64>) -> bool {
+        let oldest = self.backlog.oldest(&[stream], *revisions.start());
+        oldest.is_some_and(|next| revisions.contains(&next))
     }
 
     pub fn live_count(&self, stream: StreamId) -> usize {

@@ -127,6 +127,22 @@ pub(crate) fn response(
     EncodedResponse::new(rest.encode_to_vec().into(), events)
 }
 
+/// Tells a client that its watcher has ended, because the next event is compacted. As in etcd the
+/// header has no revision: a client that resumed after one would miss the compacted events.
+pub(super) fn compacted(
+    header: pb::ResponseHeader,
+    watch_id: i64,
+    compacted: i64,
+) -> EncodedResponse {
+    EncodedResponse::of(&pb::WatchResponse {
+        header: Some(pb::ResponseHeader { revision: 0, ..header }),
+        watch_id,
+        canceled: true,
+        compact_revision: compacted,
+        ..pb::WatchResponse::default()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use metastore_domain::Revision;

@@ -9,12 +9,18 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use futures_util::stream::try_unfold;
 use metastore_domain::watch::{GroupId, Registry, Spec, WatcherId};
-use metastore_domain::{Event, Revision};
+use metastore_domain::{Event, Rejection, Revision};
+use metastore_messages::etcdserverpb as pb;
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+use tonic::Status;
 
 use super::encode;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, Later};
+use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::LongRevision;
 use crate::replica::{LongEvents, Unreadable, Wanted};
 
@@ -88,9 +94,10 @@ impl Measuring {
     }
 }
 
-/// Adds events of `len` bytes to `response`. They are read while it is sent.
+/// A response with `len` bytes of events. They are read while it is sent.
 pub(super) fn whole(
-    response: EncodedResponse,
+    header: pb::ResponseHeader,
+    watch_id: i64,
     events: &LongEvents,
     spec: &Spec,
     len: usize,
@@ -100,48 +107,62 @@ pub(super) fn whole(
         if !events.has_more() {
             return Ok(None);
         }
-        let (slice, _count) =
-            read(&mut events, &spec).map_err(|error| status::unreadable(&error))?;
-        Ok(Some(slice))
+        read(&mut events, &spec).map(Some).map_err(|error| status::unreadable(&error))
     };
+    let response = encode::response(header, watch_id, false, Bytes::new());
     EncodedResponse { later: Some(Later { len, longest: 0, next: Box::new(next) }), ..response }
 }
 
-/// A revision that is being sent to a watcher that takes fragments.
-#[derive(Debug)]
+/// A revision that is being sent to a watcher that takes fragments. They are read while the client
+/// takes them.
 pub(super) struct Fragments {
-    pub watcher: WatcherId,
-    spec: Spec,
-    events: LongEvents,
+    pub header: pb::ResponseHeader,
+    pub watch_id: i64,
+    pub spec: Spec,
+    pub events: LongEvents,
     /// Bytes that have not been sent yet.
-    left: usize,
+    pub left: usize,
+    /// Gets a message after the last fragment. It is dropped if the watcher has ended instead.
+    pub completed: oneshot::Sender<()>,
 }
 
 impl Fragments {
-    pub(crate) fn new(watcher: WatcherId, events: &LongEvents, spec: Spec, len: usize) -> Self {
-        Self { watcher, spec, events: events.clone(), left: len }
+    pub(super) fn into_stream(self) -> ResponseStream {
+        Box::pin(try_unfold(Some(self), async |fragments| match fragments {
+            Some(fragments) => fragments.next().await.map(Some),
+            None => Ok(None),
+        }))
     }
 
-    pub(crate) fn revision(&self) -> i64 {
-        self.events.revision()
-    }
-
-    pub(super) fn has_more(&self) -> bool {
-        self.left > 0
-    }
-
-    /// The next events and their number. There may be none for this watcher in the slice.
-    pub(crate) fn next(&mut self) -> Result<(Bytes, usize), Unreadable> {
-        let (events, count) = read(&mut self.events, &self.spec)?;
-        self.left = self.left.saturating_sub(events.len());
-        Ok((events, count))
+    /// The next response, and what remains after it.
+    async fn next(mut self) -> Result<(EncodedResponse, Option<Self>), Status> {
+        while self.events.has_more() {
+            // Other requests are served between two slices.
+            yield_now().await;
+            let slice = match read(&mut self.events, &self.spec) {
+                Ok(slice) if slice.is_empty() => continue,
+                Ok(slice) => slice,
+                Err(Unreadable::Rejected(Rejection::Compacted { compacted, .. })) => {
+                    return Ok((encode::compacted(self.header, self.watch_id, compacted), None));
+                }
+                Err(error) => return Err(status::unreadable(&error)),
+            };
+            self.left = self.left.saturating_sub(slice.len());
+            let response = encode::response(self.header, self.watch_id, self.left > 0, slice);
+            if self.left > 0 {
+                return Ok((response, Some(self)));
+            }
+            let _watcher_is_gone = self.completed.send(());
+            return Ok((response, None));
+        }
+        Err(status::unexpected())
     }
 }
 
 /// Reads the next slice, and encodes the events that pass the range and the filters of `spec`.
-fn read(events: &mut LongEvents, spec: &Spec) -> Result<(Bytes, usize), Unreadable> {
+fn read(events: &mut LongEvents, spec: &Spec) -> Result<Bytes, Unreadable> {
     let slice: Vec<Event> = events.read(&mut |event| {
         Wanted::by(spec.range.contains(event.key).then_some(spec), event.is_delete)
     })?;
-    Ok((encode::events(&slice, spec.prev_kv), slice.len()))
+    Ok(encode::events(&slice, spec.prev_kv))
 }

@@ -1,10 +1,11 @@
 //! The responses that wait to be sent on one stream, bounded in bytes.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::Stream;
 use metastore_domain::watch::{OVERHEAD_BYTES, StreamId};
@@ -16,6 +17,7 @@ use tonic::Status;
 use super::chunk::Chunk;
 use super::encode;
 use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::PASS;
 
 /// An outbox with this many bytes takes no more events. An outbox with fewer takes as many again in
@@ -44,19 +46,33 @@ struct Inner {
     end: Option<Option<Status>>,
 }
 
-#[derive(Debug)]
 enum Queued {
     /// A response, and the number of its events.
     Response(Box<EncodedResponse>, usize),
     /// A response for each revision. They are made while the client takes them: in advance they
     /// would take memory for each watcher and revision, whereas watchers share the events.
     Revisions { header: pb::ResponseHeader, watch_id: i64, events: Chunk },
+    /// The fragments of a long revision, and the number of their events. They are one entry,
+    /// because etcd's Go client loses events if another response comes between them.
+    Fragments(ResponseStream, usize),
+}
+
+impl fmt::Debug for Queued {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queued").field("events", &self.events()).finish_non_exhaustive()
+    }
+}
+
+/// What the stream sends next.
+enum Next {
+    Response(EncodedResponse),
+    Fragments(ResponseStream),
 }
 
 impl Queued {
     fn events(&self) -> usize {
         match self {
-            Self::Response(_, events) => *events,
+            Self::Response(_, events) | Self::Fragments(_, events) => *events,
             Self::Revisions { events, .. } => events.count(),
         }
     }
@@ -65,29 +81,32 @@ impl Queued {
         match self {
             Self::Response(response, _) => response.held_len(),
             Self::Revisions { events, .. } => events.len() + OVERHEAD_BYTES * events.count(),
+            Self::Fragments(..) => OVERHEAD_BYTES,
         }
     }
 }
 
 impl Inner {
-    /// Removes the next response, and returns it with the number of its events.
-    fn pop(&mut self) -> Option<(EncodedResponse, usize)> {
-        let mut first = self.queue.pop_front()?;
+    /// Removes what is sent next, and returns it with the number of its events.
+    fn pop(&mut self) -> Option<(Next, usize)> {
+        let first = self.queue.pop_front()?;
         self.bytes -= first.bytes();
-        let next = match &mut first {
-            Queued::Response(response, events) => {
-                (std::mem::take(&mut **response), std::mem::take(events))
-            }
-            Queued::Revisions { header, watch_id, events } => {
-                let (revision, events) = events.take_revision()?;
-                let header = pb::ResponseHeader { revision, ..*header };
-                (encode::response(header, *watch_id, false, events.bytes()), events.count())
+        let next = match first {
+            Queued::Response(response, events) => (Next::Response(*response), events),
+            Queued::Fragments(fragments, events) => (Next::Fragments(fragments), events),
+            Queued::Revisions { header, watch_id, mut events } => {
+                let (revision, taken) = events.take_revision()?;
+                if events.count() > 0 {
+                    let rest = Queued::Revisions { header, watch_id, events };
+                    self.bytes += rest.bytes();
+                    self.queue.push_front(rest);
+                }
+                let header = pb::ResponseHeader { revision, ..header };
+                let response = encode::response(header, watch_id, false, taken.bytes());
+                (Next::Response(response), taken.count())
             }
         };
-        if first.events() > 0 {
-            self.bytes += first.bytes();
-            self.queue.push_front(first);
-        } else if self.queue.is_empty() {
+        if self.queue.is_empty() {
             self.queue.shrink_to(IDLE_CAPACITY);
         }
         Some(next)
@@ -145,6 +164,10 @@ impl Outbox {
         self.enqueue(Queued::Revisions { header, watch_id, events });
     }
 
+    pub(super) fn push_fragments(&self, fragments: ResponseStream, events: usize) {
+        self.enqueue(Queued::Fragments(fragments, events));
+    }
+
     fn enqueue(&self, queued: Queued) {
         let mut inner = self.inner.lock();
         // Other watchers would keep a stream from ever reaching its end.
@@ -174,9 +197,11 @@ fn signed(events: usize) -> i64 {
 }
 
 /// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space
-/// again, and `on_end` when the stream has ended.
+/// again or the fragments of a long revision are sent, and `on_end` when the stream has ended.
 pub(crate) struct Drain {
     outbox: Arc<Outbox>,
+    /// The long revision that is being sent.
+    fragments: Option<ResponseStream>,
     on_space: Box<dyn Fn() + Send>,
     on_end: Box<dyn Fn() + Send>,
 }
@@ -187,17 +212,13 @@ impl Drain {
         on_space: Box<dyn Fn() + Send>,
         on_end: Box<dyn Fn() + Send>,
     ) -> Self {
-        Self { outbox, on_space, on_end }
+        Self { outbox, fragments: None, on_space, on_end }
     }
-}
 
-impl Stream for Drain {
-    type Item = Result<EncodedResponse, Status>;
-
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+    fn poll_outbox(&self, cx: &Context<'_>) -> Poll<Option<Result<Next, Status>>> {
         let mut inner = self.outbox.inner.lock();
         let was_full = inner.bytes >= BYTES_MAX;
-        if let Some((response, events)) = inner.pop() {
+        if let Some((next, events)) = inner.pop() {
             self.outbox.pending_events.fetch_sub(signed(events), Ordering::Relaxed);
             let has_space = was_full && inner.bytes < BYTES_MAX;
             drop(inner);
@@ -205,13 +226,36 @@ impl Stream for Drain {
                 self.outbox.drained.notify_one();
                 (self.on_space)();
             }
-            return Poll::Ready(Some(Ok(response)));
+            return Poll::Ready(Some(Ok(next)));
         }
         match &mut inner.end {
             Some(error) => Poll::Ready(error.take().map(Err)),
             None => {
                 inner.waker = Some(cx.waker().clone());
                 Poll::Pending
+            }
+        }
+    }
+}
+
+impl Stream for Drain {
+    type Item = Result<EncodedResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            if let Some(fragments) = &mut self.fragments {
+                match ready!(fragments.as_mut().poll_next(cx)) {
+                    None => {
+                        self.fragments = None;
+                        (self.on_space)();
+                    }
+                    fragment => return Poll::Ready(fragment),
+                }
+            }
+            match ready!(self.poll_outbox(cx)).transpose()? {
+                Some(Next::Fragments(fragments)) => self.fragments = Some(fragments),
+                Some(Next::Response(response)) => return Poll::Ready(Some(Ok(response))),
+                None => return Poll::Ready(None),
             }
         }
     }

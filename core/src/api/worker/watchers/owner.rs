@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use metastore_messages::etcdserverpb as pb;
 use tokio::time::Instant;
 
 use super::chunk::{Boundary, Chunk};
@@ -19,12 +19,13 @@ use super::encode;
 use super::outbox::{self, Outbox};
 use crate::api::auth::audit::Actor;
 use crate::api::limits::Share;
-use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse};
+use crate::api::wire::response::BATCH_BYTES_MAX;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 
-/// Gathered events wait at most this long for a stream whose other watchers keep moving ahead.
-const CHASE_MAX: Duration = Duration::from_secs(1);
+/// Gathered events are sent early if, for this long, the other watchers of their stream have moved
+/// ahead at least as fast as their own. Otherwise they could wait for ever.
+const OUTRUN_AFTER: Duration = Duration::from_secs(5);
 
 /// The stream of a watcher, and what the client has asked for.
 #[derive(Debug)]
@@ -65,9 +66,22 @@ pub(super) struct Gathered {
     bytes: Vec<u8>,
     boundaries: Vec<Boundary>,
     memory: Share,
-    /// When the first event was added, and the lowest header at that time.
-    since: Instant,
-    lowest_header: i64,
+    sampled: Sample,
+}
+
+/// How far a watcher was behind the newest header of its stream.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    at: Instant,
+    header: i64,
+    behind: i64,
+}
+
+impl Sample {
+    fn of(outbox: &Outbox, reached: i64) -> Self {
+        let header = outbox.revision();
+        Self { at: Instant::now(), header, behind: header - reached }
+    }
 }
 
 impl Gathered {
@@ -87,20 +101,10 @@ impl Owner {
         self.outbox.revision().max(now.newest.min(self.revision + 1))
     }
 
-    /// The next response of the stream. With it the watcher has everything up to `revision`.
-    /// `is_part` says that it is a fragment, and that another one follows.
-    pub(super) fn response(
-        &mut self,
-        now: Moment<'_>,
-        revision: i64,
-        is_part: bool,
-        events: Bytes,
-    ) -> EncodedResponse {
-        let revision = self.outbox.header_revision(revision.max(self.lowest_header(now)));
-        if !is_part {
-            self.revision = revision;
-        }
-        encode::response(header::at(now.context, revision), self.watch_id, is_part, events)
+    /// The header of the next response, with which the watcher has everything up to `reached`.
+    pub(super) fn next_header(&mut self, now: Moment<'_>, reached: i64) -> pb::ResponseHeader {
+        self.revision = self.outbox.header_revision(reached.max(self.lowest_header(now)));
+        header::at(now.context, self.revision)
     }
 
     /// Sends each revision in its own response. None may be below [`Self::lowest_header`].
@@ -110,8 +114,8 @@ impl Owner {
                 self.send(now, revision, events, None);
             }
         } else if let Some(last) = chunk.last_revision() {
-            self.revision = self.outbox.header_revision(last);
-            self.outbox.push_revisions(header::at(now.context, last), self.watch_id, chunk);
+            let header = self.next_header(now, last);
+            self.outbox.push_revisions(header, self.watch_id, chunk);
         }
     }
 
@@ -134,13 +138,12 @@ impl Owner {
                 continue;
             };
             let until = chunk.first_revision().map_or(reached, |next| next - 1);
-            let lowest_header = self.lowest_header(now);
-            let waits = until < lowest_header && chunk.count() == 0;
+            let waits = until < self.lowest_header(now) && chunk.count() == 0;
             if !waits && self.gathered.is_none() {
                 self.send(now, until, part, None);
                 continue;
             }
-            let is_charged = self.gathered(lowest_header).add(&part);
+            let is_charged = self.gathered(until).add(&part);
             let fits_outbox = is_alone && self.gathered_bytes() < outbox::BYTES_MAX;
             if !(waits && (is_charged || fits_outbox)) {
                 self.send_gathered(now, until);
@@ -150,11 +153,16 @@ impl Owner {
 
     /// Whether the gathered events should be sent, now that the watcher has everything up to
     /// `reached`.
-    pub(super) fn is_gathered_due(&self, now: Moment<'_>, reached: i64) -> bool {
-        let lowest_header = self.lowest_header(now);
-        let is_outrun =
-            |it: &Gathered| it.lowest_header < lowest_header && it.since.elapsed() >= CHASE_MAX;
-        reached >= lowest_header.min(now.newest) || self.gathered.as_deref().is_some_and(is_outrun)
+    pub(super) fn is_gathered_due(&mut self, now: Moment<'_>, reached: i64) -> bool {
+        if reached >= self.lowest_header(now).min(now.newest) {
+            return true;
+        }
+        let gathered = self.gathered.as_mut().filter(|it| it.sampled.at.elapsed() >= OUTRUN_AFTER);
+        gathered.is_some_and(|gathered| {
+            let sample = Sample::of(&self.outbox, reached);
+            let before = std::mem::replace(&mut gathered.sampled, sample);
+            sample.header > before.header && sample.behind >= before.behind
+        })
     }
 
     /// Sends the gathered events, if there are any.
@@ -167,9 +175,10 @@ impl Owner {
 
     /// Sends one response, in fragments if it is long and the client accepts them.
     fn send(&mut self, now: Moment<'_>, reached: i64, mut chunk: Chunk, mut memory: Option<Share>) {
+        let header = self.next_header(now, reached);
         while let Some(events) = chunk.take_events(self.fragment_bytes(now)) {
             let is_part = chunk.count() > 0;
-            let mut response = self.response(now, reached, is_part, events.bytes());
+            let mut response = encode::response(header, self.watch_id, is_part, events.bytes());
             response.memory = memory.take_if(|_| !is_part);
             self.outbox.push_events(response, events.count());
         }
@@ -182,14 +191,13 @@ impl Owner {
         }
     }
 
-    fn gathered(&mut self, lowest_header: i64) -> &mut Gathered {
+    fn gathered(&mut self, reached: i64) -> &mut Gathered {
         self.gathered.get_or_insert_with(|| {
             Box::new(Gathered {
                 bytes: Vec::new(),
                 boundaries: Vec::new(),
                 memory: self.holder.memory.another(),
-                since: Instant::now(),
-                lowest_header,
+                sampled: Sample::of(&self.outbox, reached),
             })
         })
     }

@@ -35,7 +35,10 @@ pub(super) struct Stream {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     Live,
-    Pass,
+    /// A pass that has read up to this revision.
+    Pass {
+        until: i64,
+    },
 }
 
 pub(super) struct Round<'r> {
@@ -68,7 +71,7 @@ impl Round<'_> {
         let mut recipients = Vec::new();
         for offer in &offers {
             let Some(first) = offer.revision_at(0) else { continue };
-            let is_backlog = self.origin == Origin::Pass && offer.has_many_revisions();
+            let is_backlog = self.origin != Origin::Live && offer.has_many_revisions();
             for id in offer.delivery.watchers.iter().copied() {
                 let Some(owner) = self.owners.get(&id) else { continue };
                 let is_late = owner.gathered.is_some() || first < owner.lowest_header(self.now);
@@ -91,11 +94,16 @@ impl Round<'_> {
     /// The bytes that the stream takes in this round. The last revision may exceed them.
     fn space(&mut self, id: StreamId) -> usize {
         let Some(stream) = self.streams.get_mut(&id) else { return 0 };
-        if self.origin == Origin::Live && stream.has_overflowed {
-            if self.hub.lags_from(id, stream.outbox.revision()) {
+        if stream.has_overflowed {
+            // The watchers that take part in a pass are beyond it by now.
+            let until = match self.origin {
+                Origin::Live => self.now.newest,
+                Origin::Pass { until } => until,
+            };
+            if self.hub.lags_within(id, stream.outbox.revision()..=until) {
                 return 0;
             }
-            stream.has_overflowed = false;
+            stream.has_overflowed = until < self.now.newest;
         }
         if stream.outbox.has_space() { outbox::BYTES_MAX } else { 0 }
     }

@@ -1,21 +1,22 @@
 //! The watchers of one worker, and the streams to which they belong.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use metastore_domain::Fault;
 use metastore_domain::auth::Caller;
 use metastore_domain::rejection::AuthError;
 use metastore_domain::watch::{Spec, StreamId, WatcherId};
 use metastore_messages::etcdserverpb as pb;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
+use super::encode;
 use super::long::{self, Fragments, Measured, Measuring};
 use super::outbox::Outbox;
 use super::owner::{Holder, Moment, Owner};
@@ -50,8 +51,8 @@ struct Inner {
     outboxes: Vec<Weak<Outbox>>,
     /// Revisions with too many events for memory, whose lengths are being added up.
     measuring: VecDeque<Measuring>,
-    /// Revisions with too many events for memory that are being sent in fragments.
-    fragments: VecDeque<Fragments>,
+    /// Watchers whose streams are sending them such a revision in fragments, with that revision.
+    in_fragments: BTreeMap<WatcherId, (i64, oneshot::Receiver<()>)>,
     /// Streams whose client has requested the progress, with the revision that their watchers must
     /// have reached before the response.
     progress_requests: Vec<(Arc<Outbox>, i64)>,
@@ -85,7 +86,7 @@ impl Watching {
             pacing: Pacing::default(),
             outboxes: Vec::new(),
             measuring: VecDeque::new(),
-            fragments: VecDeque::new(),
+            in_fragments: BTreeMap::new(),
             progress_requests: Vec::new(),
             notifications: Vec::new(),
             gathering: BTreeSet::new(),
@@ -284,7 +285,8 @@ impl Inner {
 
     fn pass(&mut self) -> Result<bool, Fault> {
         self.pacing.before_pass(Instant::now());
-        let sends_more = self.send_long()?;
+        self.continue_after_fragments();
+        let measures_more = self.measure_long()?;
         let Self { context, hub, streams, pacing, .. } = self;
         let has_space = |stream| streams.get(&stream).is_some_and(|it| it.outbox.has_space());
         let ready = |stream| has_space(stream) && !pacing.holds(stream);
@@ -293,11 +295,12 @@ impl Inner {
         let skipping = began.elapsed().mul_f64(caught.skipping_share());
         pacing.after_pass(skipping, hub.is_scanning(), Instant::now());
         for (id, compacted) in &caught.compacted {
-            let Some(mut owner) = self.remove(*id) else { continue };
-            owner.send_gathered(self.now(), 0);
-            owner.outbox.push(compacted_notice(&self.context, owner.watch_id, *compacted));
+            // Gathered events are dropped: their header would be beyond the compacted ones.
+            let Some(owner) = self.remove(*id) else { continue };
+            let header = header::now(&self.context);
+            owner.outbox.push(encode::compacted(header, owner.watch_id, *compacted));
         }
-        self.deliver(Origin::Pass, caught.deliveries());
+        self.deliver(Origin::Pass { until: caught.revision }, caught.deliveries());
         caught.live.iter().for_each(|id| self.send_gathered_if_due(*id));
         if self.gathering_checked.elapsed() >= GATHERED_CHECK_INTERVAL {
             self.gathering_checked = Instant::now();
@@ -305,78 +308,67 @@ impl Inner {
         }
         self.answer_progress();
         self.measuring.extend(caught.long.map(Measuring::new));
-        Ok(sends_more || caught.again)
+        Ok(measures_more || caught.again)
     }
 
     /// Reads one slice of a long revision. Returns whether there is more to read at once.
-    fn send_long(&mut self) -> Result<bool, Fault> {
-        if let Some(mut measuring) = self.measuring.pop_front() {
-            match measuring.step() {
-                Ok(true) => self.measuring.push_front(measuring),
-                Ok(false) => self.send_measured(&measuring),
-                Err(error) => self.give_up(&measuring.watchers, measuring.revision(), error)?,
-            }
-            return Ok(true);
+    fn measure_long(&mut self) -> Result<bool, Fault> {
+        let Some(mut measuring) = self.measuring.pop_front() else { return Ok(false) };
+        match measuring.step() {
+            Ok(true) => self.measuring.push_front(measuring),
+            Ok(false) => self.send_measured(&measuring),
+            Err(error) => self.give_up(&measuring.watchers, measuring.revision(), error)?,
         }
-        // Round-robin: a client that does not read must not delay the others.
-        for _ in 0..self.fragments.len() {
-            if let Some(fragments) = self.fragments.pop_front()
-                && self.send_fragment(fragments)?
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(true)
     }
 
-    /// Starts to send a long revision whose lengths are known. Watchers that get nothing of it
-    /// continue.
+    /// Queues a long revision whose lengths are known.
     fn send_measured(&mut self, measuring: &Measuring) {
-        let (revision, mut in_parts) = (measuring.revision(), HashSet::new());
+        let revision = measuring.revision();
         for Measured { watchers, spec, len, count, events } in measuring.finish() {
             for id in watchers {
                 let Some((owner, now)) = self.owner(id) else { continue };
                 owner.got_events = true;
                 owner.send_gathered(now, revision - 1);
                 now.context.telemetry.metrics.events.inc_by(count);
+                let header = owner.next_header(now, revision);
+                let count = usize::try_from(count).unwrap_or_default();
+                let watch_id = owner.watch_id;
                 if owner.fragments {
-                    self.fragments.push_back(Fragments::new(id, &events, spec.clone(), len));
-                    in_parts.insert(id);
+                    let (completed, outcome) = oneshot::channel();
+                    let spec = spec.clone();
+                    let events = events.clone();
+                    let fragments =
+                        Fragments { header, watch_id, spec, events, left: len, completed };
+                    owner.outbox.push_fragments(fragments.into_stream(), count);
+                    self.in_fragments.insert(id, (revision, outcome));
                 } else {
-                    let response = owner.response(now, revision, false, Bytes::new());
-                    let count = usize::try_from(count).unwrap_or_default();
-                    owner.outbox.push_events(long::whole(response, &events, &spec, len), count);
+                    let response = long::whole(header, watch_id, &events, &spec, len);
+                    owner.outbox.push_events(response, count);
                 }
             }
         }
-        for id in measuring.watchers.iter().filter(|id| !in_parts.contains(*id)) {
-            self.hub.passed(*id, revision);
-            self.send_gathered_if_due(*id);
+        for id in &measuring.watchers {
+            if !self.in_fragments.contains_key(id) {
+                self.hub.passed(*id, revision);
+                self.send_gathered_if_due(*id);
+            }
         }
     }
 
-    /// Sends the next fragment. Returns `false` if the outbox is full.
-    fn send_fragment(&mut self, mut fragments: Fragments) -> Result<bool, Fault> {
-        let (watcher, revision) = (fragments.watcher, fragments.revision());
-        let Some((owner, now)) = self.owner(watcher) else { return Ok(true) };
-        if !owner.outbox.has_space() {
-            self.fragments.push_back(fragments);
-            return Ok(false);
+    /// Lets the watchers continue that have all their fragments, and removes those whose revision
+    /// was compacted meanwhile.
+    fn continue_after_fragments(&mut self) {
+        for (id, (revision, mut outcome)) in std::mem::take(&mut self.in_fragments) {
+            match outcome.try_recv() {
+                Ok(()) => self.hub.passed(id, revision),
+                Err(TryRecvError::Empty) => _ = self.in_fragments.insert(id, (revision, outcome)),
+                Err(TryRecvError::Closed) => {
+                    self.hub.cancel(id);
+                    self.remove(id);
+                }
+            }
         }
-        let (events, count) = match fragments.next() {
-            Ok(slice) => slice,
-            Err(error) => return self.give_up(&[watcher], revision, error).map(|()| true),
-        };
-        let has_more = fragments.has_more();
-        if !events.is_empty() {
-            let response = owner.response(now, revision, has_more, events);
-            owner.outbox.push_events(response, count);
-        }
-        match has_more {
-            true => self.fragments.push_back(fragments),
-            false => self.hub.passed(watcher, revision),
-        }
-        Ok(true)
     }
 
     /// Stops sending a long revision that cannot be read. If it was compacted, the next pass tells
@@ -438,18 +430,6 @@ fn send_progress(context: &Context, outbox: &Outbox, watch_id: i64, revision: i6
         watch_id,
         ..pb::WatchResponse::default()
     }));
-}
-
-/// Tells a client that its watcher has ended, because the next event is compacted. As in etcd the
-/// header has no revision: a client that resumed after one would miss the compacted events.
-fn compacted_notice(context: &Context, watch_id: i64, compacted: i64) -> EncodedResponse {
-    EncodedResponse::of(&pb::WatchResponse {
-        header: Some(header::at(context, 0)),
-        watch_id,
-        canceled: true,
-        compact_revision: compacted,
-        ..pb::WatchResponse::default()
-    })
 }
 
 fn revoked_notice(

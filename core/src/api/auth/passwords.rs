@@ -5,8 +5,9 @@
 //! failure until its hash proves it right. So neither parallel guesses nor cancelled ones get round
 //! the throttle, and equal right logins cost one hash together.
 //!
-//! A wrong password that an address repeats is no new guess. It is refused at once, without being
-//! counted or taking a turn, so a client with an outdated password delays nobody.
+//! A wrong password that an address repeats is no new guess. It is refused without being counted,
+//! so a client with an outdated password locks nobody out. It too waits for the throttle first, or
+//! a guesser could test at full speed which passwords its neighbours have tried.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -84,10 +85,11 @@ impl fmt::Debug for Passwords {
     }
 }
 
-/// What the throttle and the recent right logins say about a login.
+/// What the throttle and the recent logins say about a login.
 enum Step {
     Wait(Duration),
     Accept,
+    Refuse,
     Hash(Origin),
 }
 
@@ -130,24 +132,18 @@ impl Passwords {
             _ => (String::new(), Bytes::new()),
         };
         let digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
-        let attempt = self.digest(&[&digest.to_le_bytes(), address.to_string().as_bytes()]);
-        let is_repeated = || self.wrong_logins.lock().touch(attempt);
-        if is_repeated() {
-            return Ok(false);
-        }
+        let attempt = self.attempt(digest, address);
         let place = self.turns.enter(caller)?;
         let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
         let origin = loop {
-            if is_repeated() {
-                return Ok(false);
-            }
             let now = Instant::now();
-            match self.step(caller, digest, now) {
+            match self.step(caller, digest, attempt, now) {
                 Step::Wait(delay) if now + delay > deadline => {
                     return Err(TooMany { again_after: delay });
                 }
                 Step::Wait(delay) => tokio::time::sleep(delay).await,
                 Step::Accept => return Ok(true),
+                Step::Refuse => return Ok(false),
                 Step::Hash(origin) => break origin,
             }
         };
@@ -172,7 +168,7 @@ impl Passwords {
     }
 
     /// Charges before the hash: a guesser learns enough from not being accepted at once.
-    fn step(&self, caller: Caller, digest: u128, now: Instant) -> Step {
+    fn step(&self, caller: Caller, digest: u128, attempt: u128, now: Instant) -> Step {
         let mut throttle = self.throttle.lock();
         let delay = throttle.delay(caller, now);
         if !delay.is_zero() {
@@ -181,7 +177,15 @@ impl Passwords {
         if self.right_logins.lock().touch(digest) {
             return Step::Accept;
         }
+        if self.wrong_logins.lock().touch(attempt) {
+            return Step::Refuse;
+        }
         Step::Hash(throttle.charge(caller, now))
+    }
+
+    /// The digest of a login at one address.
+    fn attempt(&self, digest: u128, address: IpAddr) -> u128 {
+        self.digest(&[&digest.to_le_bytes(), address.to_string().as_bytes()])
     }
 
     /// 128 bits of the MAC of the parts. Their lengths keep the parts apart.

@@ -104,14 +104,18 @@ async fn a_repeated_wrong_password_counts_once_for_each_address_and_stored_hash(
     assert_eq!(passwords.verify(login("old", &hash)).now_or_never(), Some(Ok(false)));
 
     let elsewhere = Caller { address: IpAddr::from([192, 0, 2, 2]), ..caller(&passwords) };
-    for _ in 0..1000 {
-        passwords.throttle.lock().charge(elsewhere, Instant::now());
-    }
-    let refused = passwords.verify(Login { address: elsewhere.address, ..login("old", &hash) });
-    assert!(matches!(refused.await, Err(PasswordError::TooMany(_))));
+    let digest = passwords.digest(&[b"root", &hash, b"old"]);
+    let attempt = passwords.attempt(digest, elsewhere.address);
+    assert!(matches!(passwords.step(elsewhere, digest, attempt, Instant::now()), Step::Hash(_)));
 
     let reverted = passwords.hash("old".into()).await.unwrap();
     assert_eq!(passwords.verify(login("old", &reverted)).await, Ok(true));
+
+    for _ in 0..1000 {
+        passwords.throttle.lock().charge(caller(&passwords), Instant::now());
+    }
+    let refused = passwords.verify(login("old", &hash)).await;
+    assert!(matches!(refused, Err(PasswordError::TooMany(_))), "it reveals what others have tried");
 }
 
 #[tokio::test]

@@ -229,8 +229,8 @@ bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEF
 	@. .ci/release-env; \
 	export $(call binaries,release); \
 	cargo build --release --bins --locked; \
-	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(ONLY),--only "$(ONLY)") \
-	  $(if $(WORK),--work "$(WORK)") $(if $(PLOT),--plot "$(PLOT)")
+	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(WITH_ETCD),--with-etcd) \
+	  $(if $(ONLY),--only "$(ONLY)") $(if $(WORK),--work "$(WORK)") $(if $(PLOT),--plot "$(PLOT)")
 
 image: ## Build the images of core, of the sidecar, and of core in etcd's place, with docker, podman or buildah.
 	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \

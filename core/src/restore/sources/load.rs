@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_backups::{Location, Until};
 use metastore_domain::Fault;
+use metastore_messages::data_dir::guard::is_guard;
 use metastore_messages::data_dir::renamed_member;
 use metastore_settings::source_urls;
 
@@ -53,6 +54,13 @@ fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
         return Ok(Kind::Backups);
     }
     let about = path.metadata().map_err(|error| unreadable(&path, &error))?;
+    if is_guard(&path) {
+        return Err(Fault::setting(format!(
+            "{}: this is core's file `member`, which contains no data; name a snapshot, a backup \
+             or a whole data directory: docs/deploy/scripts.md",
+            path.display()
+        )));
+    }
     if about.is_file() {
         return Ok(Kind::File(path));
     }

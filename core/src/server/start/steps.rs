@@ -264,9 +264,7 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
         Step::MarkJoining => directory.record(Name::Joining).mark(),
         Step::NameMembers => restored::name_members(opening),
         Step::Prepare => {
-            if facts.disk.data == Data::Member {
-                directory.guard();
-            }
+            directory.guard();
             prepare(opening, facts.disk.is_damaged)
         }
         Step::Install => {

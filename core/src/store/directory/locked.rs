@@ -184,8 +184,8 @@ impl Directory {
         self.record(Name::Creating).remove()
     }
 
-    /// Creates or renews the file `member`. etcd needs that name for a directory, and so refuses to
-    /// start. A copy of the file from before this call is recognised as outdated.
+    /// Creates or renews the file `member` beside the data. etcd needs that name for a directory,
+    /// and so refuses to start. A copy of the file from before this call is then outdated.
     pub fn guard(&self) {
         guard::renew(&self.path);
     }

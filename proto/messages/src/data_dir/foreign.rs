@@ -5,8 +5,9 @@ use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use super::guard::Change;
+use super::guard::{Change, is_guard};
 use super::names::Name;
+use crate::words::shell_quoted;
 
 /// Entries by which the data of other stores is known: of etcd's directory `member` and its proxy,
 /// RocksDB and LevelDB, PostgreSQL, MySQL, MongoDB, Redis, ZooKeeper, Consul and Kafka.
@@ -61,6 +62,9 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
         );
         return Ok(Some(Foreign { reason, remedy }));
     }
+    if let Some(found) = lone_guard(directory) {
+        return Ok(Some(found));
+    }
     let mut names = Vec::new();
     for entry in directory.read_dir()? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -91,6 +95,27 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
         reason: format!("{name} belongs to another program"),
         remedy: "METASTORE_DATA_DIR must be a directory of metastore, or a new one".to_owned(),
     }))
+}
+
+/// A script has put its backup of `member` into an emptied directory. Core always makes `LOCK`.
+fn lone_guard(directory: &Path) -> Option<Foreign> {
+    let member = directory.join(Name::EtcdMember);
+    let is_alone = [Name::Lock, Name::State].iter().all(|name| !directory.join(name).exists());
+    (is_alone && is_guard(&member)).then(|| {
+        let remove = format!("rm {}", shell_quoted(&member.to_string_lossy()));
+        let target = shell_quoted(&directory.to_string_lossy());
+        Foreign {
+            reason: format!(
+                "{} was copied here without the data: unlike etcd's directory, this file \
+                 contains none, so core would start empty",
+                member.display()
+            ),
+            remedy: format!(
+                "to restore a snapshot, run `{remove} && metastore-core restore SNAPSHOT \
+                 --data-dir {target}`; to start empty, run `{remove}`: docs/deploy/scripts.md"
+            ),
+        }
+    })
 }
 
 /// etcd's directory `member` under another name, as a swap leaves it.

@@ -42,8 +42,7 @@ impl fmt::Display for Stamp {
 }
 
 /// The beginning of `member` or `GUARD`.
-pub fn read(directory: &Path, name: Name) -> io::Result<String> {
-    let path = directory.join(name);
+pub fn read(path: &Path) -> io::Result<String> {
     // Opening a pipe would block.
     if !path.metadata()?.is_file() {
         return Err(ErrorKind::InvalidInput.into());
@@ -53,32 +52,43 @@ pub fn read(directory: &Path, name: Name) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Whether the path names a `member` that core has written, or a copy of one.
+pub fn is_guard(path: &Path) -> bool {
+    read(path).is_ok_and(|text| text.starts_with(NOTICE))
+}
+
 /// What has happened to `member` beside core's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Directory,
     Removed,
-    /// It is an older copy, or that of another data directory.
+    /// It is an older copy, or another file.
     Replaced,
 }
 
 impl Change {
     /// `None` also for the directories of earlier releases, which contain no `GUARD`.
     pub fn in_directory(directory: &Path) -> Option<Self> {
-        if directory.join(Name::EtcdMember).is_dir() {
+        let member = directory.join(Name::EtcdMember);
+        if member.is_dir() {
             return Some(Self::Directory);
         }
         if !directory.join(Name::Identity).exists() {
             return None;
         }
         // Core writes `member` first. In this order, a running core cannot cause a mismatch.
-        let recorded = Stamp::of(&read(directory, Name::Guard).ok()?);
-        let found = match read(directory, Name::EtcdMember) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Some(Self::Removed),
-            text => Stamp::of(&text.ok()?),
+        let recorded = Stamp::of(&read(&directory.join(Name::Guard)).ok()?);
+        let found = match read(&member).map_err(|error| error.kind()) {
+            Ok(text) if text.is_empty() => return None,
+            Ok(text) => Stamp::of(&text),
+            Err(ErrorKind::NotFound) => return Some(Self::Removed),
+            // Core gives both files the same owner and mode, so this one is another user's copy.
+            Err(ErrorKind::PermissionDenied) => None,
+            Err(_) => return None,
         };
-        let (found, recorded) = found.zip(recorded)?;
-        (found.id != recorded.id || found.counter < recorded.counter).then_some(Self::Replaced)
+        let recorded = recorded?;
+        let is_current = |it: Stamp| it.id == recorded.id && it.counter >= recorded.counter;
+        (!found.is_some_and(is_current)).then_some(Self::Replaced)
     }
 
     pub(super) fn reason(self, directory: &Path) -> String {
@@ -100,33 +110,38 @@ impl Change {
         }
     }
 
-    /// A shell command for each intention. None of them deletes data.
+    /// A shell command for each intention. None of them deletes data. Each fails before it moves
+    /// anything if core runs, or if one of them has moved something before.
     pub(super) fn remedy(self, directory: &Path) -> String {
         let directory = &std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let quoted = |path: &Path| shell_quoted(&path.to_string_lossy());
         let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
         let mut names = (1..u16::MAX).map(|number| format!("left.{number}"));
         let left = names.find(|name| !exists(name)).unwrap_or_default();
+        let enter = format!("cd {} && flock -n LOCK true", quoted(directory));
         // Two levels, because core refuses to start empty directly above a member's data.
-        let enter = format!("cd {} && mkdir -p {left}/old", quoted(directory));
+        let prepare = format!("{enter} && mkdir -p {left} && mkdir {left}/old");
         let data = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
-        let mut data: Vec<_> = data.filter(|name| exists(name)).collect();
-        data.extend((self == Self::Directory).then_some(Name::EtcdMember.as_str()));
-        let empty = format!("{enter} && mv {} {left}/old", data.join(" "));
-        let (what, source, put_aside) = match self {
-            Self::Directory => (
-                "the data in that directory",
-                quoted(&directory.join(Name::EtcdMember)),
-                format!("{enter} && mv member {left}/old"),
-            ),
-            _ => ("a snapshot", "SNAPSHOT".to_owned(), format!("cd {}", quoted(directory))),
+        let data = data.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");
+        let (what, source) = match self {
+            Self::Directory => ("the data in that directory", quoted(&directory.join("member"))),
+            Self::Removed | Self::Replaced => ("a snapshot", "SNAPSHOT".to_owned()),
         };
+        let mut keep = enter;
+        let mut empty = format!("{prepare} && mv {data} {left}/old");
+        if self != Self::Removed {
+            let move_member = format!("mv member {left}/old/member.found");
+            keep = format!("{prepare} && {move_member}");
+            empty = format!("{empty} && {move_member}");
+        }
         let new = quoted(&directory.join(&left).join("new"));
+        let identity = quoted(&directory.join(Name::Identity));
         format!(
-            "to keep core's data, run `{put_aside} && rm -f GUARD`; to restore {what}, run \
-             `metastore-core restore {source} --data-dir {new} && {empty} && mv {left}/new/* . && \
-             chown -R --reference=. .`; to empty this member, run `{empty}`; to restore a cluster, \
-             restore one member and empty the others: docs/deploy/scripts.md"
+            "while core is stopped, run one of these commands: to keep core's data, `{keep} && \
+             rm -f GUARD`; to restore {what}, `metastore-core restore {source} \
+             --data-dir {new} && chown -R --reference={identity} {new} && {empty} && mv \
+             {left}/new/* .`; to empty this member, `{empty}`; to restore a cluster, restore one \
+             member and empty the others: docs/deploy/scripts.md"
         )
     }
 }
@@ -147,11 +162,13 @@ mod tests {
             (stamp(7, 6), Some(&recorded), None),
             (stamp(7, 6), Some(""), None),
             // Earlier releases.
-            (Some(NOTICE.to_owned()), Some(&recorded), None),
+            (Some(NOTICE.to_owned()), None, None),
             (None, None, None),
             (None, Some(&recorded), Some(Change::Removed)),
             (None, Some(""), Some(Change::Removed)),
             (stamp(7, 4), Some(&recorded), Some(Change::Replaced)),
+            (Some(NOTICE.to_owned()), Some(&recorded), Some(Change::Replaced)),
+            (Some("a snapshot".to_owned()), Some(&recorded), Some(Change::Replaced)),
             (stamp(8, 9), Some(&recorded), Some(Change::Replaced)),
         ] {
             let dir = tempfile::tempdir().unwrap();

@@ -128,6 +128,58 @@ async fn a_copy_of_the_whole_directory_starts_and_so_does_a_file_that_was_moved_
 }
 
 #[tokio::test]
+async fn a_backup_of_member_in_an_emptied_directory_is_refused() {
+    let Some(site) = Site::new() else { return };
+    let mut core = Core::launch_on(&site.path("data"), &[]);
+    core.ready().await;
+    make_a_mistake(&core, &site).await;
+    core.stop().await;
+    shell(&core, &site, "cp -r data/member backup; rm -rf data/*; cp -r backup data/member").await;
+    site.assert_refused(&site.path("backup"), &[], 64, "contains no data").await;
+    core.launch_again();
+    assert_eq!(core.settled().await.and_then(|it| it.code()), Some(65));
+    let restore = command(&core.output(), "to restore").replace("SNAPSHOT", "saved.db");
+    shell(&core, &site, &restore).await;
+    core.restart().await;
+    assert_eq!(has(&core).await, [true, false]);
+}
+
+#[tokio::test]
+async fn a_directory_that_was_emptied_while_core_ran_starts_empty() {
+    let Some(site) = Site::new() else { return };
+    let mut core = Core::launch_on(&site.path("data"), &[]);
+    core.ready().await;
+    core.client().set("mistake", "1").await;
+    shell(&core, &site, "rm -rf data/*").await;
+    core.stop().await;
+    core.restart().await;
+    assert_eq!(has(&core).await, [false, false]);
+}
+
+#[tokio::test]
+async fn no_command_moves_data_while_core_runs_or_after_another_command() {
+    let Some(site) = Site::new() else { return };
+    let mut core = Core::launch_on(&site.path("data"), &[]);
+    core.ready().await;
+    make_a_mistake(&core, &site).await;
+    shell(&core, &site, RESTORE).await;
+    let message = Ended::of(core.command(&["validate"])).await.output;
+    let failing = |intention| format!("if ({}); then exit 1; fi", command(&message, intention));
+    for intention in ["to keep", "to empty"] {
+        shell(&core, &site, &failing(intention)).await;
+    }
+    core.stop().await;
+    shell(&core, &site, &command(&message, "to restore")).await;
+    for intention in ["to keep", "to restore", "to empty"] {
+        shell(&core, &site, &failing(intention)).await;
+    }
+    core.restart().await;
+    assert_eq!(has(&core).await, [true, false]);
+    let previous = site.serve(&site.path("data/left.1/old"), &[]).await;
+    assert_eq!(has(&previous).await, [false, true]);
+}
+
+#[tokio::test]
 async fn three_members_serve_the_snapshot_after_one_is_restored_and_the_others_are_emptied() {
     let Some(site) = Site::new() else { return };
     let mut members = Members::start(3, &[]).await;

@@ -4,7 +4,7 @@
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::Event;
 use metastore_tests::client::requests::{delete_span, prefix_end, watch_prefix};
-use metastore_tests::client::watching::Watching;
+use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::member::Core;
@@ -93,6 +93,23 @@ async fn no_other_response_comes_between_the_fragments_of_a_revision() {
         events += response.events.len();
     }
     assert!(fragments > 10 && events == KEYS, "{events} events in {fragments} fragments");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_part_of_a_large_delete_is_joined_with_the_rest_of_a_history() {
+    let core = Core::start().await;
+    let client = core.client();
+    let start_revision = client.set("k/watched", "1").await;
+    Values::of(1).fill(&client, "k", 0..70_000, |_| 0).await;
+    delete(&client, false).await;
+    let newest = client.set("k/watched", "2").await;
+    let create = pb::WatchCreateRequest { start_revision, ..watch_prefix("k/watched") };
+    let response = Watching::one(&client, create).await.next().await;
+    assert_eq!(
+        briefs(&response.events),
+        ["PUT k/watched=1", "DELETE k/watched", "PUT k/watched=2"]
+    );
+    assert_eq!(response.header.unwrap().revision, newest);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

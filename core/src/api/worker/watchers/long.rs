@@ -4,11 +4,12 @@
 //! the length of a message first. So the events are read once to find the watchers that get any of
 //! them and the length of each message, and again for each of these watchers while its client takes
 //! the message. The second read goes only from the watcher's first event to its last. A watcher
-//! that takes fragments gets a message for each slice.
+//! that takes fragments gets a message for each slice. A watcher that gets only a few of the events
+//! needs no second read, and they can be joined with its other revisions.
 
 use std::collections::HashMap;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::stream::try_unfold;
 use metastore_domain::watch::{GroupId, Registry, Spec, WatcherId};
 use metastore_domain::{Event, Rejection, Revision};
@@ -17,9 +18,10 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tonic::Status;
 
+use super::chunk::{Boundary, Chunk};
 use super::encode;
 use crate::api::status;
-use crate::api::wire::response::{EncodedResponse, Later};
+use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, Later};
 use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::LongRevision;
 use crate::replica::{LongEvents, Unreadable, Wanted};
@@ -30,10 +32,42 @@ pub(super) struct Measuring {
     /// All watchers that wait for the revision.
     pub watchers: Vec<WatcherId>,
     registry: Registry,
-    /// The encoded length and the number of the events of each group, and the positions of the
-    /// first and the last one.
-    sizes: HashMap<GroupId, (usize, u64, (Revision, Revision))>,
+    found: HashMap<GroupId, Found>,
+    /// The bytes that the groups may still keep in memory.
+    space: usize,
     events: LongEvents,
+}
+
+/// What has been read for one group of watchers.
+#[derive(Debug)]
+struct Found {
+    len: usize,
+    count: u64,
+    /// The positions of the first and the last event.
+    span: (Revision, Revision),
+    /// The events and their boundaries, unless there was no space for one of them.
+    kept: Option<(BytesMut, Vec<Boundary>)>,
+}
+
+impl Found {
+    fn new(at: Revision) -> Self {
+        Self { len: 0, count: 0, span: (at, at), kept: Some(Default::default()) }
+    }
+
+    fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
+        let len = encode::len(event, prev_kv);
+        if len > *space && self.kept.take().is_some() {
+            *space += self.len;
+        }
+        if let Some((bytes, boundaries)) = &mut self.kept {
+            *space -= len;
+            encode::put_event(bytes, event, prev_kv);
+            boundaries.push(Boundary { end: bytes.len(), revision: event.at.main });
+        }
+        self.len += len;
+        self.count += 1;
+        self.span.1 = event.at;
+    }
 }
 
 /// The events for watchers with the same range and filters.
@@ -45,6 +79,8 @@ pub(super) struct Measured {
     pub len: usize,
     pub count: u64,
     pub events: LongEvents,
+    /// The same events, if they fit into memory.
+    pub kept: Option<Chunk>,
 }
 
 impl Measuring {
@@ -52,7 +88,7 @@ impl Measuring {
         let mut registry = Registry::default();
         watchers.iter().for_each(|(spec, id)| _ = registry.add(spec, *id));
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
-        Self { watchers, registry, sizes: HashMap::new(), events }
+        Self { watchers, registry, found: HashMap::new(), space: BATCH_BYTES_MAX, events }
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -61,22 +97,19 @@ impl Measuring {
 
     /// Reads a slice. Returns whether another follows.
     pub(super) fn step(&mut self) -> Result<bool, Unreadable> {
-        let Self { registry, sizes, events, .. } = self;
-        let mut found = Vec::new();
+        let Self { registry, found, space, events, .. } = self;
+        let mut groups = Vec::new();
         let slice = events.read(&mut |event| {
-            registry.find(event.key, &mut found);
-            Wanted::by(found.iter().filter_map(|id| registry.spec(*id)), event.is_delete)
+            registry.find(event.key, &mut groups);
+            Wanted::by(groups.iter().filter_map(|id| registry.spec(*id)), event.is_delete)
         })?;
         for event in &slice {
-            registry.find(&event.key, &mut found);
-            for id in &found {
+            registry.find(&event.key, &mut groups);
+            for id in &groups {
                 let spec = registry.spec(*id).filter(|spec| spec.wants(event.is_delete()));
                 if let Some(spec) = spec {
-                    let first = (0, 0, (event.at, event.at));
-                    let (len, count, (_, last)) = sizes.entry(*id).or_insert(first);
-                    *last = event.at;
-                    *len += encode::len(event, spec.prev_kv);
-                    *count += 1;
+                    let found = found.entry(*id).or_insert_with(|| Found::new(event.at));
+                    found.add(event, spec.prev_kv, space);
                 }
             }
         }
@@ -84,11 +117,12 @@ impl Measuring {
     }
 
     /// The messages to send, after the last slice.
-    pub(super) fn finish(&self) -> Vec<Measured> {
-        let measured = self.sizes.iter().filter_map(|(id, &(len, count, span))| {
-            let spec = self.registry.spec(*id)?.clone();
-            let watchers = self.registry.watchers(*id).collect();
-            Some(Measured { watchers, spec, len, count, events: self.events.between(span) })
+    pub(super) fn finish(&mut self) -> Vec<Measured> {
+        let measured = self.found.drain().filter_map(|(id, Found { len, count, span, kept })| {
+            let spec = self.registry.spec(id)?.clone();
+            let watchers = self.registry.watchers(id).collect();
+            let kept = kept.map(|(bytes, boundaries)| Chunk::new(bytes.freeze(), boundaries));
+            Some(Measured { watchers, spec, len, count, events: self.events.between(span), kept })
         });
         measured.collect()
     }

@@ -30,6 +30,7 @@ const IDLE_CAPACITY: usize = 16;
 /// The sending end of the queue, which watchers fill. [`Drain`] is the receiving end.
 #[derive(Debug)]
 pub(crate) struct Outbox {
+    id: StreamId,
     inner: Mutex<Inner>,
     drained: Notify,
     /// The highest revision in a header so far. Only the thread of the stream's worker uses it.
@@ -114,9 +115,9 @@ impl Inner {
 }
 
 impl Outbox {
-    pub(super) fn new(pending_events: Arc<AtomicI64>) -> Self {
+    pub(super) fn new(id: StreamId, pending_events: Arc<AtomicI64>) -> Self {
         let (inner, drained, revision) = Default::default();
-        Self { inner, drained, revision, pending_events }
+        Self { id, inner, drained, revision, pending_events }
     }
 
     /// The highest revision in a header so far.
@@ -132,9 +133,8 @@ impl Outbox {
         revision
     }
 
-    /// No other outbox has this id while this one exists.
-    pub(crate) fn id(self: &Arc<Self>) -> StreamId {
-        StreamId(Arc::as_ptr(self).addr())
+    pub(crate) fn id(&self) -> StreamId {
+        self.id
     }
 
     /// Whether the outbox takes events.

@@ -49,6 +49,9 @@ struct Inner {
     pacing: Pacing,
     /// All open streams, also those without watchers. They are ended when the member stops.
     outboxes: Vec<Weak<Outbox>>,
+    /// Streams are served in the order of their ids. In the order of their creation, their memory
+    /// is read almost sequentially.
+    last_stream: StreamId,
     /// Revisions with too many events for memory, whose lengths are being added up.
     measuring: VecDeque<Measuring>,
     /// Watchers whose streams are sending them such a revision in fragments, with that revision.
@@ -85,6 +88,7 @@ impl Watching {
             streams: HashMap::new(),
             pacing: Pacing::default(),
             outboxes: Vec::new(),
+            last_stream: StreamId(0),
             measuring: VecDeque::new(),
             in_fragments: BTreeMap::new(),
             progress_requests: Vec::new(),
@@ -98,8 +102,9 @@ impl Watching {
 
     /// The outbox for a new stream.
     pub(crate) fn open(&self) -> Arc<Outbox> {
-        let Inner { outboxes, pending_events, .. } = &mut *self.inner.lock();
-        let outbox = Arc::new(Outbox::new(Arc::clone(pending_events)));
+        let Inner { outboxes, last_stream, pending_events, .. } = &mut *self.inner.lock();
+        last_stream.0 += 1;
+        let outbox = Arc::new(Outbox::new(*last_stream, Arc::clone(pending_events)));
         if outboxes.len() == outboxes.capacity() {
             outboxes.retain(|outbox| outbox.strong_count() > 0);
         }
@@ -316,21 +321,26 @@ impl Inner {
         let Some(mut measuring) = self.measuring.pop_front() else { return Ok(false) };
         match measuring.step() {
             Ok(true) => self.measuring.push_front(measuring),
-            Ok(false) => self.send_measured(&measuring),
+            Ok(false) => self.send_measured(&mut measuring),
             Err(error) => self.give_up(&measuring.watchers, measuring.revision(), error)?,
         }
         Ok(true)
     }
 
     /// Queues a long revision whose lengths are known.
-    fn send_measured(&mut self, measuring: &Measuring) {
+    fn send_measured(&mut self, measuring: &mut Measuring) {
         let revision = measuring.revision();
-        for Measured { watchers, spec, len, count, events } in measuring.finish() {
+        for Measured { watchers, spec, len, count, events, kept } in measuring.finish() {
             for id in watchers {
                 let Some((owner, now)) = self.owner(id) else { continue };
                 owner.got_events = true;
-                owner.send_gathered(now, revision - 1);
                 now.context.telemetry.metrics.events.inc_by(count);
+                if let Some(chunk) = kept.as_ref().filter(|_| owner.outbox.has_space()) {
+                    owner.send_joined(now, chunk.clone(), revision, false);
+                    self.gathering.insert(id);
+                    continue;
+                }
+                owner.send_gathered(now, revision - 1);
                 let header = owner.next_header(now, revision);
                 let count = usize::try_from(count).unwrap_or_default();
                 let watch_id = owner.watch_id;

@@ -25,8 +25,9 @@ const COPIED_MAX: usize = 4 << 10;
 /// The longest frame. The connection takes a whole frame as soon as the client's window has one
 /// free byte.
 const FRAME_BYTES: usize = 64 << 10;
-/// A frame takes no further message once it has this many bytes.
-const JOINED_BYTES: usize = 32 << 10;
+/// A frame takes no further message once it has this many bytes. Each stream whose client is behind
+/// holds one such frame, so this matters with thousands of watch streams.
+const JOINED_BYTES: usize = 4 << 10;
 
 /// The messages of a stream to the client.
 pub type ResponseStream = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
@@ -189,6 +190,7 @@ impl StreamBody {
             }
             return;
         }
+        self.joined.reserve(PREFIX_LEN + response.len());
         put_prefix(&mut self.joined, response.len() as u32);
         self.joined.put_slice(&response.head);
         self.joined.put_slice(&response.body);
@@ -216,7 +218,8 @@ impl Body for StreamBody {
         loop {
             self.gather(cx);
             if !self.joined.is_empty() {
-                let joined = self.joined.split().freeze();
+                // An idle stream keeps no buffer.
+                let joined = std::mem::take(&mut self.joined).freeze();
                 return Poll::Ready(Some(Ok(Frame::data(joined))));
             }
             match self.long.as_mut().map(|long| long.poll_frame(cx)) {

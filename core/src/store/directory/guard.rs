@@ -50,7 +50,6 @@ fn write(directory: &Path) -> Result<(), Fault> {
         member.write(format!("{NOTICE}{stamp}"))?;
         recorded = stamp.to_string();
     }
-    // It needs no sync: an older or an empty record accepts the new `member`.
-    std::fs::write(record.path(), recorded)
-        .map_err(|error| io_fault(&record.path(), "write", &error))
+    // Replaced like `member`, so that both have the same owner and mode.
+    record.write(recorded)
 }

@@ -118,30 +118,34 @@ impl Change {
         let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
         let mut names = (1..u16::MAX).map(|number| format!("left.{number}"));
         let left = names.find(|name| !exists(name)).unwrap_or_default();
-        let enter = format!("cd {} && flock -n LOCK true", quoted(directory));
+        let path_of = |name: Name| quoted(&directory.join(name));
+        // Without the file no core runs, and `flock` would create it for the wrong user.
+        let lock = exists(Name::Lock.as_str()).then(|| path_of(Name::Lock));
+        let if_stopped = lock.map(|it| format!("flock -n {it} true && ")).unwrap_or_default();
+        let enter = format!("cd {}", quoted(directory));
         // Two levels, because core refuses to start empty directly above a member's data.
         let prepare = format!("{enter} && mkdir -p {left} && mkdir {left}/old");
         let data = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
         let data = data.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");
         let (what, source) = match self {
-            Self::Directory => ("the data in that directory", quoted(&directory.join("member"))),
+            Self::Directory => ("the data in that directory", path_of(Name::EtcdMember)),
             Self::Removed | Self::Replaced => ("a snapshot", "SNAPSHOT".to_owned()),
         };
-        let mut keep = enter;
-        let mut empty = format!("{prepare} && mv {data} {left}/old");
-        if self != Self::Removed {
-            let move_member = format!("mv member {left}/old/member.found");
-            keep = format!("{prepare} && {move_member}");
-            empty = format!("{empty} && {move_member}");
-        }
+        let (keep, forget) = match self {
+            Self::Removed => (&enter, "rm -f GUARD".to_owned()),
+            _ => (&prepare, format!("mv member {left}/old/member.found && rm -f GUARD")),
+        };
+        let empty = format!("{prepare} && mv {data} {left}/old && {forget}");
         let new = quoted(&directory.join(&left).join("new"));
-        let identity = quoted(&directory.join(Name::Identity));
+        let restore = format!(
+            "metastore-core restore {source} --data-dir {new} && chown -R --reference={} {new}",
+            path_of(Name::Identity)
+        );
         format!(
-            "while core is stopped, run one of these commands: to keep core's data, `{keep} && \
-             rm -f GUARD`; to restore {what}, `metastore-core restore {source} \
-             --data-dir {new} && chown -R --reference={identity} {new} && {empty} && mv \
-             {left}/new/* .`; to empty this member, `{empty}`; to restore a cluster, restore one \
-             member and empty the others: docs/deploy/scripts.md"
+            "while core is stopped, run one of these commands: to keep core's data, \
+             `{if_stopped}{keep} && {forget}`; to restore {what}, `{if_stopped}{restore} && \
+             {empty} && mv {left}/new/* .`; to empty this member, `{if_stopped}{empty}`; to \
+             restore a cluster, restore one member and empty the others: docs/deploy/scripts.md"
         )
     }
 }

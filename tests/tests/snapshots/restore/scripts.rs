@@ -165,7 +165,7 @@ async fn no_command_moves_data_while_core_runs_or_after_another_command() {
     shell(&core, &site, RESTORE).await;
     let message = Ended::of(core.command(&["validate"])).await.output;
     let failing = |intention| format!("if ({}); then exit 1; fi", command(&message, intention));
-    for intention in ["to keep", "to empty"] {
+    for intention in ["to keep", "to restore", "to empty"] {
         shell(&core, &site, &failing(intention)).await;
     }
     core.stop().await;

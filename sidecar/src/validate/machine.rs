@@ -241,14 +241,15 @@ mod tests {
 
     #[test]
     fn the_data_of_another_program_is_an_error() {
-        for (name, expected) in
-            [("member", "this is the data of etcd"), ("base", "base belongs to another program")]
-        {
+        for (name, expected, beside_own_data) in [
+            ("member", "this is the data of etcd", 1),
+            ("base", "base belongs to another program", 0),
+        ] {
             let dir = tempfile::tempdir().unwrap();
             fs::create_dir_all(dir.path().join("data").join(name)).unwrap();
             assert_eq!(found(&dir, "data", &[]).0, [format!("{DATA}: {expected}")]);
             fs::write(dir.path().join("data/IDENTITY"), "").unwrap();
-            assert_eq!(found(&dir, "data", &[]).0, [""; 0], "it is metastore's");
+            assert_eq!(found(&dir, "data", &[]).0.len(), beside_own_data, "{name}");
         }
     }
 

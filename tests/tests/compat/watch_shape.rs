@@ -142,9 +142,10 @@ async fn a_history_that_fits_into_a_message_repeats_no_header() {
     const KEYS: usize = 300;
     let Store { client, .. } = &Store::start().await;
     let start = client.revision().await + 1;
+    let values = Values::of(10_000);
     for number in 0..KEYS {
         for prefix in ["a", "b"] {
-            client.set(numbered(prefix, number), Values::of(10_000).get(number)).await;
+            client.set(numbered(prefix, number), values.get(number)).await;
         }
     }
     let in_fragments = pb::WatchCreateRequest { fragment: true, ..from(start, "b/") };
@@ -176,9 +177,10 @@ async fn watches_that_catch_up_beside_a_writer_repeat_no_header() {
     const KEYS: usize = 200;
     let Store { client, .. } = &Store::start().await;
     let start = client.revision().await + 1;
+    let values = Values::of(8_000);
     let write = async |numbers: std::ops::Range<usize>| {
         for number in numbers {
-            client.set(numbered("k", number), Values::of(8_000).get(number)).await;
+            client.set(numbered("k", number), values.get(number)).await;
         }
     };
     write(0..KEYS).await;
@@ -196,8 +198,9 @@ async fn joined_revisions_fit_into_the_default_limit_of_a_client() {
     }
     let client = &store.client;
     let start = client.revision().await + 1;
+    let values = Values::of(100_000);
     for number in 0..KEYS {
-        client.set(numbered("k", number), Values::of(100_000).get(number)).await;
+        client.set(numbered("k", number), values.get(number)).await;
     }
     let mut stream = Watching::one(client, from(start, "k/")).await;
     let mut headers = Headers::default();

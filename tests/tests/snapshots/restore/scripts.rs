@@ -150,7 +150,8 @@ async fn a_directory_that_was_emptied_while_core_ran_starts_empty() {
     let mut core = Core::launch_on(&site.path("data"), &[]);
     core.ready().await;
     core.client().set("mistake", "1").await;
-    shell(&core, &site, "rm -rf data/*").await;
+    // Unlike `rm`, this cannot fail because core creates a file at the same moment.
+    shell(&core, &site, "mkdir removed; mv data/* removed").await;
     core.stop().await;
     core.restart().await;
     assert_eq!(has(&core).await, [false, false]);

@@ -47,11 +47,11 @@ pub fn fill_at_once(volume: &Path, left: u64) {
     }
 }
 
-/// Takes every inode.
+/// Takes every inode that is free now, but not those that core frees from its ballast meanwhile.
 pub fn use_up_inodes(volume: &Path) {
     let dir = file(volume);
     std::fs::create_dir(&dir).unwrap();
-    for number in 0.. {
+    for number in 0..statvfs(volume).unwrap().f_ffree {
         if File::create(dir.join(number.to_string())).is_err() {
             return;
         }

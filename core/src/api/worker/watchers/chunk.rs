@@ -3,19 +3,55 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// Where an event ends in the encoded bytes, and its revision.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Boundary {
-    pub end: usize,
-    pub revision: i64,
+struct Boundary {
+    end: usize,
+    revision: i64,
 }
 
 #[derive(Debug)]
 struct Encoded {
     bytes: Bytes,
     boundaries: Vec<Boundary>,
+}
+
+/// Collects encoded events for a [`Chunk`].
+#[derive(Debug, Default)]
+pub(super) struct ChunkBuilder {
+    bytes: BytesMut,
+    boundaries: Vec<Boundary>,
+}
+
+impl ChunkBuilder {
+    /// The memory that an event takes besides its bytes.
+    pub(super) const BYTES_PER_EVENT: usize = size_of::<Boundary>();
+
+    pub(super) fn with_capacity(bytes: usize, events: usize) -> Self {
+        Self { bytes: BytesMut::with_capacity(bytes), boundaries: Vec::with_capacity(events) }
+    }
+
+    /// The number of bytes.
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Adds the event that `encode` writes.
+    pub(super) fn push(&mut self, revision: i64, encode: impl FnOnce(&mut BytesMut)) {
+        encode(&mut self.bytes);
+        self.boundaries.push(Boundary { end: self.len(), revision });
+    }
+
+    pub(super) fn append(&mut self, chunk: &Chunk) {
+        self.boundaries.extend(chunk.boundaries_at(self.bytes.len()));
+        self.bytes.extend_from_slice(&chunk.bytes());
+    }
+
+    pub(super) fn finish(self) -> Chunk {
+        Chunk::new(self.bytes.freeze(), self.boundaries)
+    }
 }
 
 /// Consecutive events. Cloning and splitting a chunk copies none of them.
@@ -26,7 +62,7 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    pub(super) fn new(bytes: Bytes, boundaries: Vec<Boundary>) -> Self {
+    fn new(bytes: Bytes, boundaries: Vec<Boundary>) -> Self {
         Self { events: 0..boundaries.len(), encoded: Arc::new(Encoded { bytes, boundaries }) }
     }
 
@@ -53,7 +89,7 @@ impl Chunk {
     }
 
     /// The boundaries that the events have in a buffer to which they are added at `offset`.
-    pub(super) fn boundaries_at(&self, offset: usize) -> impl Iterator<Item = Boundary> {
+    fn boundaries_at(&self, offset: usize) -> impl Iterator<Item = Boundary> {
         let start = self.offset(self.events.start);
         self.boundaries().iter().map(move |it| Boundary { end: it.end - start + offset, ..*it })
     }

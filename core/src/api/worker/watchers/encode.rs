@@ -7,7 +7,7 @@ use metastore_domain::{Event, Version};
 use metastore_messages::etcdserverpb as pb;
 use prost::Message;
 
-use super::chunk::{Boundary, Chunk};
+use super::chunk::{Chunk, ChunkBuilder};
 use crate::api::wire::response::EncodedResponse;
 
 const EVENTS_TAG: u8 = (11 << 3) | 2;
@@ -20,13 +20,13 @@ const MODIFIED_TAG: u8 = 3 << 3;
 /// Encodes events, so that responses can take any part of them.
 pub(super) fn chunk(events: &[&Event], with_previous: bool) -> Chunk {
     let capacity = events.iter().map(|event| len(event, with_previous)).sum();
-    let mut out = BytesMut::with_capacity(capacity);
-    let mut boundaries = Vec::with_capacity(events.len());
-    for event in events {
-        put_event(&mut out, event, with_previous);
-        boundaries.push(Boundary { end: out.len(), revision: event.at.main });
-    }
-    Chunk::new(out.freeze(), boundaries)
+    let mut builder = ChunkBuilder::with_capacity(capacity, events.len());
+    events.iter().for_each(|event| push(&mut builder, event, with_previous));
+    builder.finish()
+}
+
+pub(super) fn push(builder: &mut ChunkBuilder, event: &Event, with_previous: bool) {
+    builder.push(event.at.main, |out| put_event(out, event, with_previous));
 }
 
 /// Encodes events in one piece.
@@ -60,7 +60,7 @@ fn kv_len(event: &Event) -> usize {
     }
 }
 
-pub(super) fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
+fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
     let (len, kv_len) = (event_len(event, with_previous), kv_len(event));
     let previous = event.previous.as_ref().filter(|_| with_previous);
     put_head(out, EVENTS_TAG, len);

@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use metastore_domain::watch::{GroupId, Registry, Spec, WatcherId};
 use metastore_domain::{Event, Rejection, Revision};
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tonic::Status;
 
-use super::chunk::{Boundary, Chunk};
+use super::chunk::{Chunk, ChunkBuilder};
 use super::encode;
 use crate::api::status;
 use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, Later};
@@ -45,13 +45,13 @@ struct Found {
     count: u64,
     /// The positions of the first and the last event.
     span: (Revision, Revision),
-    /// The events and their boundaries, unless there was no space for one of them.
-    kept: Option<(BytesMut, Vec<Boundary>)>,
+    /// The events, unless there was no space for one of them.
+    kept: Option<ChunkBuilder>,
 }
 
 impl Found {
     fn new(at: Revision) -> Self {
-        Self { len: 0, count: 0, span: (at, at), kept: Some(Default::default()) }
+        Self { len: 0, count: 0, span: (at, at), kept: Some(ChunkBuilder::default()) }
     }
 
     fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
@@ -59,10 +59,9 @@ impl Found {
         if len > *space && self.kept.take().is_some() {
             *space += self.len;
         }
-        if let Some((bytes, boundaries)) = &mut self.kept {
+        if let Some(kept) = &mut self.kept {
             *space -= len;
-            encode::put_event(bytes, event, prev_kv);
-            boundaries.push(Boundary { end: bytes.len(), revision: event.at.main });
+            encode::push(kept, event, prev_kv);
         }
         self.len += len;
         self.count += 1;
@@ -121,7 +120,7 @@ impl Measuring {
         let measured = self.found.drain().filter_map(|(id, Found { len, count, span, kept })| {
             let spec = self.registry.spec(id)?.clone();
             let watchers = self.registry.watchers(id).collect();
-            let kept = kept.map(|(bytes, boundaries)| Chunk::new(bytes.freeze(), boundaries));
+            let kept = kept.map(ChunkBuilder::finish);
             Some(Measured { watchers, spec, len, count, events: self.events.between(span), kept })
         });
         measured.collect()

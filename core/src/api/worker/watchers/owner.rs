@@ -14,7 +14,7 @@ use std::time::Duration;
 use metastore_messages::etcdserverpb as pb;
 use tokio::time::Instant;
 
-use super::chunk::{Boundary, Chunk};
+use super::chunk::{Chunk, ChunkBuilder};
 use super::encode;
 use super::outbox::{self, Outbox};
 use crate::api::auth::audit::Actor;
@@ -63,8 +63,7 @@ pub(super) struct Moment<'c> {
 /// Encoded events that wait to be sent in one response.
 #[derive(Debug)]
 pub(super) struct Gathered {
-    bytes: Vec<u8>,
-    boundaries: Vec<Boundary>,
+    events: ChunkBuilder,
     memory: Share,
     sampled: Sample,
 }
@@ -87,9 +86,8 @@ impl Sample {
 impl Gathered {
     /// Returns whether the events were charged to the client. They are not if memory is scarce.
     fn add(&mut self, chunk: &Chunk) -> bool {
-        self.boundaries.extend(chunk.boundaries_at(self.bytes.len()));
-        self.bytes.extend_from_slice(&chunk.bytes());
-        let bytes = chunk.len() + chunk.count() * size_of::<Boundary>();
+        self.events.append(chunk);
+        let bytes = chunk.len() + chunk.count() * ChunkBuilder::BYTES_PER_EVENT;
         self.memory.is_ample() && self.memory.grow(bytes)
     }
 }
@@ -168,8 +166,8 @@ impl Owner {
     /// Sends the gathered events, if there are any.
     pub(super) fn send_gathered(&mut self, now: Moment<'_>, reached: i64) {
         if let Some(gathered) = self.gathered.take() {
-            let Gathered { bytes, boundaries, memory, .. } = *gathered;
-            self.send(now, reached, Chunk::new(bytes.into(), boundaries), Some(memory));
+            let Gathered { events, memory, .. } = *gathered;
+            self.send(now, reached, events.finish(), Some(memory));
         }
     }
 
@@ -194,8 +192,7 @@ impl Owner {
     fn gathered(&mut self, reached: i64) -> &mut Gathered {
         self.gathered.get_or_insert_with(|| {
             Box::new(Gathered {
-                bytes: Vec::new(),
-                boundaries: Vec::new(),
+                events: ChunkBuilder::default(),
                 memory: self.holder.memory.another(),
                 sampled: Sample::of(&self.outbox, reached),
             })
@@ -203,6 +200,6 @@ impl Owner {
     }
 
     fn gathered_bytes(&self) -> usize {
-        self.gathered.as_ref().map_or(0, |it| it.bytes.len())
+        self.gathered.as_ref().map_or(0, |it| it.events.len())
     }
 }

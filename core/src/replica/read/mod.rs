@@ -1,5 +1,6 @@
 //! Reads of keys and events. Nothing here runs on the consensus thread.
 
+mod deliveries;
 pub(super) mod event_log;
 mod event_reads;
 pub(super) mod log_reads;

@@ -6,8 +6,8 @@
 //! the throttle, and equal right logins cost one hash together.
 //!
 //! A wrong password that an address repeats is no new guess. It is refused without being counted,
-//! so a client with an outdated password locks nobody out. It too waits for the throttle first, or
-//! a guesser could test at full speed which passwords its neighbours have tried.
+//! so a client with an outdated password does not lock out other clients. It still waits for the
+//! throttle, or a guesser could test at full speed which passwords other clients have tried.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;

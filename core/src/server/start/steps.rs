@@ -264,7 +264,9 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
         Step::MarkJoining => directory.record(Name::Joining).mark(),
         Step::NameMembers => restored::name_members(opening),
         Step::Prepare => {
-            directory.guard();
+            if !facts.known.has_tried_guard {
+                directory.guard();
+            }
             prepare(opening, facts.disk.is_damaged)
         }
         Step::Install => {

@@ -128,7 +128,8 @@ pub fn renamed_member(directory: &Path) -> Option<PathBuf> {
 /// has failed, or was left out.
 pub fn unconverted(directory: &Path) -> Option<Foreign> {
     let found = renamed_member(directory)?;
-    let (found, directory) = (found.display(), directory.display());
+    let found = found.display();
+    let directory = directory.display();
     Some(Foreign {
         reason: format!("{found} has the data of etcd, and a new cluster would be empty"),
         remedy: format!(

@@ -8,6 +8,12 @@ use metastore_tests::etcd::programs::run;
 use metastore_tests::etcd::site::{Ended, Site, files_below, text};
 use metastore_tests::member::{Core, Process, core_binary, sidecar_binary};
 
+async fn started(site: &Site, directory: &str) -> Core {
+    let mut core = Core::launch_on(&site.path(directory), &[]);
+    core.ready().await;
+    core
+}
+
 async fn shell(core: &Core, site: &Site, script: &str) {
     let programs = core_binary();
     let programs = programs.parent().unwrap().display();
@@ -63,8 +69,7 @@ async fn each_command_works(running: &str, stopped: &str, reason: &str) {
         [("to keep", [false, true]), ("to restore", [true, false]), ("to empty", [false, false])]
     {
         let Some(site) = Site::new() else { return };
-        let mut core = Core::launch_on(&site.path("it's data"), &[]);
-        core.ready().await;
+        let mut core = started(&site, "it's data").await;
         make_a_mistake(&core, &site).await;
         shell(&core, &site, running).await;
         core.stop().await;
@@ -111,8 +116,7 @@ async fn the_member_of_a_directory_that_core_has_restored_is_refused() {
 #[tokio::test]
 async fn a_copy_of_the_whole_directory_starts_and_so_does_a_file_that_was_moved_back() {
     let Some(site) = Site::new() else { return };
-    let mut core = Core::launch_on(&site.path("data"), &[]);
-    core.ready().await;
+    let mut core = started(&site, "data").await;
     core.client().set("precious", "1").await;
     core.kill();
     shell(&core, &site, "cp -r data backup; cp data/member .; rm data/member; cp member data")
@@ -130,8 +134,7 @@ async fn a_copy_of_the_whole_directory_starts_and_so_does_a_file_that_was_moved_
 #[tokio::test]
 async fn a_backup_of_member_in_an_emptied_directory_is_refused() {
     let Some(site) = Site::new() else { return };
-    let mut core = Core::launch_on(&site.path("data"), &[]);
-    core.ready().await;
+    let mut core = started(&site, "data").await;
     make_a_mistake(&core, &site).await;
     core.stop().await;
     shell(&core, &site, "cp -r data/member backup; rm -rf data/*; cp -r backup data/member").await;
@@ -147,8 +150,7 @@ async fn a_backup_of_member_in_an_emptied_directory_is_refused() {
 #[tokio::test]
 async fn a_directory_that_was_emptied_while_core_ran_starts_empty() {
     let Some(site) = Site::new() else { return };
-    let mut core = Core::launch_on(&site.path("data"), &[]);
-    core.ready().await;
+    let mut core = started(&site, "data").await;
     core.client().set("mistake", "1").await;
     // Unlike `rm`, this cannot fail because core creates a file at the same moment.
     shell(&core, &site, "mkdir removed; mv data/* removed").await;
@@ -160,8 +162,7 @@ async fn a_directory_that_was_emptied_while_core_ran_starts_empty() {
 #[tokio::test]
 async fn no_command_moves_data_while_core_runs_or_after_another_command() {
     let Some(site) = Site::new() else { return };
-    let mut core = Core::launch_on(&site.path("data"), &[]);
-    core.ready().await;
+    let mut core = started(&site, "data").await;
     make_a_mistake(&core, &site).await;
     shell(&core, &site, RESTORE).await;
     let message = Ended::of(core.command(&["validate"])).await.output;

@@ -99,6 +99,9 @@ impl Counts {
         reads: &dyn Reads,
         batch: &mut Batch,
     ) -> Result<(), Fault> {
+        if let Mutation::RemoveLiveRange { first, last } = mutation {
+            self.gaps.track_removed(KeyRange::spanning(first.clone(), last));
+        }
         if let Mutation::LogBirth { at, key, born } = mutation {
             self.gaps.track(key, *born, at.main);
             if changes.changes.is_empty() {

@@ -15,7 +15,7 @@ use metastore_domain::{Fault, KeyRange, Order};
 use parking_lot::RwLock;
 
 use crate::store::columns::Column;
-use crate::store::engine::Reads;
+use crate::store::engine::{Cursor, Reads};
 
 /// Deletes from one border to the next, on average. Stepping over that many tombstones takes about
 /// as long as opening a cursor.
@@ -43,6 +43,8 @@ struct Segments {
     /// Whether a segment may have to be counted.
     has_uncounted: bool,
     sampler: Sampler,
+    /// The ranges that the write which is being prepared removes, each with one tombstone.
+    removed: Vec<KeyRange>,
 }
 
 #[derive(Debug, Clone)]
@@ -149,15 +151,31 @@ impl Gaps {
         }
     }
 
+    /// Notes a range tombstone of the write that is being prepared.
+    pub(in crate::store::read) fn track_removed(&self, range: KeyRange) {
+        self.0.write().removed.push(range);
+    }
+
     /// Adds the new borders, and counts the segments that may be empty. To be called by the writer
     /// when `reads` has all that was tracked. `revision` is the newest one.
     pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
         let uncounted = self.0.write().add_borders();
-        for (index, range) in uncounted {
+        let removed = std::mem::take(&mut self.0.write().removed);
+        // A seek into a range tombstone passes all later rows under it, whatever the cursor's bound
+        // is. So the segments under one tombstone share a cursor.
+        let share_tombstone = |(_, a): &(usize, KeyRange), (_, b): &(usize, KeyRange)| {
+            removed.iter().any(|range| range.contains(a.start()) && range.contains(b.start()))
+        };
+        for run in uncounted.chunk_by(share_tombstone) {
+            let Some(((_, first), (_, last))) = run.first().zip(run.last()) else { continue };
             // Readers must not wait for the disk, so this holds no lock.
-            let keys = count(reads, &range, revision)?;
-            if let Some(segment) = self.0.write().list.get_mut(index) {
-                segment.keys = keys;
+            let end = last.end().map(AsRef::as_ref);
+            let mut cursor = reads.cursor(Column::Latest, first.start(), end)?;
+            for (index, range) in run {
+                let keys = count(cursor.as_mut(), range, revision)?;
+                if let Some(segment) = self.0.write().list.get_mut(*index) {
+                    segment.keys = keys;
+                }
             }
         }
         Ok(())
@@ -231,11 +249,13 @@ impl Segments {
     }
 }
 
-fn count(reads: &dyn Reads, range: &KeyRange, revision: i64) -> Result<Keys, Fault> {
-    let end = range.end().map(AsRef::as_ref);
-    let mut cursor = reads.cursor(Column::Latest, range.start(), end)?;
+/// `cursor` must not have passed a key of `range`.
+fn count(cursor: &mut dyn Cursor, range: &KeyRange, revision: i64) -> Result<Keys, Fault> {
+    if cursor.row().is_some_and(|(key, _)| key < range.start()) {
+        cursor.seek(range.start())?;
+    }
     let mut keys = 0;
-    while cursor.row().is_some() {
+    while cursor.row().is_some_and(|(key, _)| range.contains(key)) {
         keys += 1;
         if keys == COUNTED_MAX {
             return Ok(Keys::AtLeast(keys));

@@ -93,19 +93,25 @@ impl Fixture {
     /// that RocksDB passes few rows for them.
     fn assert_cheap(&self, range: &KeyRange, at: At) {
         let expected: Vec<_> = self.live.keys().filter(|key| range.contains(key)).collect();
-        set_perf_stats(PerfStatsLevel::EnableCount);
-        let mut perf = PerfContext::default();
-        perf.reset();
-        self.store.at_one_moment(|rows| {
+        let read = |rows: &Rows<'_>| {
             for (order, end) in ORDERS.into_iter().zip([expected.first(), expected.last()]) {
                 assert_eq!(scan(rows, order, range, at, 2).first(), end.copied());
             }
             assert_eq!(rows.count(range, at).unwrap(), expected.len() as i64);
-        });
-        let steps = [PerfMetric::NextOnMemtableCount, PerfMetric::PrevOnMemtableCount];
-        let steps: u64 = steps.map(|metric| perf.metric(metric)).iter().sum();
+        };
+        let steps = steps_of(|| self.store.at_one_moment(read));
         assert!((1..3000).contains(&steps), "{steps} steps at {at:?}");
     }
+}
+
+/// The number of rows that RocksDB passes in its memtables during `work`.
+fn steps_of(work: impl FnOnce()) -> u64 {
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut perf = PerfContext::default();
+    perf.reset();
+    work();
+    let steps = [PerfMetric::NextOnMemtableCount, PerfMetric::PrevOnMemtableCount];
+    steps.map(|metric| perf.metric(metric)).iter().sum()
 }
 
 fn scan(rows: &Rows<'_>, order: Order, range: &KeyRange, at: At, most: usize) -> Vec<Bytes> {
@@ -168,6 +174,27 @@ fn a_range_that_was_deleted_at_once_is_not_read() {
     };
     assert_eq!(read(Order::Ascending), [key("a", 4000), key("a", 8000)]);
     assert_eq!(read(Order::Descending), [key("a", 8000), key("a", 4000)]);
+}
+
+#[test]
+fn a_range_delete_passes_its_keys_once_and_hides_none_that_the_same_write_adds() {
+    const KEYS: u32 = 8000;
+    for added in [0..0, 3000..3001, 3000..3500] {
+        let mut fixture = Fixture::new();
+        (0..=KEYS).for_each(|number| fixture.put(key("a", number)));
+        fixture.write();
+        for number in 0..KEYS {
+            let ended = fixture.live.remove(&key("a", number));
+            fixture.log(&key("a", number), true, ended);
+        }
+        fixture.add(&Mutation::RemoveLiveRange { first: key("a", 0), last: key("a", KEYS - 1) });
+        added.clone().for_each(|number| fixture.put(key("a", number)));
+        let steps = steps_of(|| fixture.write());
+        assert!(steps < 2 * u64::from(KEYS), "{steps} steps with {added:?}");
+        let read =
+            |rows: &Rows<'_>| scan(rows, Order::Ascending, &prefix("a"), At::Now, usize::MAX);
+        assert!(fixture.store.at_one_moment(read).iter().eq(fixture.live.keys()), "{added:?}");
+    }
 }
 
 #[test]

@@ -122,7 +122,7 @@ try {
   });
 
   await check('requests are counted', async () => {
-    const isThere = async () => /reads[0-9,]+ a (minute|second).half within .*99 % within .*failed/s.test(await text('section[aria-labelledby=requests]'));
+    const isThere = async () => /read calls[0-9,.]+\/s.in the last minute; p50 .*p99 .*failed/s.test(await text('section[aria-labelledby=requests]'));
     await until('the gets above are there', isThere, 15_000);
   });
 
@@ -212,14 +212,14 @@ try {
     assert.deepEqual(pod.status().code, 0);
     pod.core.kill('SIGSTOP');
     try {
-      await until('the headline says so', async () => (await text('h1')) === 'Core is silent', 10_000);
+      await until('the headline says so', async () => (await text('h1')) === 'Core is not responding', 10_000);
       assert.match(await text('#probe-readiness'), /fails/);
       assert.match(await text('#probe-liveness'), /ok/);
       await readable(tab);
       await picture(tab, 'silent');
       const { code, text: said } = pod.status();
       assert.equal(code, 1, said);
-      assert.match(said, /CORE IS SILENT/);
+      assert.match(said, /CORE IS NOT RESPONDING/);
     } finally {
       pod.core.kill('SIGCONT');
     }
@@ -261,7 +261,7 @@ try {
 
   await check('a sidecar that has gone is told, too', async () => {
     pod.sidecar.kill('SIGKILL');
-    await until('the page says so', async () => /has not answered/.test(await text('#link')), 10_000);
+    await until('the page says so', async () => /has not responded/.test(await text('#link')), 10_000);
     await readable(tab);
     const { code, complaint } = pod.status();
     assert.equal(code, 69);

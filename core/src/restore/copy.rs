@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use metastore_domain::undo::Page;
-use metastore_domain::view::Detail;
-use metastore_domain::{Fault, FaultKind, KeyRange, Machine, View};
+use metastore_domain::{Fault, FaultKind, Machine};
 
 use super::progress::Progress;
 use super::request::Source;
@@ -39,7 +37,7 @@ pub fn temporary_for(source: &Source, parent: &Path) -> Result<Temporary, Fault>
 }
 
 /// Writes only to `temporary`, which is removed with the copy. Blocks.
-pub fn copy(
+pub(super) fn copy(
     source: &Source,
     temporary: Temporary,
     progress: &dyn Fn(Progress),
@@ -53,20 +51,12 @@ pub fn copy(
 }
 
 impl SourceCopy {
-    /// The first live keys of `range`.
-    pub fn page(&self, range: &KeyRange, segment: &[u8]) -> Result<Page, Fault> {
-        let mut page = Page::default();
-        let read =
-            self.store.newest().scan(range, Detail::Whole, &mut |row| page.add(row, segment));
-        read.map(|()| page).map_err(|fault| self.blame_source(fault))
-    }
-
     pub(super) fn blame_source(&self, fault: Fault) -> Fault {
         explained(fault, &self.temporary.path, &self.location)
     }
 }
 
-fn explained(mut fault: Fault, copy: &Path, source: &str) -> Fault {
+pub(super) fn explained(mut fault: Fault, copy: &Path, source: &str) -> Fault {
     match fault.kind {
         FaultKind::Corrupt if fault.detail.ends_with("has no backup") => {
             fault.detail += ", and is not a data directory of etcd or metastore";

@@ -1,6 +1,6 @@
 //! Reads a source for `inspect`, through a copy in a temporary directory.
 
-use metastore_domain::usage::names;
+use metastore_domain::usage::{Query, names};
 use metastore_domain::{Fault, Machine, View};
 
 use super::copy::copy;
@@ -64,7 +64,7 @@ pub fn inspect(
 }
 
 fn usage(rows: &Rows<'_>, progress: &dyn Fn(Progress)) -> Result<Scanned, Fault> {
-    let mut scan = UsageScan::new(rows)?;
+    let mut scan = UsageScan::new(rows, Query::default())?;
     loop {
         let (done, total) = scan.progress();
         progress(Progress { stage: Stage::Scanning, done, total });

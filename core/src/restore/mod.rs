@@ -4,11 +4,12 @@
 //! `sources/` turns any source into a store in a scratch directory. For a restore, `renew.rs`
 //! makes it that of a new cluster, and `target.rs` installs it. The first start then names the
 //! members (`server/cluster/restored.rs`). For an export, `store/etcd/write/` writes it out.
-//! `inspect.rs` and the command `undo` only read it (`copy.rs`).
+//! `inspect.rs`, and `history.rs` for the command `undo`, only read it (`copy.rs`).
 
 pub mod backup;
 mod copy;
 mod export;
+mod history;
 mod inspect;
 mod progress;
 mod renew;
@@ -19,8 +20,9 @@ mod sources;
 mod target;
 mod temporary;
 
-pub use copy::{SourceCopy, copy, temporary_for};
+pub use copy::{SourceCopy, temporary_for};
 pub use export::export;
+pub use history::{Covered, PastCopy, list_deletions};
 pub use inspect::{Answer, Inspected, Question, inspect};
 pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};

@@ -17,6 +17,8 @@ pub enum Stage {
     Scanning,
     Comparing,
     Writing,
+    /// Whether the keys that an undo has written stay.
+    Confirming,
 }
 
 impl Stage {
@@ -34,6 +36,7 @@ impl Stage {
             Self::Scanning => "scanning",
             Self::Comparing => "comparing",
             Self::Writing => "writing",
+            Self::Confirming => "confirming",
         }
     }
 }

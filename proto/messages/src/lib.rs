@@ -14,6 +14,7 @@ pub mod data_dir;
 pub mod file_modes;
 pub mod free_space;
 pub mod http;
+pub mod kubernetes;
 pub mod lines;
 pub mod rpcs;
 mod secrets;

@@ -5,14 +5,17 @@ use std::cmp::Reverse;
 use crate::admin::{KeyGroup, UsageReport};
 use crate::words::{bytes, count, counted, milliseconds};
 
-/// The largest keys that the text shows.
-const KEYS_SHOWN: usize = 5;
+/// The largest keys that the text shows by default.
+pub const KEYS_SHOWN: usize = 5;
+/// The most prefixes of a level that a caller may ask for.
+pub const LIMIT_MAX: u32 = 10_000;
 
 impl UsageReport {
     /// The report without the prefixes below the level `depth`.
     pub fn to_depth(mut self, depth: u32) -> Self {
         self.depth = self.depth.min(depth);
         self.prefixes.retain(|it| it.level <= depth);
+        self.omitted.truncate(depth as usize);
         self
     }
 
@@ -51,20 +54,25 @@ impl UsageReport {
             None => sizes,
             Some(0.0) => format!("{sizes} Writes are counted over {window}."),
             Some(error) => {
-                format!(
-                    "{sizes} Writes are sampled over {window}, within {} a second.",
-                    rate(error)
-                )
+                format!("{sizes} Writes are sampled over {window}, within {}/s.", rate(error))
             }
         }
     }
 
-    /// Tables of the prefixes and the keys. Names come last in a line, because they may be long.
-    pub fn text(&self) -> String {
+    /// Tables of the prefixes and of up to `keys` keys. Names come last in a line, because they may
+    /// be long.
+    pub fn text(&self, keys: usize) -> String {
         let groups = || self.total.iter().chain(&self.prefixes);
         let mut text = self.table("PREFIX", groups()) + &self.accuracy(groups()) + "\n";
+        let omitted = self.omitted.iter().sum();
+        if omitted > 0 {
+            text += &format!(
+                "Not listed: {}.\n",
+                counted(omitted, "smaller prefix", "smaller prefixes")
+            );
+        }
         if !self.largest_keys.is_empty() {
-            let largest = self.largest_keys.iter().take(KEYS_SHOWN);
+            let largest = self.largest_keys.iter().take(keys);
             text += &format!(
                 "\n{}{}\n",
                 self.table("LARGEST KEYS", largest.clone()),

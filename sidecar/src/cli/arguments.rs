@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use metastore_messages::usage::LIMIT_MAX;
 use metastore_settings::{Process, USAGE_DEPTH_MAX};
 
 use crate::cli::process::{output, refuse};
@@ -20,7 +21,7 @@ Examples:
   metastore-sidecar --config-file /etc/etcd/etcd.yml
   metastore-sidecar validate --explain --name a --data-dir /var/lib/metastore
   metastore-sidecar status --watch
-  metastore-sidecar usage --depth 4
+  metastore-sidecar usage /registry/ --limit 50
 
 Exit codes:
   0   stopped by SIGTERM or SIGINT
@@ -102,16 +103,23 @@ pub enum Command {
     Version,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Usage {
+    /// Show only what is below this prefix; \xNN is a byte, and \\ a backslash
+    pub prefix: Option<OsString>,
+    /// The number of prefixes on each level, and of keys, to show [default: 20 and 5]
+    #[arg(long, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(LIMIT_MAX)))]
+    pub limit: Option<u32>,
     /// The levels of prefixes to show
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(USAGE_DEPTH_MAX)))]
     pub depth: u32,
-    /// How long to wait for a new scan; 0 shows the last result
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    /// How long to wait for a new scan; 0 shows the last result [default: 10; with a prefix or
+    /// a limit 3600]
+    #[arg(long, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=3600))]
-    pub wait: u64,
+    pub wait: Option<u64>,
     /// The same as --format json
     #[arg(long)]
     pub json: bool,

@@ -1,38 +1,58 @@
 //! `metastore-sidecar usage`: the heaviest prefixes of the running core. It calls the admin socket,
 //! because the sidecar's port must not know all names.
 
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use metastore_messages::admin::usage_client::UsageClient;
 use metastore_messages::admin::{MeasureRequest, MeasureResponse, UsageReport};
+use metastore_messages::usage::KEYS_SHOWN;
 use metastore_messages::words::milliseconds;
+use metastore_settings::unescaped_key;
 use tonic::Code;
 
 use crate::admin::client::{CoreError, SocketCore, within};
 use crate::cli::arguments::{Format, Usage};
 use crate::cli::process::{
-    EXIT_DAMAGED, EXIT_SOFTWARE, EXIT_UNAVAILABLE, complain, output, runtime, with_settings,
+    EXIT_DAMAGED, EXIT_SOFTWARE, EXIT_UNAVAILABLE, complain, output, refuse, runtime, with_settings,
 };
 use crate::server::json;
 
 /// Added to the time for which core waits.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub fn execute(Usage { depth, wait, json, format }: Usage) -> ExitCode {
+pub fn execute(usage: Usage) -> ExitCode {
+    let Usage { prefix, limit, depth, wait, json, format } = usage;
+    let prefix = unescaped_key(prefix.unwrap_or_default().as_bytes());
+    // Core keeps no earlier result of such a scan, and does not continue it after the call.
+    let is_own_scan = !prefix.is_empty() || limit.is_some();
+    if is_own_scan && wait == Some(0) {
+        return refuse("error: a prefix or --limit requires a new scan; omit --wait 0\n");
+    }
+    let request = MeasureRequest {
+        wait_ms: wait.unwrap_or(if is_own_scan { 3600 } else { 10 }) * 1000,
+        prefix: prefix.into(),
+        limit: limit.unwrap_or_default(),
+    };
     with_settings(|settings| {
         let socket = &settings.admin.socket;
         let response =
             runtime().map_err(|error| (EXIT_SOFTWARE, error.to_string())).and_then(|runtime| {
-                let response = runtime.block_on(measure(socket.clone(), wait));
+                let response = runtime.block_on(measure(socket.clone(), request));
                 response.map_err(|error| explained(&error, &socket.display().to_string()))
             });
         match response.and_then(newest) {
+            // An earlier release ignores both, and does not count the prefixes that it leaves out.
+            Ok(report) if is_own_scan && report.omitted.is_empty() => {
+                complain("error", "this core supports neither a prefix nor --limit; upgrade it");
+                ExitCode::from(EXIT_UNAVAILABLE)
+            }
             Ok(report) if json || format == Format::Json => {
                 output(&(json::text(&report.to_depth(depth)) + "\n"))
             }
-            Ok(report) => output(&text(&report.to_depth(depth))),
+            Ok(report) => output(&text(&report.to_depth(depth), limit)),
             Err((code, error)) => {
                 complain("error", &error);
                 ExitCode::from(code)
@@ -41,10 +61,11 @@ pub fn execute(Usage { depth, wait, json, format }: Usage) -> ExitCode {
     })
 }
 
-async fn measure(socket: PathBuf, wait_seconds: u64) -> Result<MeasureResponse, CoreError> {
-    let mut client = UsageClient::new(SocketCore::new(socket).channel());
-    let timeout = Duration::from_secs(wait_seconds) + RESPONSE_TIMEOUT;
-    within(timeout, client.measure(MeasureRequest { wait_ms: wait_seconds * 1000 })).await
+async fn measure(socket: PathBuf, request: MeasureRequest) -> Result<MeasureResponse, CoreError> {
+    // Core bounds the number of names and their length.
+    let mut client =
+        UsageClient::new(SocketCore::new(socket).channel()).max_decoding_message_size(usize::MAX);
+    within(Duration::from_millis(request.wait_ms) + RESPONSE_TIMEOUT, client.measure(request)).await
 }
 
 /// The exit code and the text of an error.
@@ -59,6 +80,9 @@ fn explained(error: &CoreError, socket: &str) -> (u8, String) {
         ),
         CoreError::Refused { code: Code::Unimplemented, .. } => {
             (EXIT_UNAVAILABLE, "this core does not measure usage; upgrade it to 0.2.0".to_owned())
+        }
+        CoreError::Refused { code: Code::DeadlineExceeded, .. } => {
+            (EXIT_UNAVAILABLE, "the scan has not finished; raise --wait".to_owned())
         }
         CoreError::Refused { code: Code::DataLoss, message } => (EXIT_DAMAGED, message.clone()),
         CoreError::Broken(why) => (
@@ -86,7 +110,10 @@ fn newest(response: MeasureResponse) -> Result<UsageReport, (u8, String)> {
     Ok(report)
 }
 
-fn text(report: &UsageReport) -> String {
-    let (revision, age) = (report.revision, milliseconds(report.age_ms));
-    format!("Usage at revision {revision}, measured {age} ago\n\n{}", report.text())
+fn text(report: &UsageReport, limit: Option<u32>) -> String {
+    let age = milliseconds(report.age_ms);
+    let tables = report.text(limit.map_or(KEYS_SHOWN, |limit| limit as usize));
+    let is_cut = report.omitted.iter().any(|omitted| *omitted > 0);
+    let hint = if is_cut { "\nTo see more prefixes, name one or raise --limit.\n" } else { "" };
+    format!("Usage at revision {}, measured {age} ago\n\n{tables}{hint}", report.revision)
 }

@@ -1,6 +1,6 @@
 //! Facts that follow from a single response of core.
 
-use metastore_messages::admin::{ObserveResponse, Phase, Process, Role};
+use metastore_messages::admin::{AlarmKind, ObserveResponse, Phase, Process, Role};
 use metastore_messages::words::count;
 
 pub fn phase(response: &ObserveResponse) -> Phase {
@@ -34,6 +34,14 @@ pub fn phase_in_words(response: &ObserveResponse) -> String {
         format!("{words}, and waits: {waits_for}")
     } else {
         words
+    }
+}
+
+pub fn alarm_name(kind: AlarmKind) -> &'static str {
+    match kind {
+        AlarmKind::Unspecified => "of a kind unknown here",
+        AlarmKind::Nospace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
     }
 }
 

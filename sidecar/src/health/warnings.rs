@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use metastore_messages::admin::{
-    ClusterMember, ObserveResponse, PrefixQuota, Standby, TlsExpiry, TlsPort,
-};
+use metastore_messages::admin::{ClusterMember, ObserveResponse, Standby, TlsExpiry, TlsPort};
 use metastore_messages::words;
 
+use super::quotas;
 use super::response::{lag, memory};
 use super::trend::LAG_MAX;
 
@@ -20,8 +19,6 @@ const SILENCE_LONG: Duration = Duration::from_secs(10);
 const OPERATION_LONG: Duration = Duration::from_secs(30);
 /// Time to renew a certificate, also across holidays.
 pub const EXPIRY_NEAR_SECONDS: i64 = 14 * 86_400;
-/// As the alert `MetastorePrefixQuotaAlmostFull`.
-const QUOTA_WARN_PERMILLE: u64 = 800;
 
 /// One sentence for each finding in a response of core, and core's own warnings.
 pub fn warnings(response: &ObserveResponse) -> Vec<String> {
@@ -32,7 +29,7 @@ pub fn warnings(response: &ObserveResponse) -> Vec<String> {
     }
     found.extend(response.consensus.iter().flat_map(|consensus| of_members(&consensus.members)));
     found.extend(of_limits(response));
-    found.extend(of_quotas(&response.quotas));
+    found.extend(quotas::warnings(&response.quotas));
     found.extend(response.standby.iter().flat_map(of_standby));
     found.extend(response.tls_ports.iter().flat_map(of_tls));
     let sync = response.disk.map(|disk| Duration::from_micros(disk.last_sync_us));
@@ -104,41 +101,6 @@ fn of_limits(response: &ObserveResponse) -> Option<String> {
         format!(
             "rate limits refuse calls: {}; slow the busiest clients down, or raise the limit",
             rules.join(", ")
-        )
-    })
-}
-
-/// The larger share of the two limits; `None` until the prefix is measured.
-pub fn used_permille(quota: &PrefixQuota) -> Option<u64> {
-    let share = |used: i64, limit: Option<i64>| match limit {
-        None => 0,
-        Some(0) => u64::from(used > 0) * 1000,
-        Some(limit) => used.unsigned_abs().saturating_mul(1000) / limit.unsigned_abs(),
-    };
-    let of_bytes = share(quota.used_bytes?, quota.limit_bytes);
-    Some(of_bytes.max(share(quota.used_keys?, quota.limit_keys)))
-}
-
-/// A trial never is.
-pub fn is_almost_full(quota: &PrefixQuota) -> bool {
-    !quota.is_trial && used_permille(quota) >= Some(QUOTA_WARN_PERMILLE)
-}
-
-/// The sentence is also logged, so it contains no number that changes with each write.
-fn of_quotas(quotas: &[PrefixQuota]) -> Option<String> {
-    const NAMES_MAX: usize = 5;
-    let mut names: Vec<_> =
-        quotas.iter().filter(|it| is_almost_full(it)).map(|it| it.prefix.clone()).collect();
-    if names.len() > NAMES_MAX {
-        let more = names.drain(NAMES_MAX..).count();
-        names.push(format!("{more} more"));
-    }
-    (!names.is_empty()).then(|| {
-        format!(
-            "prefixes use {} % of their quota or more: {}; delete keys, or raise the limit in \
-             METASTORE_PREFIX_QUOTAS",
-            QUOTA_WARN_PERMILLE / 10,
-            names.join(", ")
         )
     })
 }

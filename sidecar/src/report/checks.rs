@@ -114,6 +114,18 @@ pub fn meaning(check: &str) -> &'static str {
     row(check).map_or("", |row| row.meaning)
 }
 
+/// The name for people. The probes and the JSON keep the names that were released.
+pub fn label(check: &str) -> &str {
+    match check {
+        "observed" => "recent status",
+        "answering" => "responsive",
+        "ticking" => "consensus loop",
+        "applying" => "apply loop",
+        "opened" => "store open",
+        other => other,
+    }
+}
+
 /// What to do when the check fails; `None` for an unknown check.
 pub fn advice(check: &str, is_in_pod: bool) -> Option<&'static str> {
     if is_in_pod && ["observed", "answering", "ticking", "applying"].contains(&check) {

@@ -8,9 +8,10 @@ use metastore_settings::CompactionSettings;
 use tokio::time::Instant;
 
 use super::checks::meaning;
+use super::events;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::model::{
-    Alarm, Backup, Check, Compaction, Core, Database, Disk, Expiry, Heard, History, Hour,
+    Alarm, Backup, Check, Compaction, Core, Database, Disk, Event, Expiry, Heard, History, Hour,
     LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Standby,
     Status, TlsPort, Work,
 };
@@ -21,7 +22,7 @@ use crate::disk::levels::Level;
 use crate::disk::space;
 use crate::disk::state::DiskState;
 use crate::health::observation::Observation;
-use crate::health::response::{phase_in_words, role_in_words};
+use crate::health::response::{alarm_name, phase_in_words, role_in_words};
 use crate::health::verdict::{self, Verdict};
 use crate::health::warnings::{is_unreachable, name};
 use crate::tunable::Tunable;
@@ -75,6 +76,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         standby: response.and_then(|response| response.standby.as_ref()).map(standby),
         alarms: all(response, |response| alarms(facts, response)),
         warnings: advice_last(facts.warnings),
+        events: facts.hour.events.newest_first().map(|it| event(facts, it)).collect(),
         sidecar: Sidecar {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: ms(facts.now.duration_since(facts.started)),
@@ -357,11 +359,6 @@ fn memory(response: &ObserveResponse) -> Option<Memory> {
 
 fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
     let alarm = |alarm: &pb::RaisedAlarm| {
-        let kind = match alarm.kind() {
-            AlarmKind::Unspecified => "of a kind unknown here",
-            AlarmKind::Nospace => "NOSPACE",
-            AlarmKind::Corrupt => "CORRUPT",
-        };
         let cause = match alarm.cause() {
             AlarmCause::Unspecified => "for a reason unknown here",
             AlarmCause::Quota => "a write would have exceeded the quota",
@@ -372,7 +369,7 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
             AlarmCause::Comparison => "the members have different data, and no majority agrees",
         };
         Alarm {
-            kind: kind.to_owned(),
+            kind: alarm_name(alarm.kind()).to_owned(),
             cause: cause.to_owned(),
             member_id: words::id(alarm.member_id),
             member_name: response.consensus.as_ref().and_then(|it| name_of(it, alarm.member_id)),
@@ -430,15 +427,29 @@ fn larger_quota(facts: &Facts<'_>, response: &ObserveResponse) -> Option<u64> {
 fn hour(facts: &Facts<'_>) -> Hour {
     let newest = Sample::take(facts.observation, facts.disk, facts.now);
     let samples: Vec<Sample> = facts.hour.samples().copied().chain([newest]).collect();
-    let core = |value: fn(CoreSample) -> u64| {
-        samples.iter().map(|sample| sample.core.map(value)).collect()
+    let core = |value: fn(CoreSample) -> Option<u64>| {
+        samples.iter().map(|sample| sample.core.and_then(value)).collect()
     };
     Hour {
         interval_s: INTERVAL.as_secs(),
         places: SAMPLES + 1,
         free_bytes: samples.iter().map(|sample| sample.free_bytes).collect(),
-        physical_bytes: core(|core| core.physical_bytes),
-        logical_bytes: core(|core| core.logical_bytes),
-        revision: core(|core| core.revision),
+        physical_bytes: core(|core| Some(core.physical_bytes)),
+        logical_bytes: core(|core| Some(core.logical_bytes)),
+        revision: core(|core| Some(core.revision)),
+        read_p99_ms: core(|core| core.read_p99_ms),
+        write_p99_ms: core(|core| core.write_p99_ms),
+        failed_per_minute: core(|core| core.failed_per_minute),
+    }
+}
+
+fn event(facts: &Facts<'_>, event: &events::Event) -> Event {
+    let age = facts.now.duration_since(event.at);
+    Event {
+        at: rfc3339(facts.time.checked_sub(age).unwrap_or(facts.time).max(SystemTime::UNIX_EPOCH)),
+        age_ms: ms(age),
+        kind: event.kind.name().to_owned(),
+        is_trouble: event.is_trouble,
+        text: event.text(),
     }
 }

@@ -4,10 +4,16 @@
 
 use metastore_messages::words;
 
+use super::history::LATENCY_BEYOND_MS;
 use super::model::{Hour, Report};
+use super::rows::{latency, per_second};
 
 /// The height of a drawing, in its own units.
 pub const HEIGHT: u64 = 100;
+
+/// The window of the rates and latencies.
+pub const WINDOW_NOTE: &str = "Rates and latencies are measured over one minute. Calls are those of this \
+    member, and revisions those of the cluster.";
 
 /// One curve, to be drawn from left to right.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +39,7 @@ pub struct Mark {
 }
 
 /// The most important drawing is the first.
-pub fn drawings(report: &Report) -> [Drawing; 4] {
+pub fn drawings(report: &Report) -> [Drawing; 7] {
     let hour = &report.last_hour;
     let warn = report.disk.space.and_then(|space| space.warn);
     let quota = report.database.as_ref().and_then(|database| database.quota_bytes);
@@ -41,16 +47,28 @@ pub fn drawings(report: &Report) -> [Drawing; 4] {
     let bytes = |id, title, values: &[Option<u64>], marks: &[(&str, Option<u64>)]| {
         drawing(id, title, hour.places, values, marks, words::bytes)
     };
+    let rate = |id, title, per_minute: &[Option<u64>]| {
+        drawing(id, title, hour.places, per_minute, &[], per_second)
+    };
+    let p99 = |id, title, values: &[Option<u64>]| {
+        let in_words = |ms| latency(Some(ms).filter(|ms| *ms < LATENCY_BEYOND_MS));
+        let drawn = drawing(id, title, hour.places, values, &[], in_words);
+        let is_idle = values.last() == Some(&None) && matches!(hour.revision.last(), Some(Some(_)));
+        if is_idle { Drawing { now: "no requests".to_owned(), ..drawn } } else { drawn }
+    };
     [
+        rate("failed", "Failed calls", &hour.failed_per_minute),
+        p99("write-latency", "Write latency, p99", &hour.write_p99_ms),
+        p99("read-latency", "Read latency, p99", &hour.read_p99_ms),
+        rate("writes", "New revisions", &writes(hour)),
         bytes("free", "Free disk space", &hour.free_bytes, &free),
         bytes("physical", "Database files", &hour.physical_bytes, &[]),
         bytes("logical", "Live data and history", &hour.logical_bytes, &[("quota", quota)]),
-        drawing("writes", "Writes a minute", hour.places, &writes(hour), &[], words::count),
     ]
 }
 
-/// The number of writes in the minute before each sample. The last sample is left out, because it
-/// is taken now and not at the end of an interval.
+/// The number of new revisions in the minute before each sample. The last sample is left out,
+/// because it is taken now and not at the end of an interval.
 fn writes(hour: &Hour) -> Vec<Option<u64>> {
     let minute = usize::try_from(60 / hour.interval_s.max(1)).unwrap_or_default();
     let samples = hour.revision.split_last().map_or(&[][..], |(_, samples)| samples);

@@ -5,22 +5,27 @@ use metastore_messages::words::{counted, milliseconds};
 use super::checks::advice;
 use super::model::{Quorum, Report, Status};
 use super::rows::{Level, STANDBY_LAG_LONG_MS, age};
+use crate::health::quotas::{is_almost_full, is_full, prefix_names};
 
 const REMOVED: &str = "This member was removed from its cluster, and does not start on this data. \
     See docs/operations/members.md, \"A member exits with code 65\".";
 const MEMBER_DOWN: &str =
     "Start the missing members, or repair the network. Restart no other member meanwhile.";
-const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise see what the \
-    missing pods wait for: kubectl describe pod POD. Delete no other pod meanwhile.";
+const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise check why the \
+    missing pods are down: kubectl describe pod POD. Delete no other pod meanwhile.";
 const NOT_FOLLOWING: &str = "Reads return old data. The warnings here or at the leader give the \
     reason; see docs/operations/standby.md, \"When following fails\".";
 const STANDBY_FULL: &str = "The standby has paused following, and serves old data. Give it more \
     space before the source compacts; the alarm below has the commands.";
+const QUOTA_FULL: &str = "Delete keys with that prefix, or raise its limit: \
+    docs/operations/quotas.md. Other prefixes are not affected.";
+const THROTTLING: &str = "The table of the busiest clients shows which. Slow them down, or raise the \
+    limits: docs/operations/limits.md.";
 const NO_QUORUM: &str = "Writes and linearizable reads fail. Start the missing members, or repair \
     the network. If their data is lost, see docs/operations/recovery.md, \"When a majority is \
     lost\".";
-const NO_QUORUM_IN_POD: &str = "Writes and linearizable reads fail. See what the missing pods wait \
-    for: kubectl describe pod POD. If they do not exist, scale the StatefulSet back to the number \
+const NO_QUORUM_IN_POD: &str = "Writes and linearizable reads fail. Check why the missing pods are \
+    down: kubectl describe pod POD. If they do not exist, scale the StatefulSet back to the number \
     of members. If their volumes are lost, name the surviving pod in the \
     chart's value recoverFrom: docs/operations/recovery.md, \"When a majority is lost\".";
 
@@ -57,9 +62,9 @@ pub fn headline(report: &Report) -> Headline {
         failed(Level::Warn, "Waiting for core", not_yet(report))
     } else if !report.heard.is_current {
         let cause = report.heard.silence.as_deref().unwrap_or("the sidecar has not asked it since");
-        let sentence = format!("core last answered {} ago: {cause}", age(&report.heard));
+        let sentence = format!("core last responded {} ago: {cause}", age(&report.heard));
         let advice = advice("observed", in_pod);
-        Headline { level: Level::Bad, word: "Core is silent".to_owned(), sentence, advice }
+        Headline { level: Level::Bad, word: "Core is not responding".to_owned(), sentence, advice }
     } else if let Some(reason) = fails("startup") {
         failed(Level::Warn, "Starting", reason)
     } else if let Some(headline) = no_quorum(report) {
@@ -69,7 +74,8 @@ pub fn headline(report: &Report) -> Headline {
     } else if let Some(reason) = fails("health") {
         failed(Level::Bad, "Not healthy", reason)
     } else {
-        not_following(report).or_else(|| degraded(report)).unwrap_or_else(|| healthy(report))
+        let trouble = not_following(report).or_else(|| degraded(report));
+        trouble.or_else(|| refusing(report)).unwrap_or_else(|| healthy(report))
     };
     if is_removed(report) && !in_pod { Headline { advice: Some(REMOVED), ..found } } else { found }
 }
@@ -154,6 +160,19 @@ fn degraded(report: &Report) -> Option<Headline> {
     })
 }
 
+/// All probes pass, and a quota or a rate limit refuses calls.
+fn refusing(report: &Report) -> Option<Headline> {
+    let is_throttling = report.clients.iter().any(|client| client.calls_refused > 0);
+    let (word, sentence, advice) = if let Some(names) = prefix_names(&report.quotas, is_full) {
+        ("Quota exceeded", format!("core refuses new keys under {names}"), QUOTA_FULL)
+    } else if is_throttling {
+        ("Calls are refused", "some clients get \"too many requests\"".to_owned(), THROTTLING)
+    } else {
+        return None;
+    };
+    Some(Headline { level: Level::Warn, word: word.to_owned(), sentence, advice: Some(advice) })
+}
+
 fn healthy(report: &Report) -> Headline {
     let role = report.member.as_ref().map_or("none yet", |member| member.role.as_str());
     let served = match role {
@@ -173,7 +192,7 @@ fn healthy(report: &Report) -> Headline {
     match report.disk.level.as_str() {
         "warn" | "low" => Headline {
             level: Level::Warn,
-            word: "The disk fills up".to_owned(),
+            word: "Low disk space".to_owned(),
             sentence,
             advice: Some(if report.standby.is_some() {
                 "Expand the volume, before the standby pauses following."
@@ -181,7 +200,17 @@ fn healthy(report: &Report) -> Headline {
                 "Expand the volume, delete keys or keep less history, before core refuses writes."
             }),
         },
-        _ => Headline { level: Level::Good, word: "Healthy".to_owned(), sentence, advice: None },
+        _ => match prefix_names(&report.quotas, is_almost_full) {
+            Some(names) => Headline {
+                level: Level::Warn,
+                word: "Quota almost full".to_owned(),
+                sentence: format!("core will soon refuse new keys under {names}"),
+                advice: Some(QUOTA_FULL),
+            },
+            None => {
+                Headline { level: Level::Good, word: "Healthy".to_owned(), sentence, advice: None }
+            }
+        },
     }
 }
 

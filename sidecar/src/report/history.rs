@@ -1,20 +1,27 @@
-//! Samples of the last hour, for the curves. They are in memory and take 12 kB.
+//! Samples of the last hour for the charts, and the task that takes them and records the events.
+//! The samples are in memory and take 24 kB.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use metastore_messages::admin::{ObserveResponse, Phase};
+use metastore_messages::admin::{ObserveResponse, Phase, RequestRate};
+use tokio::select;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
+use super::events::Events;
+use crate::backup::state::BackupState;
 use crate::disk::state::DiskState;
 use crate::health::observation::Observation;
 use crate::health::response::phase;
+use crate::wall_clock::unix_ms;
 
 /// The time between two samples.
 pub const INTERVAL: Duration = Duration::from_secs(15);
 /// The number of samples in an hour.
 pub const SAMPLES: usize = 240;
+/// Stands for a latency above core's highest bucket, which ends at 8 s.
+pub const LATENCY_BEYOND_MS: u64 = 10_000;
 
 /// The values of one moment. The default is a gap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,6 +37,11 @@ pub struct CoreSample {
     pub logical_bytes: u64,
     pub physical_bytes: u64,
     pub revision: u64,
+    /// Over the last minute; `None` without requests.
+    pub read_p99_ms: Option<u64>,
+    pub write_p99_ms: Option<u64>,
+    /// `None` for a core of an earlier release.
+    pub failed_per_minute: Option<u64>,
 }
 
 impl Sample {
@@ -51,7 +63,14 @@ impl CoreSample {
         }
         let (history, disk) = (response.history.as_ref()?, response.disk.as_ref()?);
         let count = |number: i64| u64::try_from(number).unwrap_or_default();
+        let requests = response.requests.as_ref();
+        let p99_ms = |rate: RequestRate| {
+            (rate.per_minute > 0).then(|| rate.most_within_ms.unwrap_or(LATENCY_BEYOND_MS))
+        };
         Some(Self {
+            read_p99_ms: requests.and_then(|requests| requests.reads).and_then(p99_ms),
+            write_p99_ms: requests.and_then(|requests| requests.writes).and_then(p99_ms),
+            failed_per_minute: requests.and_then(|requests| requests.failed_per_minute),
             logical_bytes: count(disk.logical_bytes),
             physical_bytes: count(disk.physical_bytes),
             revision: count(history.revision),
@@ -59,18 +78,20 @@ impl CoreSample {
     }
 }
 
-/// At most [`SAMPLES`] samples, one for each interval since the start.
+/// At most [`SAMPLES`] samples, one for each interval since the start, and the events.
 #[derive(Clone, Debug)]
 pub struct LastHour {
     start: Instant,
     samples: VecDeque<Sample>,
     /// The interval of the newest sample, counted from the start.
     newest: u128,
+    pub events: Events,
 }
 
 impl LastHour {
     pub fn starting(start: Instant) -> Self {
-        Self { start, samples: VecDeque::with_capacity(SAMPLES), newest: 0 }
+        let samples = VecDeque::with_capacity(SAMPLES);
+        Self { start, samples, newest: 0, events: Events::starting(start) }
     }
 
     /// When the sidecar started.
@@ -108,22 +129,42 @@ impl LastHour {
     }
 }
 
-/// The task that takes samples.
+/// The task that takes samples, and records events.
+#[derive(Clone)]
 pub struct Sampler {
     pub observed: watch::Receiver<Observation>,
     pub disk: watch::Receiver<DiskState>,
+    pub backup: watch::Receiver<BackupState>,
     pub publish: watch::Sender<LastHour>,
 }
 
 impl Sampler {
     /// Runs until dropped. Takes the first sample after one interval.
-    pub async fn run(self) {
+    pub async fn run(mut self) {
+        let mut next = Instant::now() + INTERVAL;
         loop {
-            sleep(INTERVAL).await;
-            let now = Instant::now();
-            let sample = Sample::take(&self.observed.borrow(), &self.disk.borrow(), now);
-            self.publish.send_modify(|hour| hour.add(sample, now));
+            select! {
+                () = sleep_until(next) => {
+                    let now = Instant::now();
+                    let sample = Sample::take(&self.observed.borrow(), &self.disk.borrow(), now);
+                    self.publish.send_modify(|hour| hour.add(sample, now));
+                    next = now + INTERVAL;
+                }
+                Ok(()) = self.observed.changed() => self.record_events(),
+            }
         }
+    }
+
+    fn record_events(&mut self) {
+        // Copies, because a report borrows these channels in another order.
+        let latest = self.observed.borrow_and_update().latest.clone();
+        let backup = self.backup.borrow().clone();
+        self.publish.send_modify(|hour| {
+            if let Some(latest) = &latest {
+                hour.events.observe_core(&latest.response, latest.at);
+            }
+            hour.events.observe_backups(&backup, Instant::now(), unix_ms(SystemTime::now()));
+        });
     }
 }
 
@@ -196,7 +237,8 @@ mod tests {
         let (_watch, disk) = watch::channel(DiskState::default());
         let (publish, mut hour) = watch::channel(LastHour::starting(Instant::now()));
         let start = Instant::now();
-        tokio::spawn(Sampler { observed, disk, publish }.run());
+        let backup = watch::channel(BackupState::default()).1;
+        tokio::spawn(Sampler { observed, disk, backup, publish }.run());
         for count in 1..4 {
             hour.changed().await.unwrap();
             assert_eq!(start.elapsed(), INTERVAL * count);

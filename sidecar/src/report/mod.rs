@@ -4,7 +4,7 @@
 //! ```text
 //!  Facts ─► compose ─► Report ─┬─► rows ─┬─► page (HTML)
 //!             ▲                │         └─► text (terminals)
-//!          history             └─► JSON ─► `metastore-sidecar status`
+//!      history, events         └─► JSON ─► `metastore-sidecar status`
 //! ```
 //!
 //! [`headline`], [`rows`] and [`traffic`] produce the shared wording, so that HTML and text differ
@@ -13,6 +13,7 @@
 pub mod checks;
 pub mod compose;
 pub mod drawing;
+pub mod events;
 pub mod headline;
 pub mod history;
 pub mod model;

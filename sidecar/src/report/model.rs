@@ -66,8 +66,22 @@ pub struct Report {
     pub alarms: Vec<Alarm>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
+    /// The newest of each kind since the sidecar started, the newest first.
+    #[serde(default)]
+    pub events: Vec<Event>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// RFC 3339.
+    pub at: String,
+    pub age_ms: u64,
+    /// election, alarm, refusal, backup or restart.
+    pub kind: String,
+    pub is_trouble: bool,
+    pub text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -484,4 +498,11 @@ pub struct Hour {
     pub physical_bytes: Vec<Option<u64>>,
     pub logical_bytes: Vec<Option<u64>>,
     pub revision: Vec<Option<u64>>,
+    /// Each over the minute before. `null` also without requests; 10,000 for more than 8 s.
+    #[serde(default)]
+    pub read_p99_ms: Vec<Option<u64>>,
+    #[serde(default)]
+    pub write_p99_ms: Vec<Option<u64>>,
+    #[serde(default)]
+    pub failed_per_minute: Vec<Option<u64>>,
 }

@@ -6,17 +6,34 @@ use metastore_messages::words::{bytes, count};
 use super::model::Report;
 use super::rows::Level;
 use super::traffic::{Bar, Line, Table};
-use crate::health::warnings::{is_almost_full, used_permille};
+use crate::health::quotas::{is_almost_full, is_full, used_permille};
 
-/// `None` without quotas.
+/// Whether a quota is full or almost full. The table then belongs near the top.
+pub fn has_trouble(report: &Report) -> bool {
+    report.quotas.iter().any(|quota| level(quota) != Level::Plain)
+}
+
+fn level(quota: &PrefixQuota) -> Level {
+    if is_full(quota) {
+        Level::Bad
+    } else if is_almost_full(quota) {
+        Level::Warn
+    } else {
+        Level::Plain
+    }
+}
+
+/// The full quotas come first. `None` without quotas.
 pub fn table(report: &Report) -> Option<Table> {
+    let mut quotas: Vec<_> = report.quotas.iter().collect();
+    quotas.sort_by_key(|quota| (!is_full(quota), !is_almost_full(quota)));
     (!report.quotas.is_empty()).then(|| Table {
         id: "quotas",
         title: "Quotas",
         caption: "The live keys with each prefix, and the writes that this member has refused. A \
                   trial only counts: nothing was refused.",
         heads: &["prefix", "used", "live", "keys", "refused"],
-        lines: report.quotas.iter().map(line).collect(),
+        lines: quotas.into_iter().map(line).collect(),
         note: String::new(),
     })
 }
@@ -39,7 +56,7 @@ fn line(quota: &PrefixQuota) -> Line {
         } else {
             quota.prefix.clone()
         },
-        level: if is_almost_full(quota) { Level::Warn } else { Level::Plain },
+        level: level(quota),
         phrase: match permille {
             Some(_) => format!("{used} used, {live}, keys: {keys}, {refused} {verb}"),
             None => "not enforced until the prefix is measured".to_owned(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use metastore_messages::usage;
 use metastore_messages::words::{
     bytes, count, counted, duration, id, microseconds, milliseconds, moment,
 };
@@ -89,7 +90,7 @@ pub fn status(status: Status) -> (Level, &'static str) {
 /// The age of core's newest response, if it is too old for the probes.
 pub fn stale(report: &Report) -> Option<String> {
     let is_old = report.heard.age_ms.is_some() && !report.heard.is_current;
-    is_old.then(|| format!("The values of core below are {} old.", age(&report.heard)))
+    is_old.then(|| format!("Core's values below are {} old.", age(&report.heard)))
 }
 
 /// All sections that have rows.
@@ -117,7 +118,7 @@ fn standby(standby: &Standby) -> Vec<Row> {
             row("state", "stopped", "it needs a new copy").at(Level::Bad)
         }
         Standby { taking_over: true, .. } => {
-            row("state", "taking over", "writes wait").at(Level::Warn)
+            row("state", "taking over", "writes are paused").at(Level::Warn)
         }
         Standby { failing, forwards, .. } if failing.is_empty() => {
             row("state", "following", if *forwards { "forwards writes" } else { "read-only" })
@@ -191,7 +192,7 @@ fn member(member: &Member) -> Vec<Row> {
         0 => "all committed entries".to_owned(),
         _ => format!("{} of {} entries to apply", count(behind), count(member.commit_index)),
     };
-    let address = member.client_urls.first().map(|url| row("for clients", url, ""));
+    let address = member.client_urls.first().map(|url| row("client URL", url, ""));
     let rows = vec![
         row("id", &member.member_id, ""),
         row("cluster", &member.cluster_id, ""),
@@ -252,7 +253,7 @@ fn compaction(compaction: &Compaction, follows: bool) -> Vec<Row> {
         rows.push(match u64::try_from(left) {
             _ if follows => row("next run", "at the leader", "its sidecar compacts for all"),
             Ok(left) => row("next run", format!("in {}", milliseconds(left)), ""),
-            Err(_) => row("next run", "waits for core", ""),
+            Err(_) => row("next run", "overdue", ""),
         });
     }
     rows
@@ -336,35 +337,42 @@ fn requests(requests: &Requests) -> Vec<Row> {
     let failed: Vec<_> = failed.collect();
     let failed = if failed.is_empty() { "none".to_owned() } else { failed.join(", ") };
     vec![
-        rate("reads", requests.reads),
-        rate("writes", requests.writes),
-        row("failed", failed, "in the last 5 min"),
+        rate("read calls", requests.reads),
+        rate("write calls", requests.writes),
+        row("failed calls", failed, "in the last 5 min"),
     ]
 }
 
 fn rate(label: &'static str, rate: RequestRate) -> Row {
-    let often = match rate.per_minute {
-        0 => return row(label, "none", "in the last minute"),
-        few @ 1..60 => format!("{few} a minute"),
-        many => format!("{} a second", count(many / 60)),
-    };
-    let [half, most] = [rate.half_within_ms, rate.most_within_ms]
-        .map(|longest| longest.map_or_else(|| "more than 8 s".to_owned(), milliseconds));
-    row(label, often, format!("half within {half}, 99 % within {most}"))
+    if rate.per_minute == 0 {
+        return row(label, per_second(0), "in the last minute");
+    }
+    let [p50, p99] = [rate.half_within_ms, rate.most_within_ms].map(latency);
+    row(label, per_second(rate.per_minute), format!("in the last minute; p50 {p50}, p99 {p99}"))
+}
+
+/// Every rate is shown per second.
+pub(super) fn per_second(per_minute: u64) -> String {
+    format!("{}/s", usage::rate(per_minute as f64 / 60.0))
+}
+
+/// The upper bound of a bucket of core's histogram; `None` is the last bucket.
+pub(super) fn latency(bound_ms: Option<u64>) -> String {
+    bound_ms.map_or_else(|| "over 8 s".to_owned(), milliseconds)
 }
 
 fn work(work: &Work) -> Vec<Row> {
     let inside = match work.operation.as_str() {
-        "" => "waits for work".to_owned(),
+        "" => "idle".to_owned(),
         operation => format!("{operation} for {}", milliseconds(work.operation_age_ms)),
     };
     let pending = format!("{} pending", count(work.proposals_pending));
     let lagging = match work.lagging_watchers {
-        0 => "all have the newest events".to_owned(),
-        number => format!("{} are behind", count(number)),
+        0 => "none lagging".to_owned(),
+        number => format!("{} lagging", count(number)),
     };
     let mut rows = vec![
-        row("consensus loop", inside, format!("moved {} ago", milliseconds(work.tick_age_ms))),
+        row("consensus loop", inside, format!("last tick {} ago", milliseconds(work.tick_age_ms))),
         row("proposals", format!("{} waiting", count(work.proposals_waiting)), pending),
         row("watchers", count(work.watchers), lagging),
         row("connections", count(work.connections), ""),
@@ -421,7 +429,7 @@ fn processes(report: &Report) -> Vec<Row> {
     };
     let level = if report.heard.is_current { Level::Plain } else { Level::Warn };
     rows.push(
-        row("core answered", answered, report.heard.silence.clone().unwrap_or_default()).at(level),
+        row("last response", answered, report.heard.silence.clone().unwrap_or_default()).at(level),
     );
     let up = format!("up {}", milliseconds(report.sidecar.uptime_ms));
     rows.push(row("sidecar", &report.sidecar.version, up));

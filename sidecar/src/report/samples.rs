@@ -194,6 +194,7 @@ fn requests(response: &mut ObserveResponse, code: &str) {
         reads: Some(rate(300_000, 1, Some(8))),
         writes: Some(rate(12, 4, None)),
         failures: vec![Failure { code: code.to_owned(), calls: 1_200 }],
+        failed_per_minute: Some(240),
     });
 }
 

@@ -42,7 +42,7 @@ fn the_first_report_has_no_values_of_core() {
         row(&report, "storage", "disk"),
         ("the sidecar cannot measure it".into(), String::new())
     );
-    assert_eq!(row(&report, "processes", "core answered").0, "never");
+    assert_eq!(row(&report, "processes", "last response").0, "never");
     assert!(report.last_hour.free_bytes.iter().all(Option::is_none));
 }
 
@@ -70,7 +70,7 @@ fn headlines() {
         ),
         (
             Sample::healthy().silent(5),
-            ("Core is silent", "core last answered 5 s ago: no response within 1s"),
+            ("Core is not responding", "core last responded 5 s ago: no response within 1s"),
         ),
         (
             Sample::healthy().silent(61),
@@ -103,7 +103,7 @@ fn a_nearly_full_disk_is_the_headline() {
     sample.disk.level = disk::Level::Warn;
     let report = sample.report();
     let headline = headline(&report);
-    assert_eq!((headline.level, headline.word.as_str()), (Level::Warn, "The disk fills up"));
+    assert_eq!((headline.level, headline.word.as_str()), (Level::Warn, "Low disk space"));
     assert!(report.healthy);
     assert_eq!(row(&report, "storage", "disk, free").1, "nearly full: 60 % of 100 GiB");
     assert_eq!(
@@ -116,7 +116,7 @@ fn a_nearly_full_disk_is_the_headline() {
 fn the_rows_of_a_healthy_leader() {
     let report = Sample::healthy().report();
     for (section, label, value, note) in [
-        ("member", "for clients", "http://127.0.0.1:2379", ""),
+        ("member", "client URL", "http://127.0.0.1:2379", ""),
         ("member", "id", "8e9e05c52164694d", ""),
         ("member", "role", "leader", "term 2"),
         ("member", "leader", "this member", ""),
@@ -134,10 +134,10 @@ fn the_rows_of_a_healthy_leader() {
         ("storage", "disk, free", "60.0 GiB", "60 % of 100 GiB"),
         ("storage", "database", "1.21 GiB", "quota 8.00 GiB"),
         ("storage", "last log sync", "1.2 ms", ""),
-        ("requests", "reads", "5,000 a second", "half within 1 ms, 99 % within 8 ms"),
-        ("requests", "writes", "12 a minute", "half within 4 ms, 99 % within more than 8 s"),
-        ("requests", "failed", "1,200 Unavailable", "in the last 5 min"),
-        ("work", "watchers", "1,200", "all have the newest events"),
+        ("requests", "read calls", "5,000/s", "in the last minute; p50 1 ms, p99 8 ms"),
+        ("requests", "write calls", "0.20/s", "in the last minute; p50 4 ms, p99 over 8 s"),
+        ("requests", "failed calls", "1,200 Unavailable", "in the last 5 min"),
+        ("work", "watchers", "1,200", "none lagging"),
         ("processes", "core", "0.1.0, serving", "up 3 h 4 min, process 12"),
         ("processes", "core's memory", "212 MiB", "of 512 MiB"),
         ("processes", "sidecar", env!("CARGO_PKG_VERSION"), "up 1 min 30 s"),
@@ -168,7 +168,7 @@ fn runs_that_failed_or_wait() {
     sample.compaction.next_due = Some(std::time::UNIX_EPOCH);
     let report = sample.report();
     assert_eq!(row(&report, "revisions", "last run").0, "skipped: this member is not the leader");
-    assert_eq!(row(&report, "revisions", "next run").0, "waits for core");
+    assert_eq!(row(&report, "revisions", "next run").0, "overdue");
     sample.compaction.last = None;
     assert_eq!(row(&sample.report(), "revisions", "last run").0, "none since the sidecar started");
 }
@@ -178,7 +178,7 @@ fn old_values_of_core_are_marked() {
     assert_eq!(stale(&Sample::healthy().report()), None);
     assert_eq!(stale(&Sample::nothing().report()), None);
     let report = Sample::healthy().silent(5).report();
-    assert_eq!(stale(&report).unwrap(), "The values of core below are 5 s old.");
+    assert_eq!(stale(&report).unwrap(), "Core's values below are 5 s old.");
     assert!(report.member.is_some(), "old values stay");
 }
 
@@ -296,7 +296,7 @@ fn tables_tell_what_clients_ask_for() {
         [
             format!("client:write=500/1000: 100 % used, {counts}"),
             format!("client:write=500/1000 (trial): 37 % used, {counts}"),
-            "10.0.0.7: 5,000 calls/s, 3.00 MiB/s, 30 under way, 12 waiting, 0 refused".to_owned(),
+            "10.0.0.7: 5,000 calls/s, 3.00 MiB/s, 30 in flight, 12 queued, 0 refused".to_owned(),
             "Put: 1.2 s, 3 s ago, from 10.0.0.7: sync 1.1 s, waited for sync, trace sync"
                 .to_owned(),
         ]
@@ -331,11 +331,11 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
     let lines = traffic::members(&sample.report()).unwrap().lines;
     let phrases: Vec<_> =
         lines.iter().map(|line| (line.name.as_str(), line.phrase.as_str())).collect();
-    let lost = "voter, 0.1.0, lacks 1,234 entries, last seen 12 s ago, waits for a connection: \
+    let lost = "voter, 0.1.0, lag 1,234 entries, last seen 12 s ago, needs a connection: \
                 Connection refused";
     assert_eq!(
         phrases,
-        [("a", "leader, 0.2.0, lacks 0 entries"), ("b", lost), ("ab", "not started")]
+        [("a", "leader, 0.2.0, lag 0 entries, ok"), ("b", lost), ("ab", "not started")]
     );
     assert_eq!(lines[2].cells, ["not started", "-", "-", "-", "-"]);
     assert!(lines.iter().map(|line| line.level).eq([Level::Plain, Level::Warn, Level::Warn]));
@@ -344,12 +344,12 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
 #[test]
 fn a_quiet_member_has_requests_with_the_same_rows() {
     let report = Sample::with(|response| response.requests = Some(Requests::default())).report();
-    for (label, note) in [
-        ("reads", "in the last minute"),
-        ("writes", "in the last minute"),
-        ("failed", "in the last 5 min"),
+    for (label, value, note) in [
+        ("read calls", "0/s", "in the last minute"),
+        ("write calls", "0/s", "in the last minute"),
+        ("failed calls", "none", "in the last 5 min"),
     ] {
-        assert_eq!(row(&report, "requests", label), ("none".to_owned(), note.to_owned()));
+        assert_eq!(row(&report, "requests", label), (value.to_owned(), note.to_owned()));
     }
 }
 

@@ -4,12 +4,13 @@
 use metastore_messages::words::moment;
 use metastore_settings::harmless;
 
-use super::drawing::{Drawing, HEIGHT, drawings};
+use super::checks::label;
+use super::drawing::{Drawing, HEIGHT, WINDOW_NOTE, drawings};
 use super::headline::headline;
 use super::model::{Alarm, Report};
 use super::quotas;
 use super::rows::{Level, Row, reading, sections, stale, status};
-use super::traffic::{Table, members, tables};
+use super::traffic::{Table, events, members, tables};
 use super::usage;
 
 const WIDTH: usize = 80;
@@ -56,13 +57,18 @@ pub fn render(report: &Report, colour: Colour) -> String {
     page.probes(report);
     page.alarms(&report.alarms);
     page.warnings(&report.warnings);
+    let mut quotas = quotas::table(report);
+    let urgent = quotas.take_if(|_| quotas::has_trouble(report));
+    for table in urgent.into_iter().chain(events(report)) {
+        page.table(&table);
+    }
     for section in sections(report) {
         page.title(&section.title.to_uppercase());
         for row in &section.rows {
             page.row(row);
         }
     }
-    let by_prefix = report.usage.iter().map(usage::table).chain(quotas::table(report));
+    let by_prefix = report.usage.iter().map(usage::table).chain(quotas);
     for table in by_prefix.chain(tables(report)) {
         page.table(&table);
     }
@@ -70,6 +76,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
     for drawing in drawings(report) {
         page.drawing(&drawing);
     }
+    page.wrapped("  ", 2, Level::Plain, WINDOW_NOTE);
     page.checks(report);
     page.text
 }
@@ -142,7 +149,7 @@ impl Page {
             let read = reading(check.reading.as_ref());
             let used = format!("({})", check.probes.join(", "));
             let detail = check.reason.clone().unwrap_or(read);
-            let begin = format!("  {:<20}{word}", harmless(&check.name));
+            let begin = format!("  {:<20}{word}", harmless(label(&check.name)));
             self.wrapped(&begin, 31, Level::Plain, &format!("{detail} {used}"));
         }
     }

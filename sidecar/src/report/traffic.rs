@@ -6,7 +6,7 @@ use metastore_messages::admin as pb;
 use metastore_messages::words::{self, bytes, count, counted, microseconds, milliseconds};
 
 use super::model::{
-    Client, ClusterMember, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
+    Client, ClusterMember, Event, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
 };
 use super::rows::Level;
 
@@ -123,12 +123,33 @@ pub fn members(report: &Report) -> Option<Table> {
     (report.cluster.len() > 1).then(|| Table {
         id: "cluster",
         title: "Members",
-        caption: "Each member of the cluster with its version, the log entries that it lacks, and what \
-                  it waits for.",
-        heads: &["member", "role", "version", "lacks", "last seen", "waits for"],
+        caption: "Each member of the cluster with its version, its replication lag, and its status.",
+        heads: &["member", "role", "version", "lag", "last seen", "status"],
         lines: report.cluster.iter().map(member_in_words).collect(),
         note: String::new(),
     })
+}
+
+/// The table of recent events; `None` for the report of an earlier release.
+pub fn events(report: &Report) -> Option<Table> {
+    (!report.events.is_empty()).then(|| Table {
+        id: "events",
+        title: "Recent events",
+        caption: "Elections, alarms, refusals, backups and restarts, the newest first.",
+        heads: &["when", "time", "event"],
+        lines: report.events.iter().map(event_in_words).collect(),
+        note: String::new(),
+    })
+}
+
+fn event_in_words(event: &Event) -> Line {
+    Line {
+        name: format!("{} ago", milliseconds(event.age_ms)),
+        level: if event.is_trouble { Level::Warn } else { Level::Plain },
+        cells: vec![words::moment(&event.at), event.text.clone()],
+        phrase: event.text.clone(),
+        bar: None,
+    }
 }
 
 /// The tables about clients that have lines.
@@ -146,15 +167,14 @@ pub fn tables(report: &Report) -> Vec<Table> {
         Table {
             id: "clients",
             title: "Busiest clients",
-            caption: "Calls and bytes are those of the last ten seconds, refused calls those of the last \
-                      minute.",
-            heads: &["client", "calls/s", "data/s", "under way", "waiting", "refused"],
+            caption: "The clients with the most calls, data, or calls in flight.",
+            heads: &["client", "calls/s", "data/s", "in flight", "queued", "refused"],
             lines: report.clients.iter().map(client_in_words).collect(),
-            note: String::new(),
+            note: "Rates are measured over 10 s, and refused calls over one minute.".to_owned(),
         },
         Table {
             id: "slow",
-            title: "Newest slow calls",
+            title: "Recent slow calls",
             caption: "Each call with the time of its stages.",
             heads: &["call", "took", "ended", "client", "stages"],
             lines: report.slow_calls.iter().map(slow_call_in_words).collect(),
@@ -171,12 +191,17 @@ const SILENT_MS: u64 = 3000;
 fn member_in_words(member: &ClusterMember) -> Line {
     let contact = member.contact_age_ms;
     let is_silent = contact.is_some_and(|age| age > SILENT_MS) || member.role == "not started";
+    let status = match &member.waits_for {
+        Some(missing) => Some(format!("needs {missing}")),
+        None if member.role == "not started" => None,
+        None => Some(if is_silent { "unreachable" } else { "ok" }.to_owned()),
+    };
     let facts = [
         ("", Some(member.role.clone())),
         ("", member.version.clone()),
-        ("lacks ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
+        ("lag ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
         ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),
-        ("waits for ", member.waits_for.clone()),
+        ("", status),
     ];
     let told = facts.iter().filter_map(|(verb, fact)| Some(format!("{verb}{}", fact.as_ref()?)));
     let phrase = told.collect::<Vec<_>>().join(", ");
@@ -210,7 +235,7 @@ fn client_in_words(client: &Client) -> Line {
     let counts = [client.calls_under_way, client.calls_waiting, client.calls_refused].map(count);
     let [under_way, waiting, refused] = &counts;
     let phrase = format!(
-        "{calls} calls/s, {data}/s, {under_way} under way, {waiting} waiting, {refused} refused"
+        "{calls} calls/s, {data}/s, {under_way} in flight, {waiting} queued, {refused} refused"
     );
     Line {
         name: client.address.clone(),

@@ -21,7 +21,9 @@ pub fn table(usage: &UsageReport) -> Table {
         caption: "The prefixes with the most bytes, which are those of live keys and of history.",
         heads: &["prefix", "share", "keys", "live", "history", "writes/s", "watchers"],
         lines: groups.map(|it| line(usage, it)).collect(),
-        note: format!("Measured {age} ago. {accuracy} {names}"),
+        note: format!(
+            "Measured {age} ago. {accuracy} A write is a put or delete of one key, at any member. {names}"
+        ),
     }
 }
 

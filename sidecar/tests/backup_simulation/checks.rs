@@ -142,8 +142,17 @@ pub(crate) fn restore(source: &str, until: Until) -> Result<(Store, Outcome)> {
     let command = &|source: &str, revision| format!("{source} {revision}");
     let outcome = retry.run(|| repository.only_archive()).and_then(|ref archive| {
         let avoids_damage = true;
-        Restore { archive, identities, until, avoids_damage, holder: Some(holder), retry, command }
-            .run(&mut store)
+        Restore {
+            archive,
+            identities,
+            until,
+            since_ms: Restore::SHORTEST_LOG,
+            avoids_damage,
+            holder: Some(holder),
+            retry,
+            command,
+        }
+        .run(&mut store)
     });
     with(|world| {
         world.trace(format_args!("restore {source} {until:?}: {store:?} {outcome:?}"));

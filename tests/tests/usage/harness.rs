@@ -14,7 +14,8 @@ use metastore_tests::client::requests::{
     Operation, delete, delete_span, everything, prefix_end, put, txn, watch_everything,
 };
 use metastore_tests::client::watching::Watching;
-use metastore_tests::member::{Core, core_binary, sidecar_binary};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{Core, Sidecar, core_binary, sidecar_binary};
 use prost::Message;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -79,6 +80,41 @@ pub(crate) async fn inspect(source: &Path, arguments: &[&str]) -> Ran {
     let ran = run(command).await;
     assert_eq!(scratch.path().read_dir().unwrap().count(), 0, "{ran:?}");
     ran
+}
+
+/// A sidecar that stores a core's backups and log in a directory.
+pub(crate) struct Backups {
+    pub url: String,
+    pub sidecar: Sidecar,
+    pub bucket: tempfile::TempDir,
+}
+
+impl Backups {
+    /// Returns after the first backup.
+    pub(crate) async fn start(core: &Core) -> Self {
+        let bucket = tempfile::tempdir().unwrap();
+        let url = format!("file://{}", bucket.path().display());
+        let sidecar = Sidecar::start(core, &backup_settings(&url)).await;
+        let backups = Self { url, sidecar, bucket };
+        backups.wait_for(core.client().revision().await).await;
+        backups
+    }
+
+    pub(crate) fn settings(&self) -> [(&str, &str); 2] {
+        backup_settings(&self.url)
+    }
+
+    pub(crate) async fn wait_for(&self, revision: i64) {
+        let is_stored = async || {
+            let ran = inspect(self.bucket.path(), &["--json"]).await;
+            (ran.code == Some(0) && ran.json()["revision"] == revision).then_some(())
+        };
+        eventually("the revision is in the backups", LIMIT, is_stored).await;
+    }
+}
+
+fn backup_settings(url: &str) -> [(&str, &str); 2] {
+    [("METASTORE_BACKUP_URL", url), ("METASTORE_BACKUP_LOG_INTERVAL", "1s")]
 }
 
 #[track_caller]

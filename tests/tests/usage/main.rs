@@ -7,9 +7,13 @@
     reason = "a test fails by panicking"
 )]
 
+mod allowance;
+mod deletions;
+mod events;
 mod harness;
 mod inspect;
 mod names;
 mod quotas;
 mod running;
 mod undo;
+mod undo_check;

@@ -25,11 +25,11 @@ const TRIAL: &str = "METASTORE_PREFIX_QUOTAS_TRIAL";
 const EXCEEDED: &str = "etcdserver: mvcc: database space exceeded";
 
 #[track_caller]
-fn assert_full<T: std::fmt::Debug>(result: Result<T, Status>) {
+pub(crate) fn assert_full<T: std::fmt::Debug>(result: Result<T, Status>) {
     assert_refused(result, Code::ResourceExhausted, EXCEEDED);
 }
 
-async fn metric(core: &Core, name: &str, prefix: &str, is_trial: bool) -> Option<u64> {
+pub(crate) async fn metric(core: &Core, name: &str, prefix: &str, is_trial: bool) -> Option<u64> {
     core.metric(&format!(
         "metastore_prefix_quota_{name}{{prefix=\"{prefix}\",trial=\"{is_trial}\"}}"
     ))
@@ -43,7 +43,7 @@ pub(crate) async fn used(core: &Core, prefix: &str, is_trial: bool) -> [u64; 2] 
     eventually("the prefix is measured", LIMIT, both).await
 }
 
-async fn listed(client: &Client, name: &str) -> [u64; 2] {
+pub(crate) async fn listed(client: &Client, name: &str) -> [u64; 2] {
     let kvs = client.range(prefix(name)).await.unwrap().kvs;
     [kvs.len() as u64, kvs.into_iter().map(|kv| sized(kv).1).sum()]
 }
@@ -61,7 +61,7 @@ async fn a_full_prefix_refuses_growth_and_nothing_else() {
     client.set("/bytes/a", [1; 9000]).await;
     let revision = client.revision().await;
     assert_full(client.put(put("/keys/c", "")).await);
-    assert_full(client.put(put("/bytes/a", [1; 10_000])).await);
+    assert_full(client.put(put("/bytes/a", [1; 15_000])).await);
     assert_full(client.put(put("/bytes/b", [1; 1000])).await);
     assert_full(client.txn(txn([put("/other", "").op(), put("/keys/c", "").op()])).await);
     assert_full(client.txn(branches([missing("/keys/a")], [], [put("/keys/c", "").op()])).await);
@@ -156,12 +156,12 @@ async fn quotas_are_tried_enforced_and_removed_by_reloads() {
     }
     assert_eq!(core.output().matches("is measured").count(), 1);
 
-    let overlapping = format!("{QUOTAS}=/a/=9keys,/a/b=1keys");
-    reload(&mut core, overlapping, "its prefix overlaps /a/").await;
+    let repeated = format!("{QUOTAS}=/a/=9keys,/a/=1KB");
+    reload(&mut core, repeated, "has a quota already").await;
     assert_full(client.put(put("/a/more", "v")).await);
     let mut validate = core.command(&["validate"]);
     assert_eq!(validate.ended().await.code(), Some(64));
-    assert!(validate.output().contains("\"/a/b=1keys\": its prefix overlaps /a/"));
+    assert!(validate.output().contains("\"/a/=1KB\": the prefix /a/ has a quota already"));
 
     reload(&mut core, String::new(), "were reloaded").await;
     client.set("/a/more", "v").await;
@@ -170,8 +170,9 @@ async fn quotas_are_tried_enforced_and_removed_by_reloads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_sums_equal_a_list_at_each_member_after_large_deletes_restarts_and_a_snapshot() {
-    const ENFORCED: [&str; 4] = ["/registry/pods/", "/registry/events/", "session:", "/large/"];
-    const TRIED: [&str; 2] = ["/", "session:"];
+    const ENFORCED: [&str; 5] =
+        ["/registry/", "/registry/pods/", "/registry/pods/1", "session:", "/large/"];
+    const TRIED: [&str; 3] = ["/", "/large/leased", "session:"];
     let list = |names: &[&str]| names.join("=1GiB,") + "=1GiB";
     let mut members =
         Members::start(3, &[(QUOTAS, &list(&ENFORCED)), (TRIAL, &list(&TRIED))]).await;

@@ -69,7 +69,7 @@ async fn a_scan_beside_writes_states_an_error_that_covers_them() {
     let ((), report) = tokio::join!(write, measure);
     Listed::at(&client, 0, report.revision).await.assert_within_error(&report);
     assert_eq!(group(&report, "/middle/").keys, 40_000);
-    assert!(report.text().contains("Sizes are within"), "{}", report.text());
+    assert!(report.text(0).contains("Sizes are within"), "{}", report.text(0));
     assert_eq!(group(&measured(&core).await, "").bytes_error, 0, "the next scan is exact");
 }
 
@@ -171,4 +171,39 @@ async fn with_an_interval_of_zero_core_scans_only_on_request() {
     assert_eq!(last.revision, report.revision);
     core.stop().await;
     usage(core.data(), &[]).await.assert_refused(69, "metastore-core inspect");
+}
+
+#[tokio::test]
+async fn a_prefix_and_a_limit_show_every_tenant_and_what_is_below_it() {
+    let core = Core::start().await;
+    let client = core.client();
+    let deep = "/a/b/c/d/e/f/";
+    for tenant in 0..30 {
+        client.set(format!("{deep}tenant-{tenant:02}/pods/a"), vec![1; 100 * tenant]).await;
+        client.set(format!("{deep}tenant-{tenant:02}/pods/a"), vec![1; 100 * tenant]).await;
+    }
+    let revision = client.set("/other/a", "v").await;
+    let _watch = Watching::one(&client, watch_prefix(format!("{deep}tenant-07/pods/"))).await;
+    let listed = Listed::at(&client, 0, revision).await;
+    let below = async |arguments: &[&str]| {
+        let report = usage(core.data(), &[arguments, &["--json"]].concat()).await.report();
+        listed.assert_within_error(&report);
+        report
+    };
+
+    let some = below(&[deep, "--depth=1"]).await;
+    assert_eq!((some.prefixes.len(), &some.omitted[..]), (20, &[10][..]));
+    assert_eq!(group(&some, deep).keys, 30);
+    let all = below(&[&format!("{deep}tenant-"), "--limit=100"]).await;
+    assert_eq!((all.prefixes.len(), &all.omitted[..]), (60, &[0; 3][..]));
+    let pods = group(&all, &format!("{deep}tenant-07/pods/"));
+    assert_eq!((pods.level, pods.keys, pods.watchers), (2, 1, Some(1)));
+    assert_eq!(below(&["--limit=1", "--depth=1"]).await.omitted, [1]);
+    assert_eq!(group(&below(&["/absent/"]).await, "/absent/").keys, 0);
+
+    let text = usage(core.data(), &[deep, "--depth=1"]).await.text();
+    assert!(text.contains("Not listed: 10 smaller prefixes.") && !text.contains("other"), "{text}");
+    for wrong in [&[deep, "--wait=0"][..], &["--limit=0"], &["--limit=10001"]] {
+        assert_eq!(usage(core.data(), wrong).await.code, Some(64), "{wrong:?}");
+    }
 }

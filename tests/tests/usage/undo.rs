@@ -14,36 +14,37 @@ use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::cluster::Members;
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar, core_binary};
+use metastore_tests::member::{Core, core_binary};
 use metastore_tests::operator::logged;
 use metastore_tests::seed::seeded;
 use pb::alarm_request::AlarmAction;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{LIMIT, Ran, inspect, run, write_randomly};
+use crate::harness::{Backups, LIMIT, Ran, run, write_randomly};
 use crate::quotas::{QUOTAS, used};
 
-/// Panics if the command leaves anything in its temporary directory.
-async fn undo_with(core: &Core, variables: &[(&str, &str)], line: &str) -> Ran {
+/// Panics if the command leaves anything in its temporary directory. Its check does not wait.
+pub(crate) async fn undo_with(core: &Core, variables: &[(&str, &str)], line: &str) -> Ran {
     let (mut command, scratch) = (Command::new(core_binary()), tempfile::tempdir().unwrap());
     command.env_clear().env("TMPDIR", scratch.path()).envs(variables.iter().copied());
     command.arg("undo").arg("--data-dir").arg(core.data()).args(line.split(' '));
+    command.args(line.contains("--apply").then_some("--wait=0"));
     let ran = run(command).await;
     assert_eq!(scratch.path().read_dir().unwrap().count(), 0, "{ran:?}");
     ran
 }
 
-async fn undo(core: &Core, line: &str) -> Ran {
+pub(crate) async fn undo(core: &Core, line: &str) -> Ran {
     undo_with(core, &[], line).await
 }
 
-async fn values(client: &Client, name: &str) -> BTreeMap<Bytes, Bytes> {
+pub(crate) async fn values(client: &Client, name: &str) -> BTreeMap<Bytes, Bytes> {
     let kvs = client.range(prefix(name)).await.unwrap().kvs;
     kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()
 }
 
-async fn delete_prefix(client: &Client, name: &str) {
+pub(crate) async fn delete_prefix(client: &Client, name: &str) {
     client.delete(delete_span(name, prefix_end(name.as_bytes()))).await.unwrap();
 }
 
@@ -141,7 +142,8 @@ async fn an_undo_keeps_concurrent_writes_outlasts_a_compaction_and_goes_on_after
     let begin = async || {
         delete_prefix(&client, "/a/").await;
         let mut watch = Watching::one(&client, watch_prefix("/a/")).await;
-        let undo = core.command(&["undo", "/a/", "--to-revision", &revision, "--apply", "--json"]);
+        let line = ["undo", "/a/", "--to-revision", &revision, "--apply", "--json", "--wait=0"];
+        let undo = core.command(&line);
         watch.next().await;
         undo
     };
@@ -169,19 +171,12 @@ async fn an_undo_keeps_concurrent_writes_outlasts_a_compaction_and_goes_on_after
 
 #[tokio::test]
 async fn a_compacted_revision_names_the_command_that_uses_the_backups() {
-    let (core, bucket) = (Core::start().await, tempfile::tempdir().unwrap());
-    let url = format!("file://{}", bucket.path().display());
-    let settings = [("METASTORE_BACKUP_URL", &*url), ("METASTORE_BACKUP_LOG_INTERVAL", "1s")];
-    let (client, _sidecar) = (core.client(), Sidecar::start(&core, &settings).await);
-    let stored = async || {
-        let revision = client.revision().await;
-        let is_stored = async || {
-            let ran = inspect(bucket.path(), &["--json"]).await;
-            (ran.code == Some(0) && ran.json()["revision"] == revision).then_some(())
-        };
-        eventually("the revision is in the backups", LIMIT, is_stored).await;
-    };
-    stored().await;
+    let core = Core::start().await;
+    let backups = Backups::start(&core).await;
+    let url = &backups.url;
+    let settings = backups.settings();
+    let client = core.client();
+    let stored = async || backups.wait_for(client.revision().await).await;
     Values::of(8).fill(&client, "/a", 0..300, |_| 0).await;
     let revision = client.set("/a/large", vec![7; 100_000]).await;
     let expected = values(&client, "/a/").await;
@@ -202,7 +197,7 @@ async fn a_compacted_revision_names_the_command_that_uses_the_backups() {
     refused.assert_refused(64, &format!("revision {revision} is compacted"));
     let advice = refused.stderr.split('`').nth(1).unwrap();
     let mut command = Command::new(core_binary());
-    command.env_clear().args(advice.split(' ').skip(1));
+    command.env_clear().args(advice.split(' ').skip(1)).arg("--wait=0");
     let ran = run(command).await;
     assert!(!ran.stderr.contains("warning") && ran.text().contains("Wrote 301 keys."));
     assert!(values(&client, "/a/").await == expected);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::Mutation;
 
 /// Marks are at least this far apart.
-const INTERVAL_MS: i64 = 10_000;
+pub const INTERVAL_MS: i64 = 10_000;
 /// Above 4,096 marks, the list is thinned.
 const MARKS_MAX: usize = 4096;
 /// A mark is removed only if the gap that it leaves is at most 1/256 of the gap's age. So a history
@@ -18,6 +18,13 @@ const PARTS: i64 = 256;
 pub struct Marks {
     /// Shared with other threads, so that publishing them neither copies nor compares them.
     points: Arc<Vec<(i64, i64)>>,
+}
+
+/// The time of the last of `points` up to `revision`. The revision was written less than
+/// [`INTERVAL_MS`] later, unless the marks were thinned.
+pub fn time_before(points: &[(i64, i64)], revision: i64) -> Option<i64> {
+    let last = points.partition_point(|(_, marked)| *marked <= revision).checked_sub(1)?;
+    points.get(last).map(|(at, _)| *at)
 }
 
 impl Marks {

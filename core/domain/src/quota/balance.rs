@@ -1,5 +1,6 @@
 //! What a prefix contains, and whether a write fits.
 
+use super::allowance::Ceiling;
 use super::amount::Amount;
 use super::growth::Growth;
 
@@ -17,7 +18,7 @@ pub struct Balance {
     pub reserved: Amount,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Fits,
     /// It depends on the outcome of proposals in flight.
@@ -43,7 +44,24 @@ impl Balance {
         limit.allows(self.used, reserved + reserved)
     }
 
-    pub fn verdict(&self, limit: Limit, growth: Growth) -> Verdict {
+    /// `ceiling` is that of the limit of bytes, if there is one. No new key may use it.
+    pub fn verdict(&self, limit: Limit, ceiling: Option<Ceiling>, growth: Growth) -> Verdict {
+        let ceiling = ceiling.filter(|_| growth.added.keys == 0);
+        let above = ceiling.map_or(Verdict::Full, |ceiling| self.within_ceiling(ceiling, growth));
+        self.within_limit(limit, growth).min(above)
+    }
+
+    fn within_ceiling(&self, ceiling: Ceiling, growth: Growth) -> Verdict {
+        if !ceiling.allows(self.used.bytes, growth.added.bytes) {
+            Verdict::Full
+        } else if ceiling.allows_now(self.used.bytes, self.reserved.bytes + growth.added.bytes) {
+            Verdict::Fits
+        } else {
+            Verdict::Wait
+        }
+    }
+
+    fn within_limit(&self, limit: Limit, growth: Growth) -> Verdict {
         if !limit.allows(self.used, growth.total) {
             return Verdict::Full;
         }
@@ -79,7 +97,7 @@ mod tests {
         ] {
             let balance = Balance { used: keys(used), reserved: keys(reserved) };
             let growth = Growth { added: keys(added), total: keys(total) };
-            assert_eq!(balance.verdict(limit, growth), expected, "{balance:?}, {growth:?}");
+            assert_eq!(balance.verdict(limit, None, growth), expected, "{balance:?}, {growth:?}");
         }
     }
 }

@@ -31,7 +31,7 @@ impl Growth {
 /// By the position of the prefix.
 type ByPrefix<T> = BTreeMap<usize, T>;
 
-/// Visits an upper bound for each put that has a prefix: as if its key were new, and all branches
+/// Visits an upper bound for each prefix of each put: as if its key were new, and all branches
 /// ran. The revisions that a standby copies have no puts: they are never refused.
 pub fn growth_at_most<T>(
     command: &Command,
@@ -39,7 +39,7 @@ pub fn growth_at_most<T>(
     visit: &mut impl FnMut(usize, Amount),
 ) {
     command.visit_puts(&mut |put| {
-        if let Some(position) = prefixes.position(&put.key) {
+        for position in prefixes.positions(&put.key) {
             visit(position, of_new_key(put));
         }
     });
@@ -92,9 +92,11 @@ fn of_puts<T>(
     for operation in branch {
         match operation {
             Operation::Put(put) => {
-                if let Some(position) = prefixes.position(&put.key) {
+                let mut positions = prefixes.positions(&put.key).peekable();
+                if positions.peek().is_some() {
                     let total = of_put(view, put)?;
-                    add(position, Growth { added: total.max(Amount::ZERO), total });
+                    let growth = Growth { added: total.max(Amount::ZERO), total };
+                    positions.for_each(|position| add(position, growth));
                 }
             }
             Operation::Txn(nested) => {
@@ -141,11 +143,10 @@ fn deleted<T>(
     for operation in branch {
         if let (Operation::DeleteRange(delete), 1..) = (operation, left) {
             view.scan(&delete.range, Detail::Heads, &mut |row| {
-                if let Some(at) = prefixes.position(row.key)
-                    && !written.contains(row.key)
-                    && seen.insert(row.modified)
-                {
-                    *sums.entry(at).or_default() += Amount::of_row(row);
+                if !written.contains(row.key) && seen.insert(row.modified) {
+                    for at in prefixes.positions(row.key) {
+                        *sums.entry(at).or_default() += Amount::of_row(row);
+                    }
                 }
                 left -= 1;
                 if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -2,12 +2,15 @@
 //! proposes a command, and never what an entry does.
 //!
 //! `growth.rs` says how much a command adds to each prefix, and `balance.rs` whether that fits.
+//! `allowance.rs` lets existing keys grow a little above a limit of bytes.
 
+mod allowance;
 mod amount;
 mod balance;
 mod growth;
 mod prefixes;
 
+pub use allowance::{Allowance, Ceiling};
 pub use amount::Amount;
 pub use balance::{Balance, Limit, Verdict};
 pub use growth::{Growth, growth_at_most, growth_in};

@@ -1,26 +1,42 @@
-//! Finds the prefix of a key.
+//! Finds the prefixes of a key.
+
+use std::iter::successors;
 
 use bytes::Bytes;
 
-/// Prefixes of which none begins with another, each with a value.
+/// Distinct prefixes, each with a value. One may begin with another.
 #[derive(Debug)]
-pub struct Prefixes<T>(Vec<(Bytes, T)>);
+pub struct Prefixes<T>(Vec<Entry<T>>);
+
+#[derive(Debug)]
+struct Entry<T> {
+    prefix: Bytes,
+    /// The position of the longest other prefix that this one begins with.
+    parent: Option<usize>,
+    value: T,
+}
 
 impl<T> Prefixes<T> {
-    /// The prefix that `key` begins with, as its position in [`Self::values`].
-    pub fn position(&self, key: &[u8]) -> Option<usize> {
+    /// The prefixes that `key` begins with, longest first, as their positions in [`Self::values`].
+    pub fn positions(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         // Whatever lies between a key and its prefix also begins with that prefix.
-        let last = self.0.partition_point(|(prefix, _)| prefix.as_ref() <= key).checked_sub(1)?;
-        self.0.get(last).filter(|(prefix, _)| key.starts_with(prefix)).map(|_| last)
+        let last = self.0.partition_point(|entry| entry.prefix.as_ref() <= key).checked_sub(1);
+        let candidates = successors(last, |at| self.0.get(*at)?.parent);
+        candidates.filter(|at| self.0.get(*at).is_some_and(|entry| key.starts_with(&entry.prefix)))
     }
 
     pub fn get(&self, position: usize) -> Option<&T> {
-        self.0.get(position).map(|(_, value)| value)
+        self.0.get(position).map(|entry| &entry.value)
+    }
+
+    /// The value of exactly this prefix.
+    pub fn find(&self, prefix: &[u8]) -> Option<&T> {
+        self.get(self.0.binary_search_by(|entry| entry.prefix.as_ref().cmp(prefix)).ok()?)
     }
 
     /// In the order of the prefixes.
     pub fn values(&self) -> impl Iterator<Item = &T> {
-        self.0.iter().map(|(_, value)| value)
+        self.0.iter().map(|entry| &entry.value)
     }
 }
 
@@ -34,13 +50,18 @@ impl<T> FromIterator<(Bytes, T)> for Prefixes<T> {
     fn from_iter<I: IntoIterator<Item = (Bytes, T)>>(items: I) -> Self {
         let mut items = Vec::from_iter(items);
         items.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Self(items)
+        let mut prefixes = Self::default();
+        for (prefix, value) in items {
+            let parent = prefixes.positions(&prefix).next();
+            prefixes.0.push(Entry { prefix, parent, value });
+        }
+        prefixes
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::vec;
+    use proptest::collection::{btree_set, vec};
     use proptest::prelude::*;
 
     use super::*;
@@ -51,20 +72,18 @@ mod tests {
     }
 
     proptest! {
-        /// The writer finds a key's prefix in one way, and the scan in the other.
+        /// The writer finds a key's prefixes in one way, and the scan in the other.
         #[test]
-        fn a_key_belongs_to_the_prefix_whose_range_contains_it(some in vec(key(), 0..8), key in key()) {
-            let mut chosen: Vec<Bytes> = Vec::new();
-            for prefix in some {
-                if !chosen.iter().any(|it| it.starts_with(&prefix) || prefix.starts_with(it)) {
-                    chosen.push(prefix);
-                }
-            }
+        fn a_key_belongs_to_each_prefix_whose_range_contains_it(
+            chosen in btree_set(key(), 0..40),
+            key in key(),
+        ) {
             let prefixes: Prefixes<_> = chosen.iter().map(|it| (it.clone(), it)).collect();
-            let expected = chosen.iter().find(|it| key.starts_with(it));
             let in_range = |it: &&Bytes| KeyRange::with_prefix((*it).clone()).contains(&key);
-            prop_assert_eq!(chosen.iter().find(in_range), expected);
-            prop_assert_eq!(prefixes.position(&key).and_then(|at| prefixes.get(at)).copied(), expected);
+            let expected: Vec<_> = chosen.iter().rev().filter(in_range).collect();
+            let found = prefixes.positions(&key).filter_map(|at| prefixes.get(at).copied());
+            prop_assert_eq!(found.collect::<Vec<_>>(), expected);
+            prop_assert_eq!(prefixes.find(&key).copied(), chosen.get(&key));
         }
     }
 }

@@ -4,12 +4,27 @@
 //! is exact. History comes in the order of revisions, and is added up in a [`Sketch`].
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use bytes::Bytes;
 
 use super::names::{DEPTH_MAX, prefixes, shortened};
 use super::sketch::{Sketch, Sum};
 
-/// The prefixes of each level, and the keys, that a census reports.
-const HEAVIEST: usize = 20;
+/// What a census counts, and how much of it it reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    /// Selects the keys that begin with it. Levels count from its end.
+    pub prefix: Bytes,
+    /// The number of prefixes on each level, and of keys.
+    pub limit: usize,
+}
+
+impl Default for Query {
+    fn default() -> Self {
+        Self { prefix: Bytes::new(), limit: 20 }
+    }
+}
 
 /// Bytes are those that count toward the quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,16 +46,21 @@ pub struct Group {
 /// The result of a census.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sizes {
+    /// That of the query.
+    pub prefix: Bytes,
     pub total: Size,
     /// A tree: each prefix is followed by those of the next level within it, the heaviest first.
     pub prefixes: Vec<Group>,
     /// The heaviest first.
     pub keys: Vec<Group>,
+    /// For each level, the number of prefixes that were found and are not in the tree.
+    pub omitted: [u64; DEPTH_MAX],
 }
 
 /// Takes all history, and then all live rows.
 #[derive(Debug, Default)]
 pub struct Census {
+    query: Query,
     total: Size,
     levels: [Level; DEPTH_MAX],
     keys: Level,
@@ -55,24 +75,39 @@ struct Level {
 }
 
 #[derive(Debug, Default)]
-struct Heaviest(Vec<Group>);
+struct Heaviest {
+    groups: Vec<Group>,
+    offered: u64,
+}
 
 impl Census {
-    /// Adds a version that was replaced or deleted, and is not compacted.
-    pub fn add_history(&mut self, key: &[u8], bytes: u64) {
-        self.total.history_bytes += bytes;
-        self.groups(key).for_each(|(level, name)| level.history.add(name, bytes));
+    pub fn new(query: Query) -> Self {
+        Self { query, ..Self::default() }
     }
 
-    /// Adds a live version. Keys must ascend.
+    pub fn prefix(&self) -> &Bytes {
+        &self.query.prefix
+    }
+
+    /// Adds a version that was replaced or deleted, and is not compacted.
+    pub fn add_history(&mut self, key: &[u8], bytes: u64) {
+        if key.starts_with(&self.query.prefix) {
+            self.total.history_bytes += bytes;
+            self.groups(key).for_each(|(level, name)| level.history.add(name, bytes));
+        }
+    }
+
+    /// Adds a live version. Keys must ascend, and begin with the prefix.
     pub fn add_live(&mut self, key: &[u8], bytes: u64) {
         self.total.keys += 1;
         self.total.live_bytes += bytes;
-        self.groups(key).for_each(|(level, name)| level.add_live(name, bytes));
+        let limit = self.query.limit;
+        self.groups(key).for_each(|(level, name)| level.add_live(name, bytes, limit));
     }
 
     fn groups<'k>(&mut self, key: &'k [u8]) -> impl Iterator<Item = (&mut Level, &'k [u8])> {
-        self.levels.iter_mut().zip(prefixes(key)).chain([(&mut self.keys, shortened(key))])
+        let names = prefixes(key, &self.query.prefix);
+        self.levels.iter_mut().zip(names).chain([(&mut self.keys, shortened(key))])
     }
 
     /// The bytes of all rows so far.
@@ -81,53 +116,76 @@ impl Census {
     }
 
     pub fn finish(self) -> Sizes {
+        let Query { prefix, limit } = self.query;
+        let levels = self.levels.map(|level| level.finish(limit));
+        let mut children = Children::new();
+        for (depth, level) in levels.iter().enumerate() {
+            for group in &level.groups {
+                let parent =
+                    depth.checked_sub(1).and_then(|it| prefixes(&group.name, &prefix).nth(it));
+                children.entry(parent.unwrap_or_default()).or_default().push(group);
+            }
+        }
         let mut tree = Vec::new();
-        append_within(&[], &self.levels.map(Level::finish), &mut tree);
-        Sizes { total: self.total, prefixes: tree, keys: self.keys.finish() }
+        let mut omitted = levels.each_ref().map(|level| level.offered);
+        append_within(&[], &children, &mut omitted, &mut tree);
+        let keys = self.keys.finish(limit).groups;
+        Sizes { prefix, total: self.total, prefixes: tree, keys, omitted }
     }
 }
 
-fn append_within(prefix: &[u8], levels: &[Vec<Group>], tree: &mut Vec<Group>) {
-    let Some((level, deeper)) = levels.split_first() else { return };
-    for group in level.iter().filter(|it| it.name.starts_with(prefix)) {
+/// The groups of the next level within each prefix, the heaviest first.
+type Children<'g> = HashMap<&'g [u8], Vec<&'g Group>>;
+
+fn append_within(
+    parent: &[u8],
+    children: &Children<'_>,
+    omitted: &mut [u64],
+    tree: &mut Vec<Group>,
+) {
+    let Some((omitted, deeper)) = omitted.split_first_mut() else { return };
+    for &group in children.get(parent).into_iter().flatten() {
+        *omitted -= 1;
         tree.push(group.clone());
-        append_within(&group.name, deeper, tree);
+        append_within(&group.name, children, deeper, tree);
     }
 }
 
 impl Level {
-    fn add_live(&mut self, name: &[u8], bytes: u64) {
+    fn add_live(&mut self, name: &[u8], bytes: u64, limit: usize) {
         if self.open.name != name {
-            self.close();
+            self.close(limit);
             name.clone_into(&mut self.open.name);
         }
         self.open.size.keys += 1;
         self.open.size.live_bytes += bytes;
     }
 
-    fn close(&mut self) {
-        let (size, name) = (std::mem::take(&mut self.open.size), &self.open.name);
+    fn close(&mut self, limit: usize) {
+        let size = std::mem::take(&mut self.open.size);
+        let name = &self.open.name;
         if size.keys > 0 {
-            self.heaviest.offer(name, size.with_history(self.history.take(name)));
+            self.heaviest.offer(name, size.with_history(self.history.take(name)), limit);
         }
     }
 
-    fn finish(mut self) -> Vec<Group> {
-        self.close();
+    fn finish(mut self, limit: usize) -> Heaviest {
+        self.close(limit);
         for (name, sum) in self.history.into_sums() {
-            self.heaviest.offer(&name, Size::default().with_history(sum));
+            self.heaviest.offer(&name, Size::default().with_history(sum), limit);
         }
-        self.heaviest.0
+        self.heaviest
     }
 }
 
 impl Heaviest {
-    fn offer(&mut self, name: &[u8], size: Size) {
+    fn offer(&mut self, name: &[u8], size: Size, limit: usize) {
+        self.offered += 1;
         let rank = (Reverse(size.bytes()), name);
-        let at = self.0.partition_point(|it| (Reverse(it.size.bytes()), &it.name[..]) < rank);
-        if at < HEAVIEST {
-            self.0.insert(at, Group { name: name.to_vec(), size });
-            self.0.truncate(HEAVIEST);
+        let at = self.groups.partition_point(|it| (Reverse(it.size.bytes()), &it.name[..]) < rank);
+        if at < limit {
+            self.groups.insert(at, Group { name: name.to_vec(), size });
+            self.groups.truncate(limit);
         }
     }
 }
@@ -194,7 +252,7 @@ mod tests {
             }
             let mut exact = BTreeMap::<&[u8], u64>::new();
             for (key, bytes) in history.iter().map(|(k, v)| (k, v)).chain(&live) {
-                prefixes(key).for_each(|prefix| *exact.entry(prefix).or_default() += bytes);
+                prefixes(key, b"").for_each(|prefix| *exact.entry(prefix).or_default() += bytes);
             }
             let named: BTreeSet<_> = found.prefixes.iter().map(|it| &it.name[..]).collect();
             for (prefix, bytes) in exact {

@@ -8,5 +8,5 @@ pub mod names;
 mod sketch;
 mod writes;
 
-pub use census::{Census, Group, Size, Sizes};
+pub use census::{Census, Group, Query, Size, Sizes};
 pub use writes::{Rate, WriteSample};

@@ -7,12 +7,14 @@ pub const DEPTH_MAX: usize = 6;
 /// The longest prefix, and the part of a key that is shown.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The prefixes of `key`, shortest first: `/registry/` and `/registry/pods/` for
-/// `/registry/pods/a`. A prefix ends with the first `/` or `:` after other bytes. That depends only
-/// on its own bytes, so it is a prefix of the same level for all keys that begin with it.
-pub fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// The prefixes of `key` that are longer than `below`, shortest first: `/registry/` and
+/// `/registry/pods/` for `/registry/pods/a`. A prefix ends with the first `/` or `:` after other
+/// bytes. That depends only on its own bytes, so it is a prefix of the same level for all keys that
+/// begin with it.
+pub fn prefixes<'k>(key: &'k [u8], below: &[u8]) -> impl Iterator<Item = &'k [u8]> + use<'k> {
     let is_separator = |byte: &u8| matches!(byte, b'/' | b':');
     let pairs = key.windows(2).take(NAME_BYTES_MAX - 1).enumerate();
+    let pairs = pairs.skip(below.len().saturating_sub(1));
     let ends =
         pairs.filter(move |(_, it)| matches!(it, [a, b] if !is_separator(a) && is_separator(b)));
     ends.filter_map(|(at, _)| key.get(..at + 2)).take(DEPTH_MAX)
@@ -59,8 +61,10 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_with_a_separator_that_follows_a_name() {
-        let of = |key: &str| prefixes(key.as_bytes()).map(shown).collect::<Vec<_>>();
+        let of = |key: &str| prefixes(key.as_bytes(), b"").map(shown).collect::<Vec<_>>();
         assert_eq!(of("/registry/pods/a"), ["/registry/", "/registry/pods/"]);
+        let below = |prefix: &[u8]| prefixes(b"/a/bc/d/e", prefix).map(shown).collect::<Vec<_>>();
+        assert_eq!([below(b"/a/"), below(b"/a/b"), below(b"/a/bc")], [["/a/bc/", "/a/bc/d/"]; 3]);
         assert_eq!(of("user:7/"), ["user:", "user:7/"]);
         assert_eq!(of("//a//b/c"), ["//a/", "//a//b/"]);
         assert_eq!((of("plain").len(), of("/").len(), of("").len()), (0, 0, 0));

@@ -87,11 +87,12 @@ impl WriteSample {
         Rate { error: 0.0, ..self.rate(now_ms, |_| true) }
     }
 
-    /// The keys that are written most often, without those that may be in the sample by chance.
-    pub fn hottest(&self, now_ms: i64, most: usize) -> Vec<(&[u8], Rate)> {
+    /// The keys with a prefix that are written most often, without those that may be in the sample
+    /// by chance.
+    pub fn hottest(&self, now_ms: i64, prefix: &[u8], most: usize) -> Vec<(&[u8], Rate)> {
         let mut writes = BTreeMap::<&[u8], f64>::new();
         for reservoir in self.current(now_ms) {
-            for key in &reservoir.keys {
+            for key in reservoir.keys.iter().filter(|key| key.starts_with(prefix)) {
                 *writes.entry(key).or_default() += reservoir.weight();
             }
         }
@@ -132,11 +133,14 @@ mod tests {
     fn a_low_rate_is_exact_and_ends_with_its_window() {
         let sample = sample(100, 50);
         assert_eq!(
-            sample.hottest(100_000, 1),
+            sample.hottest(100_000, b"", 1),
             [(&b"hot"[..], Rate { per_second: 10.0, error: 0.0 })]
         );
         assert_eq!(sample.total(130_000).per_second, 25.0);
-        assert_eq!((sample.total(160_000).per_second, sample.hottest(160_000, 1)), (0.0, vec![]));
+        assert_eq!(
+            (sample.total(160_000).per_second, sample.hottest(160_000, b"", 1)),
+            (0.0, vec![])
+        );
     }
 
     #[test]
@@ -147,7 +151,9 @@ mod tests {
         assert_eq!(sample.total(100_000), Rate { per_second: 5000.0, error: 0.0 });
         let cold = sample.rate(100_000, |key| key.starts_with(b"/cold/"));
         assert!((cold.per_second - 4000.0).abs() <= cold.error && cold.error < 200.0, "{cold:?}");
-        let [(key, hot)] = sample.hottest(100_000, 10)[..] else { panic!("a cold key is named") };
+        let [(key, hot)] = sample.hottest(100_000, b"", 10)[..] else {
+            panic!("a cold key is named")
+        };
         assert!(key == b"hot" && (hot.per_second - 1000.0).abs() <= hot.error, "{hot:?}");
     }
 }

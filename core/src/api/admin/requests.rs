@@ -65,10 +65,12 @@ impl Requests {
         let before = samples.iter().rfind(is_old).unwrap_or(first);
         // Divides by at least a minute: a rate extrapolated from a few seconds would mislead.
         let span_ms = (last.at_ms - before.at_ms).max(REQUESTS_MS).unsigned_abs();
+        let failed: u64 = failures(before, last).iter().map(|failure| failure.calls).sum();
         pb::Requests {
             reads: Some(rate(&before.reads, &last.reads, span_ms)),
             writes: Some(rate(&before.writes, &last.writes, span_ms)),
             failures: failures(first, last),
+            failed_per_minute: Some((failed * 60_000).div_ceil(span_ms)),
         }
     }
 }

@@ -4,9 +4,10 @@ use std::sync::OnceLock;
 
 use futures_util::{StreamExt, future, stream};
 use metastore_domain::auth::Caller;
-use metastore_domain::undo::{BATCH_KEYS, Key, Write};
+use metastore_domain::machine::marks;
+use metastore_domain::undo::{BATCH_KEYS, Deletion, DeletionKind, Key, Scope, Write};
 use metastore_domain::usage::names::shown;
-use metastore_domain::{Command, KeyRange, Response as Applied};
+use metastore_domain::{Command, Response as Applied, Revision};
 use metastore_messages::admin as pb;
 use tonic::{Request, Response, Status};
 
@@ -29,9 +30,9 @@ impl pb::undo_server::Undo for AdminService {
         let pb::UndoReadRequest { prefix, from, revision, segment } = request.into_inner();
         let worker = self.worker()?;
         worker.linearize().await?;
-        let range = KeyRange::with_prefix(prefix.clone()).starting_at(from.max(prefix));
+        let scope = Scope { prefix, segment };
         let reader = worker.context.replica.reader.clone();
-        let page = on_pool(move || match reader.page(&range, revision, &segment) {
+        let page = on_pool(move || match reader.page(&scope, from, revision) {
             Err(Unreadable::Rejected(_)) => Ok(None),
             read => read.map(Some),
         });
@@ -61,7 +62,7 @@ impl pb::undo_server::Undo for AdminService {
         request: Request<pb::UndoWriteRequest>,
     ) -> Result<Response<pb::UndoWriteResponse>, Status> {
         let (worker, request) = (self.worker()?, request.into_inner());
-        check(&request, worker.context.settings().limits.max_request_bytes)?;
+        check_writes(&request, worker.context.settings().limits.max_request_bytes)?;
         let pb::UndoWriteRequest { writes, prefix, to_revision, is_from_copy } = request;
         let source = if is_from_copy { "a copy" } else { "the history" };
         let (prefix, keys) = (shown(&prefix), writes.len());
@@ -73,9 +74,69 @@ impl pb::undo_server::Undo for AdminService {
         response.failure = line.ended(result).err().map(|it| it.message().to_owned());
         Ok(Response::new(response))
     }
+
+    async fn check(
+        &self,
+        request: Request<pb::UndoCheckRequest>,
+    ) -> Result<Response<pb::UndoCheckResponse>, Status> {
+        let puts = request.into_inner().puts;
+        if puts.len() > BATCH_KEYS {
+            return Err(Status::invalid_argument(format!("send at most {BATCH_KEYS} keys")));
+        }
+        let worker = self.worker()?;
+        worker.linearize().await?;
+        let reader = worker.context.replica.reader.clone();
+        let deleted = on_pool(move || {
+            let mut deleted = Vec::new();
+            for pb::UndoPut { key, revision } in puts {
+                if reader.is_deleted_after(&key, revision)? {
+                    deleted.push(key);
+                }
+            }
+            Ok(deleted)
+        });
+        Ok(Response::new(pb::UndoCheckResponse { deleted: deleted.await? }))
+    }
+
+    async fn list_deletions(
+        &self,
+        request: Request<pb::ListDeletionsRequest>,
+    ) -> Result<Response<pb::ListDeletionsResponse>, Status> {
+        let pb::ListDeletionsRequest { prefix, segment, from } = request.into_inner();
+        let from = from.map(|from| Revision::new(from.revision.max(0), from.change.max(0)));
+        let worker = self.worker()?;
+        worker.linearize().await?;
+        let revision = self.status.visible_revision();
+        let reader = worker.context.replica.reader.clone();
+        let read = move || reader.deletions(&Scope { prefix, segment }, from.unwrap_or_default());
+        let (page, compacted_revision) = on_pool(read).await?;
+        let marks = self.status.marks();
+        let deletions = page.deletions.into_iter().map(|it| deletion(it, &marks));
+        Ok(Response::new(pb::ListDeletionsResponse {
+            deletions: deletions.collect(),
+            next: page
+                .next
+                .map(|next| pb::HistoryPosition { revision: next.main, change: next.sub }),
+            revision,
+            compacted_revision,
+            read_bytes: page.read_bytes as u64,
+            now_ms: self.status.steady_ms(),
+        }))
+    }
 }
 
-fn check(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), Status> {
+fn deletion(deletion: Deletion, marks: &[(i64, i64)]) -> pb::Deletion {
+    let Deletion { key, revision, kind, has_lease } = deletion;
+    let kind = match kind {
+        DeletionKind::Deleted => pb::deletion::Kind::Deleted,
+        DeletionKind::Marked => pb::deletion::Kind::Marked,
+        DeletionKind::Finalized => pb::deletion::Kind::Finalized,
+    };
+    let mark_ms = marks::time_before(marks, revision);
+    pb::Deletion { key, revision, kind: kind.into(), has_lease, mark_ms }
+}
+
+fn check_writes(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), Status> {
     let is_outside = |it: &pb::UndoWrite| !it.key.starts_with(&request.prefix);
     let writes = &request.writes;
     if request.prefix.is_empty() || writes.len() > BATCH_KEYS || writes.iter().any(is_outside) {
@@ -102,23 +163,25 @@ async fn write(
     let fail = |status: Status| drop(failure.set(status));
     // One at a time, because a write may wait here, and must not be overtaken.
     let admit = |pb::UndoWrite { key, value, mod_revision }| async move {
+        let is_put = value.is_some();
         let command = Command::from(Write { key: key.clone(), value, modified: mod_revision });
         let reservation = worker.reserve_in_prefixes(None, &command).await.map_err(fail).ok()?;
-        Some((key, command, reservation))
+        Some((key, is_put, command, reservation))
     };
-    let propose = |(key, command, reservation)| async move {
+    let propose = |(key, is_put, command, reservation)| async move {
         let proposed =
             worker.propose_reserved(None, None, Caller::Member, command, Some(reservation));
         let (result, revision) = proposed.await.map_err(fail).ok()?;
-        Some((key, result.map_err(status::rejected).map_err(fail).ok()?, revision))
+        Some((key, is_put, result.map_err(status::rejected).map_err(fail).ok()?, revision))
     };
     let writes = stream::iter(writes).take_while(|_| future::ready(failure.get().is_none()));
     let mut outcomes = writes.filter_map(admit).map(propose).buffered(IN_FLIGHT).boxed();
     let mut response = pb::UndoWriteResponse::default();
     while let Some(outcome) = outcomes.next().await {
-        let Some((key, applied, revision)) = outcome else { continue };
+        let Some((key, is_put, applied, revision)) = outcome else { continue };
         if matches!(applied, Applied::Txn(txn) if txn.succeeded) {
             response.written += 1;
+            response.puts.extend(is_put.then_some(pb::UndoPut { key, revision }));
         } else {
             response.conflicts.push(key);
         }

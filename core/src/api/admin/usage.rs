@@ -3,10 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use metastore_domain::usage::Query;
 use metastore_messages::admin as pb;
+use metastore_messages::usage::LIMIT_MAX;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
+use crate::api::status;
+use crate::api::usage::Usage;
 
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
@@ -17,7 +21,14 @@ impl pb::usage_server::Usage for AdminService {
         request: Request<pb::MeasureRequest>,
     ) -> Result<Response<pb::MeasureResponse>, Status> {
         let usage = &self.worker()?.context.usage;
-        let wait = Duration::from_millis(request.get_ref().wait_ms).min(WAIT_MAX);
+        let pb::MeasureRequest { wait_ms, prefix, limit } = request.into_inner();
+        let wait = Duration::from_millis(wait_ms).min(WAIT_MAX);
+        if !prefix.is_empty() || limit > 0 {
+            let limit =
+                if limit > 0 { limit.min(LIMIT_MAX) as usize } else { Query::default().limit };
+            let report = Some(measure_alone(usage, Query { prefix, limit }, wait).await?);
+            return Ok(Response::new(pb::MeasureResponse { report, scanned_percent: None }));
+        }
         let mut scanned_percent = None;
         if !wait.is_zero() {
             match tokio::time::timeout(wait, usage.measure()).await {
@@ -30,4 +41,18 @@ impl pb::usage_server::Usage for AdminService {
         }
         Ok(Response::new(pb::MeasureResponse { report: usage.private_report(), scanned_percent }))
     }
+}
+
+async fn measure_alone(
+    usage: &Usage,
+    query: Query,
+    wait: Duration,
+) -> Result<pb::UsageReport, Status> {
+    let report = usage.query(query);
+    let report = report.ok_or_else(|| Status::resource_exhausted("too many scans are waiting"))?;
+    let report = tokio::time::timeout(wait, report).await;
+    let report = report.map_err(|_elapsed| Status::deadline_exceeded("the scan has not ended"))?;
+    report
+        .map_err(|_stopped| status::STOPPED)?
+        .map_err(|fault| Status::data_loss(fault.to_string()))
 }

@@ -7,6 +7,7 @@ use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
 use super::gauges::{self, Gauge};
+use crate::clock;
 use crate::replica::MemberStatus;
 
 const LABELS: [&str; 2] = ["prefix", "trial"];
@@ -50,6 +51,7 @@ pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
             used_bytes: used.map(|it| it.bytes),
             used_keys: used.map(|it| it.keys),
             refused: quota.refusals.count(),
+            refused_age_ms: quota.refusals.last_ms().map(|it| clock::monotonic_ms().abs_diff(it)),
         }
     });
     quotas.collect()

@@ -17,19 +17,23 @@ pub struct Activity<'s> {
     /// `None` if writes are not sampled.
     writes: Option<WriteSample>,
     now_ms: i64,
-    /// By the prefixes of the scan; the empty one has all watchers.
+    /// The prefix that was scanned.
+    prefix: &'s [u8],
+    /// By that prefix, and those that the scan has found.
     watchers: HashMap<&'s [u8], u64>,
 }
 
 impl<'s> Activity<'s> {
     pub fn new(scanned: &'s Scanned, writes: Option<WriteSample>, now_ms: i64) -> Self {
         let names = scanned.sizes.prefixes.iter().map(|it| it.name.as_slice());
-        Self { writes, now_ms, watchers: names.chain([&[][..]]).map(|it| (it, 0)).collect() }
+        let prefix = &scanned.sizes.prefix[..];
+        Self { writes, now_ms, prefix, watchers: names.chain([prefix]).map(|it| (it, 0)).collect() }
     }
 
     /// Counts a watcher whose range begins at `key`.
     pub fn add_watcher(&mut self, key: &[u8]) {
-        for prefix in prefixes(key).chain([&[][..]]) {
+        let scanned = Some(self.prefix).filter(|prefix| key.starts_with(prefix));
+        for prefix in prefixes(key, self.prefix).chain(scanned) {
             if let Some(count) = self.watchers.get_mut(prefix) {
                 *count += 1;
             }
@@ -58,7 +62,7 @@ pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageRe
     let prefix = |name: &[u8], size: &Size| {
         let rate = activity.and_then(|it| it.rate(name));
         pb::KeyGroup {
-            level: prefixes(name).count() as u32,
+            level: prefixes(name, &scanned.sizes.prefix).count() as u32,
             writes_per_second: rate.map(|it| it.per_second),
             writes_error: rate.map(|it| it.error),
             watchers: activity.and_then(|it| it.watchers.get(name).copied()),
@@ -71,16 +75,17 @@ pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageRe
         writes_error: rate.error,
     };
     let writes = activity.and_then(|it| Some((it.writes.as_ref()?, it.now_ms)));
-    let hottest = writes.map(|(sample, now_ms)| sample.hottest(now_ms, HOTTEST));
     let sizes = &scanned.sizes;
+    let hottest = writes.map(|(sample, now_ms)| sample.hottest(now_ms, &sizes.prefix, HOTTEST));
     pb::UsageReport {
         revision: scanned.revision,
         window_ms: writes.map_or(0, |(sample, now_ms)| sample.window_ms(now_ms).unsigned_abs()),
         depth: DEPTH_MAX as u32,
-        total: Some(prefix(&[], &sizes.total)),
+        total: Some(prefix(&sizes.prefix, &sizes.total)),
         prefixes: sizes.prefixes.iter().map(|Group { name, size }| prefix(name, size)).collect(),
         largest_keys: sizes.keys.iter().map(|Group { name, size }| sized(name, size)).collect(),
         hottest_keys: hottest.into_iter().flatten().map(hot).collect(),
+        omitted: sizes.omitted.into(),
         ..pb::UsageReport::default()
     }
 }

@@ -1,24 +1,33 @@
 //! What the thread `usage` shares with the others: the sample of writes, requests for a scan, and
 //! the newest report.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use metastore_domain::usage::WriteSample;
+use metastore_domain::Fault;
+use metastore_domain::usage::{Query, WriteSample};
 use metastore_messages::admin as pb;
 use parking_lot::{Condvar, Mutex};
 use rand::RngCore;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::clock;
 use crate::replica::EventBatch;
+
+/// The queries that may wait for the thread.
+const QUERIES_MAX: usize = 16;
+
+/// A query of one caller, and where its report goes.
+pub type OwnScan = (Query, oneshot::Sender<Result<pb::UsageReport, Fault>>);
 
 #[derive(Debug, Default)]
 pub struct Usage {
     /// `None` while writes are not sampled.
     writes: Mutex<Option<WriteSample>>,
     pending: Mutex<Pending>,
+    queries: Mutex<VecDeque<OwnScan>>,
     changed: Condvar,
     /// The number of the last request that has ended, and why its scan has failed.
     served: watch::Sender<(u64, Option<String>)>,
@@ -34,6 +43,8 @@ pub struct Pending {
     pub request: u64,
     /// The number of changes of the quotas.
     pub quotas: u64,
+    /// The number of queries so far.
+    pub queries: u64,
     pub is_stopped: bool,
 }
 
@@ -65,6 +76,28 @@ impl Usage {
         let request = self.change(|it| it.request += 1).request;
         let mut served = self.served.subscribe();
         served.wait_for(|(number, _)| *number >= request).await.ok()?.1.clone()
+    }
+
+    /// Requests a scan for this caller alone, which ends if the receiver is dropped. `None` if too
+    /// many wait.
+    pub(crate) fn query(
+        &self,
+        query: Query,
+    ) -> Option<oneshot::Receiver<Result<pb::UsageReport, Fault>>> {
+        let mut queries = self.queries.lock();
+        queries.retain(|(_, caller)| !caller.is_closed());
+        if queries.len() == QUERIES_MAX {
+            return None;
+        }
+        let (caller, report) = oneshot::channel();
+        queries.push_back((query, caller));
+        drop(queries);
+        self.change(|it| it.queries += 1);
+        Some(report)
+    }
+
+    pub fn next_query(&self) -> Option<OwnScan> {
+        self.queries.lock().pop_front()
     }
 
     /// Wakes the thread, so that it measures new prefixes.

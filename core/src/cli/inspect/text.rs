@@ -1,6 +1,7 @@
 //! The result of `inspect` for a terminal.
 
 use metastore_domain::usage::names::escaped;
+use metastore_messages::usage::KEYS_SHOWN;
 use metastore_messages::words::{bytes, count, counted};
 use metastore_settings::harmless;
 
@@ -8,7 +9,7 @@ use super::document::{Change, Document, History, Member, Standby};
 
 pub(super) fn text(document: &Document) -> String {
     let mut parts = vec![summary(document)];
-    parts.extend(document.usage.iter().map(|it| it.text()));
+    parts.extend(document.usage.iter().map(|it| it.text(KEYS_SHOWN)));
     parts.extend(document.history.iter().map(history));
     parts.join("\n").trim_end().to_owned()
 }

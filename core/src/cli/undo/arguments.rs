@@ -4,44 +4,57 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use metastore_domain::Fault;
-use metastore_domain::undo::Selection;
+use metastore_domain::undo::{Scope, Selection};
 use metastore_domain::usage::names::escaped;
+use metastore_messages::words::shell_quoted;
 use metastore_settings::unescaped_key;
 
 use crate::cli::restore::{option, time};
 use crate::cli::settings;
 
-#[derive(Debug, PartialEq, Eq, Args)]
-#[command(
-    after_help = "Exit code: 0 if it has worked, 64 for a wrong argument or revision, 65 for \
-                        a damaged source, 69 if core does not respond or refuses a write, 74 if the \
-                        scratch directory fails."
-)]
+pub(super) const NAME: &str = "undo";
+
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[command(after_help = "Exit code: 0 if it has worked, 64 for a wrong argument or revision, 65 \
+    for a damaged source, 69 if core does not respond or refuses a write, or if a written key is \
+    deleted again, 74 if the scratch directory fails.")]
 #[command(group = ArgGroup::new("state").required(true).multiple(true))]
 #[expect(clippy::struct_excessive_bools, reason = "they are options of the command line")]
 pub(crate) struct Undo {
     /// The beginning of the keys; \xNN is a byte, and \\ a backslash
     pub(super) prefix: OsString,
-    /// Go back to this revision of the store's history, or of the backups in --from
+    /// List what was deleted and when, with the command that undoes it
+    #[arg(long, group = "state", conflicts_with_all = ["apply", "overwrite", "delete", "wait"])]
+    pub(super) list: bool,
+    /// With --list, read the backups' log from the last backup before this time [default: from the
+    /// oldest backup]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(super) since: Option<i64>,
+    /// Go back to this revision of the store's history, or of --from; with --list, end there
     #[arg(long, value_name = "REVISION", group = "state")]
     #[arg(value_parser = clap::value_parser!(i64).range(1..))]
     pub(super) to_revision: Option<i64>,
-    /// Go back to this time of the backups, such as 2026-03-01T12:00:00Z
+    /// Go back to this time of the backups, such as 2026-03-01T12:00:00Z; with --list, end there
     #[arg(long, value_name = "TIME", value_parser = time, group = "state")]
     #[arg(conflicts_with = "to_revision")]
     pub(super) to_time: Option<i64>,
-    /// Backups, or another source of `inspect` [default with --to-time: METASTORE_BACKUP_URL]
+    /// Backups, a snapshot, or another source of `inspect` [default with a time:
+    /// METASTORE_BACKUP_URL]
     #[arg(long, value_name = "SOURCE", value_parser = NonEmptyStringValueParser::new())]
     #[arg(group = "state")]
     pub(super) from: Option<String>,
     /// Write the keys; without this, only show the difference
     #[arg(long)]
     pub(super) apply: bool,
-    /// Only keys of which NAME is a whole part between slashes, such as a Kubernetes namespace
+    /// How long after the last write to check that no written key was deleted again
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u64).range(0..=3600))]
+    pub(super) wait: u64,
+    /// Only keys in which NAME is a whole part between slashes after the prefix, such as a
+    /// Kubernetes namespace
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(super) segment: Option<String>,
     /// Also give changed keys their earlier values
@@ -53,7 +66,7 @@ pub(crate) struct Undo {
     /// Also write keys that had or have a lease; a restored key gets no lease
     #[arg(long)]
     pub(super) include_leased: bool,
-    /// The number of keys of each kind to list
+    /// The number of keys of each kind to show; with --list, of the newest bursts
     #[arg(long, value_name = "N", default_value_t = 20)]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     pub(super) limit: u32,
@@ -61,7 +74,7 @@ pub(crate) struct Undo {
     #[arg(long)]
     pub(super) json: bool,
     /// A directory with space for the difference, and for the store in --from [default: the data
-    /// directory; with --from or --to-time TMPDIR, or /tmp]
+    /// directory; with --from or a time TMPDIR, or /tmp]
     #[arg(long, value_name = "DIR")]
     pub(super) scratch: Option<PathBuf>,
     /// The private keys of encrypted backups [default: METASTORE_BACKUP_IDENTITY_FILE]
@@ -73,8 +86,7 @@ pub(crate) struct Undo {
 }
 
 impl Undo {
-    /// The bytes of the prefix and of the segment, which is empty if there is none.
-    pub(super) fn keys(&self) -> Result<[Bytes; 2], Fault> {
+    pub(super) fn scope(&self) -> Result<Scope, Fault> {
         let segment = self.segment.as_deref().unwrap_or_default();
         let [prefix, segment] = [self.prefix.as_bytes(), segment.as_bytes()].map(unescaped_key);
         if prefix.is_empty() {
@@ -85,7 +97,15 @@ impl Undo {
         if segment.contains(&b'/') {
             return Err(Fault::setting("--segment is one part of a key; write it without slashes"));
         }
-        Ok([prefix.into(), segment.into()])
+        if self.since.is_some() && !self.list {
+            return Err(Fault::setting("--since requires --list; to undo, use --to-time"));
+        }
+        Ok(Scope { prefix: prefix.into(), segment: segment.into() })
+    }
+
+    /// Whether the earlier state is that of another source than the running store's history.
+    pub(super) fn is_from_copy(&self) -> bool {
+        self.from.is_some() || self.to_time.is_some() || self.since.is_some()
     }
 
     pub(super) fn selection(&self) -> Selection {
@@ -93,7 +113,17 @@ impl Undo {
         Selection { overwrite, delete, include_leased }
     }
 
-    /// The words of this command before and after a source and its revision.
+    /// This command as a line for a shell, with another source and revision.
+    pub(super) fn line(&self, source: Option<&str>, revision: Option<i64>) -> String {
+        let (mut words, rest) = self.words();
+        words.extend(source.into_iter().flat_map(|source| option("--from", source)));
+        words.extend(revision.into_iter().flat_map(|revision| option("--to-revision", revision)));
+        words.extend(self.identity.iter().flat_map(|path| option("--identity", path.display())));
+        let words: Vec<_> = words.iter().chain(&rest).map(|word| shell_quoted(word)).collect();
+        format!("metastore-core {}", words.join(" "))
+    }
+
+    /// The words of this command before and after a source, its revision and its identity.
     pub(super) fn words(&self) -> (Vec<String>, Vec<String>) {
         let word = |typed: &[u8]| {
             let text = escaped(&unescaped_key(typed));
@@ -105,6 +135,8 @@ impl Undo {
         ];
         let values = values.into_iter().filter_map(|(name, it)| Some(option(name, it?)));
         let switches = [
+            ("--list", self.list),
+            ("--skip-hash-check", self.skip_hash_check),
             ("--overwrite", self.overwrite),
             ("--delete", self.delete),
             ("--include-leased", self.include_leased),
@@ -113,7 +145,7 @@ impl Undo {
         ];
         let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(it, _)| it.into());
         let flags = settings::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
-        let before = ["undo".to_owned(), word(self.prefix.as_bytes()), "--from".to_owned()];
+        let before = [NAME.to_owned(), word(self.prefix.as_bytes())];
         (
             before.into(),
             values.flatten().chain(flags.filter(|it| it != "--")).chain(switches).collect(),

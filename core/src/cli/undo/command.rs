@@ -3,34 +3,45 @@
 use std::cell::Cell;
 use std::path::Path;
 use std::process::ExitCode;
+use std::thread::sleep;
+use std::time::Duration;
 
-use metastore_core::restore::backup::Command;
-use metastore_core::restore::{self, Progress, SourceCopy, Stage};
+use metastore_core::restore::{PastCopy, Progress, Stage};
+use metastore_domain::Fault;
 use metastore_domain::undo::{self, Page};
-use metastore_domain::{Fault, FaultKind, KeyRange};
 use metastore_messages::admin::UndoWriteRequest;
 use metastore_settings::Settings;
 
-use super::arguments::Undo;
+use super::arguments::{NAME, Undo};
 use super::compare::{Pages, pair};
+use super::confirm::Puts;
+use super::listing::Listing;
 use super::plan::Plan;
 use super::report::Report;
 use super::running::{Running, State};
+use super::source::{naming_the_chart, own_backups};
 use super::write::write;
+use crate::cli::admin_call;
 use crate::cli::output::print_result;
 use crate::cli::progress::shown;
-use crate::cli::restore::{SourceArguments, option, run_command, warn};
-use crate::cli::{admin_call, scratch};
+use crate::cli::restore::{run_command, warn};
 
-const NAME: &str = "undo";
+const UNCONFIRMED: &str = "the running core is of an earlier release, and cannot check that the keys \
+    stay; run the command again without --apply to see whether they were deleted again";
 
 impl Undo {
     pub(crate) fn execute(self) -> ExitCode {
         run_command(NAME, || {
-            let ([prefix, segment], settings) = (self.keys()?, admin_call::required_settings()?);
-            let core = Running { socket: &settings.admin.socket, prefix, segment };
+            let scope = &self.scope()?;
+            if self.list {
+                let listing = shown(|progress| self.list(scope, progress))?;
+                return print_result(&listing, self.json, Listing::text);
+            }
+            let settings = admin_call::required_settings()?;
+            let core = Running { socket: &settings.admin.socket, scope };
             let report = shown(|progress| self.run(&settings, &core, progress))?;
-            print_result(&report, self.json, Report::text)
+            print_result(&report, self.json, Report::text)?;
+            report.failure().map_or(Ok(()), |failure| Err(Fault::taken(failure)))
         })
     }
 
@@ -41,49 +52,83 @@ impl Undo {
         progress: &dyn Fn(Progress),
     ) -> Result<Report, Fault> {
         // A core that does not respond fails the command before a long download.
-        let (_, state) = core.page(core.prefix.clone(), 0)?;
+        let state = core.state()?;
         if self.apply && state.is_standby {
             return Err(Fault::taken("this cluster is a standby; run the command at its source"));
         }
-        let mut report = Report::new(&core.prefix, self.selection(), self.limit as usize);
+        let mut report = Report::new(&core.scope.prefix, self.selection(), self.limit as usize);
         (report.applied, report.revision) = (self.apply, state.revision);
-        let is_from_copy = self.from.is_some() || self.to_time.is_some();
-        let plan = if is_from_copy {
-            let directory = self.scratch.clone().map_or_else(scratch::default_directory, Ok);
-            let directory = directory.map_err(naming_the_chart)?;
-            let copy = self.copy(settings, state, &directory, progress)?;
-            report.to_revision = copy.machine.revision;
-            let range = KeyRange::with_prefix(core.prefix.clone());
-            let then = |from| copy.page(&range.starting_at(from), &core.segment);
+        let directory = match &self.scratch {
+            None if !self.is_from_copy() => settings.member.data_dir.clone(),
+            _ => self.copy_directory()?,
+        };
+        let plan = if self.is_from_copy() {
+            let copy = self.copy(settings, state, progress)?;
+            report.to_revision = copy.revision;
+            let then = |from| copy.page(core.scope, from);
             self.compare(core, &then, &directory, &mut report, progress)?
         } else {
-            let directory = self.scratch.as_ref().unwrap_or(&settings.member.data_dir);
             let revision = self.to_revision.unwrap_or_default();
             report.to_revision = revision;
             let then = |from| match core.page(from, revision)? {
                 (Some(page), _) => Ok(page),
                 (None, state) => Err(self.unreadable(revision, settings, state)),
             };
-            self.compare(core, &then, directory, &mut report, progress)?
+            self.compare(core, &then, &directory, &mut report, progress)?
         };
-        if let Some(mut plan) = plan {
-            if is_from_copy && report.only_deletes_everything() {
-                return Err(Fault::setting(
-                    "the source contains none of these keys, so nothing was written; check that it \
-                     is the right one",
-                ));
-            }
-            // The deletes would succeed, and the keys that replace them would not.
-            if state.has_alarm && report.has_puts() {
-                return Err(Fault::taken(
-                    "an alarm refuses puts, so nothing was written; see `etcdctl alarm list`",
-                ));
-            }
-            let (prefix, to_revision) = (core.prefix.clone(), report.to_revision);
-            let empty = UndoWriteRequest { writes: Vec::new(), prefix, to_revision, is_from_copy };
-            write(core, &mut plan, &empty, &mut report, progress)?;
+        warn(NAME, &report.warnings());
+        let Some(plan) = plan else { return Ok(report) };
+        if self.is_from_copy() && report.only_deletes_everything() {
+            return Err(Fault::setting(
+                "the source contains none of these keys, so nothing was written; check that it is \
+                 the right one",
+            ));
         }
+        // The deletes would succeed, and the keys that replace them would not.
+        if state.has_alarm && report.has_puts() {
+            return Err(Fault::taken(
+                "an alarm refuses puts, so nothing was written; see `etcdctl alarm list`",
+            ));
+        }
+        self.write_and_confirm(core, plan, &directory, &mut report, progress)?;
         Ok(report)
+    }
+
+    fn write_and_confirm(
+        &self,
+        core: &Running<'_>,
+        mut plan: Plan,
+        directory: &Path,
+        report: &mut Report,
+        progress: &dyn Fn(Progress),
+    ) -> Result<(), Fault> {
+        let empty = UndoWriteRequest {
+            writes: Vec::new(),
+            prefix: core.scope.prefix.clone(),
+            to_revision: report.to_revision,
+            is_from_copy: self.is_from_copy(),
+        };
+        let mut puts = Puts::new(directory)?;
+        write(core, &mut plan, &empty, &mut puts, report, progress)?;
+        drop(plan);
+        if report.is_unconfirmed {
+            warn(NAME, &[UNCONFIRMED.to_owned()]);
+        }
+        if puts.is_empty() {
+            return Ok(());
+        }
+        progress(Stage::Confirming.into());
+        // One check at the end suffices, because a key that was deleted and created again has
+        // another create revision.
+        sleep(Duration::from_secs(self.wait));
+        puts.check(core, report).map_err(|fault| Fault {
+            detail: format!(
+                "all keys were written, but the check that they stay has failed: {}; run the command \
+                 again without --apply",
+                fault.detail
+            ),
+            ..fault
+        })
     }
 
     /// Adds the difference to `report`. With `--apply`, returns its writes.
@@ -111,7 +156,10 @@ impl Undo {
                 Err(Fault::taken("a compaction has interrupted a read; run the command again"))
             }
         };
-        pair(&core.prefix, [&then, &now], |then, now| {
+        pair(&core.scope.prefix, [&then, &now], |then, now| {
+            if let Some(then) = &then {
+                report.add_object(then, now.as_ref());
+            }
             let Some(finding) = undo::compare(then, now, self.selection()) else {
                 report.unchanged += 1;
                 return Ok(());
@@ -128,27 +176,12 @@ impl Undo {
         &self,
         settings: &Settings,
         state: State,
-        directory: &Path,
         progress: &dyn Fn(Progress),
-    ) -> Result<SourceCopy, Fault> {
-        let missing = "only backups record times; name them with --from, or use --to-revision";
-        let source = self.from.clone().or_else(|| own_backups(settings, state));
-        let arguments = SourceArguments {
-            source: source.ok_or_else(|| Fault::setting(missing))?,
-            to_time: self.to_time,
-            to_revision: self.to_revision,
-            identity: self.identity.clone(),
-            skip_hash_check: self.skip_hash_check,
-        };
-        let (before, rest) = self.words();
-        let source = arguments.into_source(before, rest)?;
-        let temporary = scratch::temporary_for(&source, directory).map_err(naming_the_chart)?;
-        let mut copy = restore::copy(&source, temporary, progress).map_err(|mut fault| {
-            if self.from.is_none() && fault.kind == FaultKind::Corrupt {
-                fault.detail += "; for other backups, such as those before a restore, use --from";
-            }
-            fault
-        })?;
+    ) -> Result<PastCopy, Fault> {
+        let (source, temporary) = self.source(own_backups(settings, state.cluster_id))?;
+        let mut past = PastCopy::of(&source, temporary, progress)
+            .map_err(|fault| self.naming_other_backups(fault))?;
+        let copy = &mut past.copy;
         let own = state.cluster_id;
         copy.warnings.extend(match copy.origin.cluster_id {
             Some(id) => {
@@ -159,7 +192,7 @@ impl Undo {
             }),
         });
         warn(NAME, &copy.warnings);
-        Ok(copy)
+        Ok(past)
     }
 
     fn unreadable(&self, revision: i64, settings: &Settings, state: State) -> Fault {
@@ -169,27 +202,11 @@ impl Undo {
                 "revision {revision} is after the newest one, {newest}"
             ));
         }
-        let (before, mut rest) = self.words();
-        rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
-        let backups = own_backups(settings, state).unwrap_or_else(|| "BACKUP_URL".to_owned());
+        let backups = own_backups(settings, state.cluster_id);
         naming_the_chart(Fault::setting(format!(
             "revision {revision} is compacted, and the history begins at {}; use the backups: `{}`",
             state.compacted,
-            Command::Line { before, rest }.of(&backups, revision),
+            self.line(Some(backups.as_deref().unwrap_or("BACKUP_URL")), Some(revision)),
         )))
     }
-}
-
-/// By default, the chart gives core neither access to the backups nor space for a copy.
-fn naming_the_chart(mut fault: Fault) -> Fault {
-    if scratch::is_in_pod() {
-        fault.detail += "; with the chart, set backup.allowUndo=true and use --scratch /scratch";
-    }
-    fault
-}
-
-/// After a restore, the URL also contains the backups of earlier clusters.
-fn own_backups(settings: &Settings, state: State) -> Option<String> {
-    let url = settings.backup.url.as_ref()?.to_string();
-    Some(format!("{}/{:x}", url.trim_end_matches('/'), state.cluster_id))
 }

@@ -2,14 +2,21 @@
 //!
 //! `compare.rs` merges the keys of that state with the present ones. The writes wait in a file
 //! (`plan.rs`), because the history may be compacted before `write.rs` has sent the last of them.
-//! `running.rs` has the calls to core, and `report.rs` the output.
+//! `confirm.rs` then checks that they stay. `running.rs` has the calls to core, `source.rs` opens
+//! other sources, and `report.rs` has the output.
+//!
+//! With `--list`, `list.rs` finds the deletions instead, and `listing.rs` has the output.
 
 mod arguments;
 mod command;
 mod compare;
+mod confirm;
+mod list;
+mod listing;
 mod plan;
 mod report;
 mod running;
+mod source;
 mod write;
 
 pub(crate) use arguments::Undo;

@@ -114,7 +114,7 @@ impl Plan {
     }
 }
 
-fn failed(directory: &Path, error: &io::Error) -> Fault {
+pub(super) fn failed(directory: &Path, error: &io::Error) -> Fault {
     Fault::unusable(format!(
         "{}: cannot keep the difference in a file there: {error}; name another directory with \
          --scratch",

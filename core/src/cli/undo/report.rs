@@ -1,9 +1,20 @@
 //! The result of an undo, as JSON and as text. Keys are escaped in both.
 
-use metastore_domain::undo::{Difference, Selection};
+use metastore_domain::undo::{Difference, Key, Selection};
 use metastore_domain::usage::names::shown;
+use metastore_messages::kubernetes::Object;
 use metastore_messages::words::{count, counted};
 use serde::Serialize;
+
+/// Where a Kubernetes API server stores its objects by default.
+const KUBERNETES_PREFIX: &[u8] = b"/registry/";
+const KUBERNETES_PROCEDURE: &str = "\
+These keys belong to Kubernetes, whose garbage collector may delete restored objects again.
+  1. Stop every kube-controller-manager, and the operators that manage these objects.
+  2. Run this command with --apply.
+  3. Start them again.
+  4. A minute later, run it without --apply, and check that it lists no deleted keys.
+See docs/operations/undo-kubernetes.md.";
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -16,6 +27,17 @@ pub(super) struct Report {
     leased: Keys,
     /// Written by clients between the comparison and the undo's write.
     pub conflicts: Keys,
+    /// Deleted, or marked for deletion, after the undo's write.
+    pub deleted_again: Keys,
+    /// Kubernetes objects that had a `deletionTimestamp` in the earlier state.
+    was_terminating: Keys,
+    /// Those that have got one since, and are not overwritten.
+    is_terminating: Keys,
+    /// Whether a key that was deleted or changed is one of Kubernetes.
+    is_kubernetes: bool,
+    /// Whether core has not reported the revisions of some puts.
+    #[serde(skip)]
+    pub is_unconfirmed: bool,
     pub unchanged: u64,
     pub to_write: u64,
     pub written: u64,
@@ -41,6 +63,28 @@ impl Keys {
             self.keys.push(shown(key));
         }
     }
+
+    /// The first key and the number of the others, for a sentence. `None` if there are none.
+    fn summary(&self) -> Option<String> {
+        match (self.keys.first(), self.count) {
+            (_, 0) => None,
+            (None, all) => Some(counted(all, "key", "keys")),
+            (Some(first), 1) => Some(first.clone()),
+            (Some(first), all) => Some(format!("{first} and {} more", count(all - 1))),
+        }
+    }
+
+    /// The number of keys with `heading`, and the first keys. Empty if there are none.
+    fn lines(&self, heading: &str) -> Vec<String> {
+        if self.count == 0 {
+            return Vec::new();
+        }
+        let mut lines = vec![format!("{} {heading}:", counted(self.count, "key", "keys"))];
+        lines.extend(self.keys.iter().map(|key| format!("  {key}")));
+        let more = self.count - self.keys.len() as u64;
+        lines.extend((more > 0).then(|| format!("  ({} not listed; see --limit)", count(more))));
+        lines
+    }
 }
 
 impl Report {
@@ -56,6 +100,11 @@ impl Report {
             created: keys(selection.undoes(Difference::Created)),
             leased: keys(selection.undoes(Difference::Leased)),
             conflicts: keys(false),
+            deleted_again: keys(false),
+            was_terminating: keys(false),
+            is_terminating: keys(false),
+            is_kubernetes: false,
+            is_unconfirmed: false,
             unchanged: 0,
             to_write: 0,
             written: 0,
@@ -72,6 +121,48 @@ impl Report {
         };
         keys.add(key);
         self.to_write += u64::from(keys.selected);
+    }
+
+    /// Notes what Kubernetes will do with a key of the earlier state.
+    pub(super) fn add_object(&mut self, then: &Key, now: Option<&Key>) {
+        let object = Object::of(&then.value);
+        if now.is_none_or(|now| now.value != then.value) {
+            self.is_kubernetes |= object.is_some() || then.key.starts_with(KUBERNETES_PREFIX);
+        }
+        if object == Some(Object::Terminating) {
+            self.was_terminating.add(&then.key);
+        } else if !self.changed.selected
+            && now.is_some_and(|now| Object::is_terminating(&now.value))
+        {
+            self.is_terminating.add(&then.key);
+        }
+    }
+
+    /// To be shown before the first write.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let then = self.was_terminating.summary().map(|keys| {
+            format!(
+                "Kubernetes was already deleting {keys} at revision {}, and will go on after an \
+                 undo; find an earlier revision with --list",
+                self.to_revision
+            )
+        });
+        let now = self.is_terminating.summary().map(|keys| {
+            format!("Kubernetes is deleting {keys}, and will go on unless you add --overwrite")
+        });
+        then.into_iter().chain(now).collect()
+    }
+
+    /// Why the command fails although all writes were made.
+    pub(super) fn failure(&self) -> Option<String> {
+        let remedy = if self.is_kubernetes {
+            "stop every kube-controller-manager, and run the command again with --overwrite: \
+             docs/operations/undo-kubernetes.md"
+        } else {
+            "stop the client that deletes them, and run the command again"
+        };
+        let keys = self.deleted_again.summary()?;
+        Some(format!("written keys were deleted again: {keys}; {remedy}"))
     }
 
     pub(super) fn has_puts(&self) -> bool {
@@ -93,20 +184,15 @@ impl Report {
             (&self.leased, "with a lease", "", "skipped without --include-leased"),
             (&self.conflicts, "written by clients meanwhile", "", "kept"),
         ] {
-            if keys.count > 0 {
-                let action = if keys.selected { if_selected } else { otherwise };
-                lines.push(format!("{} {name}, {action}:", counted(keys.count, "key", "keys")));
-                lines.extend(keys.keys.iter().map(|key| format!("  {key}")));
-                let more = keys.count - keys.keys.len() as u64;
-                lines.extend(
-                    (more > 0).then(|| format!("  ({} not listed; see --limit)", count(more))),
-                );
-            }
+            let action = if keys.selected { if_selected } else { otherwise };
+            lines.extend(keys.lines(&format!("{name}, {action}")));
         }
         lines.push(match (lines.len(), self.unchanged) {
             (1, 0) => "No key matches, then or now; check the prefix and --segment.".to_owned(),
             (_, keys) => format!("{} unchanged.", counted(keys, "key", "keys")),
         });
+        lines.extend(self.was_terminating.lines("already being deleted at that revision"));
+        lines.extend(self.is_terminating.lines("being deleted now, kept without --overwrite"));
         lines.push(match (self.to_write, self.applied) {
             (0, _) => "There is nothing to write.".to_owned(),
             (keys, false) => {
@@ -120,6 +206,10 @@ impl Report {
                 counted(self.written, "key", "keys")
             ),
         });
+        lines.extend(self.deleted_again.lines("deleted again after the undo"));
+        if self.is_kubernetes && self.has_puts() && !self.applied {
+            lines.push(format!("\n{KUBERNETES_PROCEDURE}"));
+        }
         lines.join("\n")
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metastore_domain::Fault;
-use metastore_domain::undo::{Key, Page};
+use metastore_domain::undo::{Key, Page, Scope};
 use metastore_messages::admin as pb;
 use metastore_messages::admin::undo_client::UndoClient;
 use tonic::transport::Channel;
@@ -18,8 +18,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Running<'r> {
     pub socket: &'r Path,
-    pub prefix: Bytes,
-    pub segment: Bytes,
+    pub scope: &'r Scope,
 }
 
 /// The store at the time of a read.
@@ -35,7 +34,7 @@ pub(super) struct State {
 impl Running<'_> {
     /// The page that begins at `from`; `None` if `revision` cannot be read. 0 is the newest.
     pub(super) fn page(&self, from: Bytes, revision: i64) -> Result<(Option<Page>, State), Fault> {
-        let (prefix, segment) = (self.prefix.clone(), self.segment.clone());
+        let Scope { prefix, segment } = self.scope.clone();
         let request = pb::UndoReadRequest { prefix, from, revision, segment };
         let read = self.call(async |mut client| client.read(request).await)?;
         let pb::UndoReadResponse {
@@ -56,6 +55,27 @@ impl Running<'_> {
         };
         let page = Page::new(read.keys.into_iter().map(key).collect(), read.next);
         Ok(((!read.is_unreadable).then_some(page), state))
+    }
+
+    pub(super) fn state(&self) -> Result<State, Fault> {
+        Ok(self.page(Bytes::new(), 0)?.1)
+    }
+
+    /// The page that begins at `from`, or at the start of the history.
+    pub(super) fn deletions(
+        &self,
+        from: Option<pb::HistoryPosition>,
+    ) -> Result<pb::ListDeletionsResponse, Fault> {
+        let Scope { prefix, segment } = self.scope.clone();
+        let request = pb::ListDeletionsRequest { prefix, segment, from };
+        self.call(async |mut client| client.list_deletions(request).await)
+    }
+
+    pub(super) fn check(
+        &self,
+        request: pb::UndoCheckRequest,
+    ) -> Result<pb::UndoCheckResponse, Fault> {
+        self.call(async |mut client| client.check(request).await)
     }
 
     pub(super) fn write(

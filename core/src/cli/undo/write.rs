@@ -8,6 +8,7 @@ use metastore_messages::admin::{UndoWrite, UndoWriteRequest};
 use metastore_messages::words::count;
 use prost::Message;
 
+use super::confirm::Puts;
 use super::plan::Plan;
 use super::report::Report;
 use super::running::Running;
@@ -15,11 +16,12 @@ use super::running::Running;
 /// A batch takes no further write when it has this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Each batch is a request like `empty`.
+/// Each batch is a request like `empty`. Adds the puts that were made to `puts`.
 pub(super) fn write(
     core: &Running<'_>,
     plan: &mut Plan,
     empty: &UndoWriteRequest,
+    puts: &mut Puts,
     report: &mut Report,
     progress: &dyn Fn(Progress),
 ) -> Result<(), Fault> {
@@ -29,6 +31,7 @@ pub(super) fn write(
             return Ok(());
         }
         progress(Progress { stage: Stage::Writing, done, total });
+        let are_puts = writes.iter().any(|write| write.value.is_some());
         let response = core.write(UndoWriteRequest { writes, ..empty.clone() });
         let response = response.map_err(|fault| unfinished(&fault.detail, report))?;
         response.conflicts.iter().for_each(|key| report.conflicts.add(key));
@@ -37,6 +40,8 @@ pub(super) fn write(
         if let Some(failure) = response.failure {
             return Err(unfinished(&failure, report));
         }
+        report.is_unconfirmed |= are_puts && response.written > response.puts.len() as u64;
+        puts.add(response.puts).map_err(|fault| unfinished(&fault.detail, report))?;
     }
 }
 

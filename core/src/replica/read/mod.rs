@@ -11,6 +11,7 @@ mod reader;
 mod rights;
 pub(super) mod slices;
 mod standby;
+mod undo;
 mod watch_holds;
 pub mod watch_hub;
 mod watch_rights;

@@ -17,11 +17,7 @@ use metastore_domain::mvcc::range;
 use metastore_domain::mvcc::{Writer, compact};
 use metastore_domain::quota::{Growth, Prefixes, growth_in};
 use metastore_domain::txn::{Context, compare, evaluate};
-use metastore_domain::undo::Page;
-use metastore_domain::view::Detail;
-use metastore_domain::{
-    Command, Fault, KeyRange, Order, Overlay, Rejection, RowRef, Timeline, Version, View,
-};
+use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
 
 use super::page_counts::PageCounts;
 use crate::replica::hold::Hold;
@@ -177,23 +173,6 @@ impl Reader {
             self.store.at_one_moment(|rows| growth_in(rows, command, prefixes))
         } else {
             growth_in(&self.store.newest(), command, prefixes)
-        })
-    }
-
-    /// The first keys of `range` at `revision`, for an undo; 0 is the newest.
-    pub fn page(
-        &self,
-        range: &KeyRange,
-        revision: i64,
-        segment: &[u8],
-    ) -> Result<Page, Unreadable> {
-        let oldest = if revision > 0 { revision } else { self.status.visible_revision() };
-        self.kept(&self.keep(), oldest, |rows| {
-            let (state, mut page) = (rows.state()?, Page::default());
-            let at = compact::readable(revision, state.compacted, state.revision)?;
-            let visit = &mut |row: RowRef<'_>| page.add(row, segment);
-            rows.scan_at(Order::Ascending, range, at, Detail::Whole, visit)?;
-            Ok(page)
         })
     }
 

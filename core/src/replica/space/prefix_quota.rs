@@ -46,7 +46,7 @@ impl Reservation {
             let Some(quota) = lists.enforced.get(position) else { continue };
             let mut verdict = Verdict::Fits;
             reservation.add(&quota.sum, growth.added, |balance| {
-                verdict = balance.verdict(quota.limit, growth);
+                verdict = balance.verdict(quota.limit, quota.observe(balance.used), growth);
                 verdict == Verdict::Fits
             });
             match verdict {
@@ -110,9 +110,11 @@ pub fn is_near_trial(lists: &Lists, command: &Command) -> bool {
 /// Counts the command at each trial quota that would refuse it.
 pub fn count_for_trial(reader: &Reader, lists: &Lists, command: &Command) -> Result<(), Fault> {
     for (position, growth) in reader.growth(command, &lists.trial)? {
-        if let Some(quota) = lists.trial.get(position)
-            && quota.sum.used().is_some_and(|used| !quota.limit.allows(used, growth.total))
-        {
+        let Some(quota) = lists.trial.get(position) else { continue };
+        let verdict = |balance: &mut Balance| {
+            balance.verdict(quota.limit, quota.observe(balance.used), growth)
+        };
+        if quota.sum.with_balance(verdict) == Some(Verdict::Full) {
             quota.refusals.note(clock::monotonic_ms());
         }
     }

@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use metastore_domain::Mutation;
-use metastore_domain::quota::{Amount, Balance, Limit, Prefixes};
+use metastore_domain::quota::{Allowance, Amount, Balance, Ceiling, Limit, Prefixes};
 use parking_lot::{Mutex, MutexGuard};
+
+use crate::clock;
 
 #[derive(Debug, Default)]
 pub struct PrefixQuotas {
@@ -34,11 +36,14 @@ pub struct PrefixQuota {
     pub sum: Arc<Sum>,
     /// Kept across reloads while the prefix stays in its list.
     pub refusals: Arc<Refusals>,
+    /// Kept across reloads while the limit of bytes stays, too.
+    allowance: Arc<Mutex<Allowance>>,
 }
 
 #[derive(Debug, Default)]
 pub struct Refusals {
     count: AtomicU64,
+    last_ms: AtomicI64,
     next_line_ms: AtomicI64,
 }
 
@@ -72,9 +77,11 @@ impl PrefixQuotas {
                     sums.push(Arc::clone(&sum));
                     sum
                 });
-                let same = before.values().find(|it| it.sum.prefix == prefix);
+                let same = before.find(&prefix);
                 let refusals = same.map(|it| Arc::clone(&it.refusals)).unwrap_or_default();
-                (prefix, PrefixQuota { name, limit, sum, refusals })
+                let same = same.filter(|it| it.limit.bytes == limit.bytes);
+                let allowance = same.map(|it| Arc::clone(&it.allowance)).unwrap_or_default();
+                (prefix, PrefixQuota { name, limit, sum, refusals, allowance })
             };
             quotas.into_iter().map(quota).collect()
         };
@@ -111,15 +118,29 @@ impl Lists {
     }
 }
 
+impl PrefixQuota {
+    /// Tells the allowance what the prefix contains now. `None` without a limit of bytes.
+    pub fn observe(&self, used: Amount) -> Option<Ceiling> {
+        let limit = self.limit.bytes?;
+        Some(self.allowance.lock().observe(limit, used.bytes, clock::monotonic_ms()))
+    }
+}
+
 impl Refusals {
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
+    /// The time of the newest one.
+    pub fn last_ms(&self) -> Option<i64> {
+        (self.count.load(Ordering::Acquire) > 0).then(|| self.last_ms.load(Ordering::Relaxed))
+    }
+
     /// Counts one. Returns whether to log it: at most one in a minute.
     pub fn note(&self, now_ms: i64) -> bool {
         const LINE_INTERVAL_MS: i64 = 60_000;
-        self.count.fetch_add(1, Ordering::Relaxed);
+        self.last_ms.store(now_ms, Ordering::Relaxed);
+        self.count.fetch_add(1, Ordering::Release);
         let postpone = |next: i64| (now_ms >= next).then_some(now_ms + LINE_INTERVAL_MS);
         self.next_line_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok()
     }
@@ -157,8 +178,10 @@ impl Changes {
         let Some((key, change)) = Amount::of_mutation(mutation) else { return };
         let Lists { enforced, trial } = &*self.lists;
         for (list, amounts) in [enforced, trial].into_iter().zip(&mut self.amounts) {
-            if let Some(amount) = list.position(key).and_then(|at| amounts.get_mut(at)) {
-                *amount += change;
+            for position in list.positions(key) {
+                if let Some(amount) = amounts.get_mut(position) {
+                    *amount += change;
+                }
             }
         }
     }
@@ -166,14 +189,15 @@ impl Changes {
     /// Adds the changes to the sums, once they are written.
     pub(crate) fn publish(self) {
         let enforced = &self.lists.enforced;
-        let is_enforced = |sum: &Arc<Sum>| {
-            let quota = enforced.position(&sum.prefix).and_then(|at| enforced.get(at));
-            quota.is_some_and(|it| Arc::ptr_eq(&it.sum, sum))
-        };
         for ((is_trial, quota), change) in self.lists.all().zip(self.amounts.iter().flatten()) {
-            if *change != Amount::ZERO && !(is_trial && is_enforced(&quota.sum)) {
+            if *change == Amount::ZERO {
+                continue;
+            }
+            // A trial shares the sum of an enforced quota with the same prefix.
+            if !is_trial || enforced.find(&quota.sum.prefix).is_none() {
                 quota.sum.state.lock().balance.used += *change;
             }
+            quota.sum.with_balance(|balance| quota.observe(balance.used));
         }
     }
 }

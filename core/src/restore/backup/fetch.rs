@@ -11,7 +11,7 @@ use metastore_backups::{
 };
 use metastore_domain::{Fault, FaultKind};
 
-use super::log::Log;
+use super::log::{Log, Observer};
 use super::source::{BackupSource, Command, fault, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::{cause, io_fault};
@@ -43,23 +43,33 @@ pub struct Fetched {
     pub warnings: Vec<String>,
 }
 
+pub enum Mode<'o> {
+    /// A lock in the object store suspends retention meanwhile.
+    Locked,
+    /// Nothing is written to the object store.
+    ReadOnly(Option<&'o mut dyn Observer>),
+}
+
 /// Leaves a closed store in the new directory `state`. It still has the members of its old cluster.
-/// Without `locks`, nothing is written to the object store, and retention may run meanwhile.
 pub fn fetch(
     source: &BackupSource,
     until: Until,
     command: &Command,
-    locks: bool,
+    mode: Mode<'_>,
     state: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<Fetched, Fault> {
     let (repository, identities) = source.open()?;
+    let (locks, observer) = match mode {
+        Mode::Locked => (true, None),
+        Mode::ReadOnly(observer) => (false, observer),
+    };
     progress(Stage::Listing.into());
     retrying(&repository, progress, |retry| {
         let archive = retry.run(|| repository.only_archive()).map_err(fault)?;
         let fetch =
             Fetch { archive: &archive, identities: &identities, retry, locks, state, progress };
-        fetch.run(until, Some(command))
+        fetch.run(until, Some(command), observer)
     })
 }
 
@@ -74,14 +84,28 @@ pub(super) struct Fetch<'f> {
 
 impl Fetch<'_> {
     /// Without `command` this is a verification, in which no object replaces a damaged one.
-    pub(super) fn run(&self, until: Until, command: Option<&Command>) -> Result<Fetched, Fault> {
+    pub(super) fn run(
+        &self,
+        until: Until,
+        command: Option<&Command>,
+        observer: Option<&mut dyn Observer>,
+    ) -> Result<Fetched, Fault> {
         let Self { archive, identities, retry, locks, state, progress } = *self;
-        let mut target =
-            NewStore { state, progress, bytes: (0, 0), file: None, log: None, fault: None };
+        let since_ms = observer.as_ref().map_or(Restore::SHORTEST_LOG, |it| it.since_ms());
+        let mut target = NewStore {
+            state,
+            progress,
+            observer,
+            bytes: (0, 0),
+            file: None,
+            log: None,
+            fault: None,
+        };
         let (holder, avoids_damage) = (locks.then(|| Id(rand::random())), command.is_some());
         let command =
             &|source: &str, it| command.map(|command| command.of(source, it)).unwrap_or_default();
-        let restore = Restore { archive, identities, until, avoids_damage, holder, retry, command };
+        let restore =
+            Restore { archive, identities, until, since_ms, avoids_damage, holder, retry, command };
         let restored = restore.run(&mut target);
         let outcome =
             restored.map_err(|error| target.fault.take().unwrap_or_else(|| fault(error)))?;
@@ -101,9 +125,10 @@ impl Fetch<'_> {
 }
 
 /// The directory in which a backup becomes a store.
-struct NewStore<'f> {
+struct NewStore<'f, 'o> {
     state: &'f Path,
     progress: &'f dyn Fn(Progress),
+    observer: Option<&'o mut dyn Observer>,
     /// Those of the stage that are done, and all.
     bytes: (u64, u64),
     /// The file that is being written, and the bytes that it lacks.
@@ -113,7 +138,7 @@ struct NewStore<'f> {
     fault: Option<Fault>,
 }
 
-impl NewStore<'_> {
+impl NewStore<'_, '_> {
     fn report(&self, stage: Stage) {
         (self.progress)(Progress { stage, done: self.bytes.0, total: self.bytes.1 });
     }
@@ -131,7 +156,7 @@ impl NewStore<'_> {
     }
 }
 
-impl Target for NewStore<'_> {
+impl Target for NewStore<'_, '_> {
     fn begin(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
         (self.bytes, self.file, self.log) = ((0, manifest.bytes()), None, None);
         self.attempt(|Self { state, .. }| {
@@ -170,6 +195,9 @@ impl Target for NewStore<'_> {
         self.bytes.0 = 0;
         self.report(Stage::Checking);
         self.bytes = (0, 0);
+        if let Some(observer) = &mut self.observer {
+            observer.begin(&manifest.name);
+        }
         self.attempt(|Self { state, log, .. }| {
             sync(state)?;
             // The manifest is not compared yet. No key takes less than a byte of its files.
@@ -185,7 +213,14 @@ impl Target for NewStore<'_> {
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> metastore_backups::Result<i64> {
         self.bytes.0 += entries.iter().map(Entry::bytes).sum::<u64>();
         self.report(Stage::Applying);
-        self.attempt(|it| it.log.as_mut().map_or(Ok(0), |log| log.apply(entries, last_revision)))
+        self.attempt(|Self { log, observer, .. }| {
+            let Some(log) = log else { return Ok(0) };
+            let revision = log.apply(entries, last_revision)?;
+            if let Some(observer) = observer {
+                observer.applied(&log.rows(), entries)?;
+            }
+            Ok(revision)
+        })
     }
 }
 

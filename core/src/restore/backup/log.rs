@@ -2,19 +2,29 @@
 
 use std::path::Path;
 
-use metastore_backups::Entry;
+use metastore_backups::{BackupName, Entry};
 use metastore_domain::Fault;
 
 use crate::disk::volume::check_space;
 use crate::raft::Committed;
 use crate::replica::Replay;
-use crate::store::{Store, Thoroughness};
+use crate::store::{Rows, Store, Thoroughness};
 
 /// The space of compacted history is freed after this many bytes of entries, as a running member
 /// would do. Otherwise a long log would need more disk than its cluster had.
 const RECLAIM_BYTES: u64 = 256 << 20;
 /// A value is written when it is put, and again when it is replaced.
 const DISK_BYTES_PER_BYTE: u64 = 2;
+
+/// Reads the history that the stored log makes, before a compaction in that log removes it.
+pub trait Observer {
+    /// The log is read from the newest backup up to this time, or else from the oldest one.
+    fn since_ms(&self) -> i64;
+    /// The log is applied to this backup from now on. What came before is void.
+    fn begin(&mut self, backup: &BackupName);
+    /// `rows` contain the changes of `entries`, except those after the requested moment.
+    fn applied(&mut self, rows: &Rows<'_>, entries: &[Entry]) -> Result<(), Fault>;
+}
 
 /// The store of a backup, which is in the directory `state`.
 pub(super) struct Log<'s> {
@@ -32,16 +42,21 @@ impl<'s> Log<'s> {
 
     /// Applies entries up to `last_revision`. Returns the revision that they lead to.
     pub(super) fn apply(&mut self, entries: &[Entry], last_revision: i64) -> Result<i64, Fault> {
-        let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        check_space(self.state, DISK_BYTES_PER_BYTE * bytes)?;
-        self.last_ms = apply_segment(entries, last_revision, &mut self.replay)?.or(self.last_ms);
-        self.unreclaimed += bytes;
+        // Not afterwards, so that an observer can read the history of the last entries.
         if self.unreclaimed > RECLAIM_BYTES {
             self.store.engine().flush()?;
             self.store.reclaim(self.replay.machine().compacted, Thoroughness::Thrifty)?;
             self.unreclaimed = 0;
         }
+        let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
+        check_space(self.state, DISK_BYTES_PER_BYTE * bytes)?;
+        self.last_ms = apply_segment(entries, last_revision, &mut self.replay)?.or(self.last_ms);
+        self.unreclaimed += bytes;
         Ok(self.replay.machine().revision)
+    }
+
+    pub(super) fn rows(&self) -> Rows<'_> {
+        self.store.newest()
     }
 
     /// Closes the store. Returns its index, its revision, and the last time that the entries have.

@@ -8,7 +8,8 @@ mod log;
 mod source;
 mod verify;
 
-pub use fetch::{Fetched, fetch};
+pub use fetch::{Fetched, Mode, fetch};
+pub use log::Observer;
 pub use metastore_backups::Until;
 pub use source::{
     BackupSource, Command, download, fault, highest_revision, is_object, is_timeline,

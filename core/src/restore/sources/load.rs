@@ -12,7 +12,7 @@ use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::snapshot::{self, Reading};
 use super::{etcd_member, running, stopped};
 use crate::disk::faults::io_fault;
-use crate::restore::backup::{self, BackupSource};
+use crate::restore::backup::{self, BackupSource, Mode};
 use crate::restore::progress::Progress;
 use crate::restore::request::Source;
 use crate::restore::scratch::{Scratch, unreadable};
@@ -40,6 +40,13 @@ pub(in crate::restore) fn local(source: &Source) -> Result<Option<PathBuf>, Faul
         return Ok(Location::parse(&source.location).map_err(backup::fault)?.directory());
     }
     Ok(Some(PathBuf::from(&source.location)))
+}
+
+pub(in crate::restore) fn is_backups(
+    source: &Source,
+    progress: &dyn Fn(Progress),
+) -> Result<bool, Fault> {
+    Ok(matches!(kind(source, progress)?, Kind::Backups))
 }
 
 fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
@@ -147,8 +154,10 @@ fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<
     match kind(source, scratch.progress)? {
         Kind::Backups => {
             let source = BackupSource { location, identity_file };
-            let (locks, state) = (purpose != Purpose::Inspection, scratch.state());
-            let fetched = backup::fetch(&source, until, &command, locks, &state, scratch.progress)?;
+            let mode =
+                if purpose == Purpose::Inspection { Mode::ReadOnly(None) } else { Mode::Locked };
+            let state = scratch.state();
+            let fetched = backup::fetch(&source, until, &command, mode, &state, scratch.progress)?;
             let (cluster_id, unix_ms) = (Some(fetched.cluster_id), Some(fetched.unix_ms));
             let origin = Origin { cluster_id, unix_ms, ..OriginKind::Backup.into() };
             Ok(Loaded { store: scratch.open(false)?, origin, warnings: fetched.warnings })

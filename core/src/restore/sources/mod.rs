@@ -10,6 +10,6 @@ mod snapshot;
 mod stopped;
 mod unpack;
 
-pub(super) use load::{load, local, refuse_inside};
+pub(super) use load::{is_backups, load, local, refuse_inside};
 pub(super) use loaded::{Loaded, Purpose};
 pub use loaded::{Origin, OriginKind};

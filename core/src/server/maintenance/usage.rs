@@ -1,6 +1,6 @@
 //! The thread `usage`: scans the store for the heaviest prefixes, and publishes them with their
 //! writes and watchers. It pauses after each slice, in proportion to the time that the slice took.
-//! The prefixes of new quotas are scanned first.
+//! The prefixes of new quotas are scanned first, and then the queries of single callers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use metastore_domain::Fault;
 use metastore_domain::alarm::AlarmKind;
+use metastore_domain::usage::Query;
+use metastore_messages::admin::UsageReport;
 
 use super::prefix_quotas::QuotaScans;
-use crate::api::usage::{Activity, Pending, report};
+use crate::api::usage::{Activity, OwnScan, Pending, report};
 use crate::api::{Context, Worker};
 use crate::clock;
 use crate::replica::{Phase, Scanned, UsageScan};
@@ -81,6 +83,9 @@ impl Scanner {
         let mut pending = Pending::default();
         while !pending.is_stopped {
             self.quotas.measure(&self.context, &self.store);
+            while let Some(query) = self.context.usage.next_query() {
+                self.serve(query);
+            }
             let pause = self.step(pending.request).unwrap_or_else(|fault| {
                 self.fail(&fault);
                 POLL_INTERVAL
@@ -90,6 +95,33 @@ impl Scanner {
             }
             pending = self.context.usage.wait(pending, pause);
         }
+    }
+
+    fn serve(&mut self, (query, caller): OwnScan) {
+        if let Some(report) = self.scan_for(query, &|| !caller.is_closed()).transpose() {
+            // The caller may have left meanwhile.
+            drop(caller.send(report));
+        }
+    }
+
+    /// Works for half of the time. `None` if core stops, or if the report is no longer wanted.
+    fn scan_for(
+        &mut self,
+        query: Query,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Option<UsageReport>, Fault> {
+        let began = Instant::now();
+        let mut scan = UsageScan::new(&self.store.newest(), query)?;
+        let mut pending = Pending::default();
+        while is_wanted() && !pending.is_stopped {
+            let slice_began = Instant::now();
+            if self.store.at_one_moment(|rows| scan.advance(rows))? {
+                return Ok(Some(self.report(&scan.finish(), began.elapsed())));
+            }
+            pending = self.context.usage.wait(pending, slice_began.elapsed());
+            self.quotas.measure(&self.context, &self.store);
+        }
+        Ok(None)
     }
 
     /// Reads a slice if a scan is due or running. Returns the pause that follows.
@@ -127,7 +159,7 @@ impl Scanner {
             return Ok(());
         }
         self.request = request;
-        let scan = UsageScan::new(&self.store.newest())?;
+        let scan = UsageScan::new(&self.store.newest(), Query::default())?;
         match self.newest.as_mut().filter(|it| scan.would_repeat(&it.scanned)) {
             Some(newest) => {
                 newest.at = Instant::now();
@@ -154,16 +186,20 @@ impl Scanner {
         self.context.usage.end_requests(self.request, Some(fault.to_string()));
     }
 
-    fn publish(&mut self) {
-        let Some(Measured { scanned, at, took }) = &self.newest else { return };
-        let (began, usage) = (Instant::now(), &self.context.usage);
-        let mut activity = Activity::new(scanned, usage.writes(), clock::monotonic_ms());
+    /// Adds the writes and the watchers.
+    fn report(&self, scanned: &Scanned, took: Duration) -> UsageReport {
+        let mut activity =
+            Activity::new(scanned, self.context.usage.writes(), clock::monotonic_ms());
         for worker in &self.workers {
             worker.watching.visit_starts(|key| activity.add_watcher(key));
         }
-        let mut report = report(scanned, Some(&activity));
-        report.scan_ms = took.as_millis() as u64;
-        usage.publish(report, *at);
+        UsageReport { scan_ms: took.as_millis() as u64, ..report(scanned, Some(&activity)) }
+    }
+
+    fn publish(&mut self) {
+        let Some(Measured { scanned, at, took }) = &self.newest else { return };
+        let began = Instant::now();
+        self.context.usage.publish(self.report(scanned, *took), *at);
         let pause = (began.elapsed() * ACTIVITY_FACTOR).clamp(ACTIVITY_INTERVAL, PAUSE_MAX);
         self.next_activity = Instant::now() + pause;
     }

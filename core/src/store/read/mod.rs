@@ -13,5 +13,6 @@ mod past;
 pub mod prefetch;
 pub(super) mod role;
 pub mod rows;
+pub mod undo;
 pub mod usage;
 pub mod users;

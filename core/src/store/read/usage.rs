@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use metastore_domain::kv::key::successor;
 use metastore_domain::quota::Amount;
-use metastore_domain::usage::{Census, Sizes};
+use metastore_domain::usage::{Census, Query, Sizes};
 use metastore_domain::{Fault, KeyRange, Revision, RowRef};
 
 use super::rows::Rows;
@@ -48,9 +48,9 @@ pub struct Scanned {
 }
 
 impl UsageScan {
-    pub fn new(rows: &Rows<'_>) -> Result<Self, Fault> {
+    pub fn new(rows: &Rows<'_>, query: Query) -> Result<Self, Fault> {
         let (first, next) = (rows.state()?, Next::Event(Revision::default()));
-        Ok(Self { census: Census::default(), first, last: first, next })
+        Ok(Self { census: Census::new(query), first, last: first, next })
     }
 
     /// Reads one slice of `rows`, which must show one moment. Returns `true` after the last one.
@@ -90,7 +90,7 @@ impl UsageScan {
                 cursor.advance()?;
             }
         }
-        Ok(Next::Live(Bytes::new()))
+        Ok(Next::Live(self.census.prefix().clone()))
     }
 
     fn read_live(
@@ -99,7 +99,8 @@ impl UsageScan {
         from: &[u8],
         budget: &mut usize,
     ) -> Result<Next, Fault> {
-        let mut cursor = rows.reads().scan(Column::Latest, from, None)?;
+        let range = KeyRange::with_prefix(self.census.prefix().clone());
+        let mut cursor = rows.reads().scan(Column::Latest, from, range.end().map(Bytes::as_ref))?;
         while let Some((key, row)) = cursor.row() {
             self.census.add_live(key, bytes(codec::row_of_latest(key, row)?));
             *budget = budget.saturating_sub(key.len() + row.len() + ROW_BYTES);

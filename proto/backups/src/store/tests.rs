@@ -129,8 +129,17 @@ fn restore_into(
 ) -> Result<Outcome> {
     let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
     let command = &|source: &str, revision| format!("{source} {revision}");
-    Restore { archive, identities, until, avoids_damage: true, holder: Some(Id(9)), retry, command }
-        .run(target)
+    Restore {
+        archive,
+        identities,
+        until,
+        since_ms: Restore::SHORTEST_LOG,
+        avoids_damage: true,
+        holder: Some(Id(9)),
+        retry,
+        command,
+    }
+    .run(target)
 }
 
 /// Checks the tables of the backup, and returns the indexes of the log after it.

@@ -11,7 +11,7 @@ use crate::value::parse::{self, Parsed, refusal};
 const QUOTAS_MAX: usize = 256;
 const EXAMPLE: &str = "write for example /jobs/=64MiB, /jobs/=1000keys or /jobs/=64MiB/1000keys";
 
-/// The prefixes of one list do not overlap.
+/// The prefixes of one list differ. A key counts toward each quota whose prefix it has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaSettings {
     pub enforced: Vec<PrefixQuota>,
@@ -43,15 +43,10 @@ fn list(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<PrefixQuota> {
     let mut quotas: Vec<PrefixQuota> = Vec::new();
     each(field, errors, |text| {
         let quota = quota(text)?;
-        let overlaps = |it: &&PrefixQuota| it.prefix.iter().zip(&quota.prefix).all(|(a, b)| a == b);
-        match quotas.iter().find(overlaps) {
-            Some(other) if other.prefix == quota.prefix => Err(refusal(
+        match quotas.iter().find(|it| it.prefix == quota.prefix) {
+            Some(other) => Err(refusal(
                 format!("the prefix {} has a quota already", other.name),
                 "write both limits in one item, as in /jobs/=64MiB/1000keys",
-            )),
-            Some(other) => Err(refusal(
-                format!("its prefix overlaps {}", other.name),
-                "remove one of the two quotas; a key can belong to only one",
             )),
             None if quotas.len() == QUOTAS_MAX => {
                 Err(refusal("one quota too many", format!("write at most {QUOTAS_MAX} quotas")))

@@ -38,8 +38,7 @@ fn a_wrong_quota_is_named_with_its_remedy() {
         ("/a/*=1MiB", r"write \x2a"),
         ("/a/=1MiB;/b/=1MiB", "separate quotas by commas"),
         ("/a\u{202e}/=1MiB", "invisible"),
-        ("/a/=1MiB,/a/b/=1KiB", "\"/a/b/=1KiB\": its prefix overlaps /a/"),
-        (r"/a/b/=1MiB,/\x61=1KiB", "its prefix overlaps /a/b/"),
+        (r"/a=1MiB,/a/b/=1KiB,/\x61=1KiB", "the prefix /a has a quota already"),
         ("/a/=1MiB,/a/=5keys", "both limits in one item"),
         (&many.join(","), "at most 256"),
     ] {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
 
 use crate::admin::client::SocketCore;
+use crate::backup::BackupState;
 use crate::backup::Backups;
 use crate::cli::app::grace::shutdown_grace;
 use crate::cli::app::telemetry::Verbosity;
@@ -85,7 +86,7 @@ fn spawn(
     };
     parts.observe(settings.sidecar.observe_interval, publish);
     let disk = parts.watch_disk(&settings.member.data_dir);
-    let hour = parts.sample(&disk);
+    let hour = parts.sample(&disk, &backups.state);
     let core_metrics = parts.fetch_metrics();
     let compaction = parts.compact();
     let (for_core, wanted) = watch::channel(None);
@@ -184,13 +185,19 @@ impl Parts {
         disk
     }
 
-    fn sample(&mut self, disk: &watch::Receiver<DiskState>) -> watch::Receiver<LastHour> {
+    fn sample(
+        &mut self,
+        disk: &watch::Receiver<DiskState>,
+        backup: &watch::Receiver<BackupState>,
+    ) -> watch::Receiver<LastHour> {
         let (publish, hour) = watch::channel(LastHour::starting(Instant::now()));
-        let (observed, disk) = (self.observed.clone(), disk.clone());
-        spawn_supervised(&mut self.tasks, "history", move || {
-            let (observed, disk) = (observed.clone(), disk.clone());
-            Sampler { observed, disk, publish: publish.clone() }.run()
-        });
+        let sampler = Sampler {
+            observed: self.observed.clone(),
+            disk: disk.clone(),
+            backup: backup.clone(),
+            publish,
+        };
+        spawn_supervised(&mut self.tasks, "history", move || sampler.clone().run());
         hour
     }
 

@@ -5,12 +5,13 @@ use metastore_messages::words::moment;
 use super::chart::chart;
 use super::markup::Markup;
 use crate::report::Report;
-use crate::report::drawing::drawings;
+use crate::report::checks::label;
+use crate::report::drawing::{WINDOW_NOTE, drawings};
 use crate::report::headline::{Headline, headline};
 use crate::report::model::{Alarm, Check, Probe};
 use crate::report::quotas;
 use crate::report::rows::{Level, Row, Section, reading, sections, stale, status};
-use crate::report::traffic::{Bar, Table, members, tables};
+use crate::report::traffic::{Bar, Table, events, members, tables};
 use crate::report::usage;
 
 pub(super) const STYLE: &str = include_str!("page.css");
@@ -34,23 +35,18 @@ pub(super) fn render(report: &Report) -> String {
     banner(&mut page, report);
     page.raw("<main>");
     verdict(&mut page, report, &headline);
-    // In an element of its own, as the tables in `traffic`.
-    page.raw("<div id=\"members\">");
-    if let Some(table) = members(report) {
-        lines(&mut page, &table);
-    }
-    page.raw("</div><div class=\"pair\">");
+    place(&mut page, "members", members(report));
+    page.raw("<div class=\"pair\">");
     alarms(&mut page, &report.alarms);
     warnings(&mut page, &report.warnings);
     page.raw("</div>");
+    let mut quotas = quotas::table(report);
+    place(&mut page, "trouble", quotas.take_if(|_| quotas::has_trouble(report)));
     hour(&mut page, report);
-    page.raw("<div id=\"prefixes\">");
-    if let Some(report) = &report.usage {
-        lines(&mut page, &usage::table(report));
-    }
-    page.raw("</div>");
+    place(&mut page, "recent", events(report));
+    place(&mut page, "prefixes", report.usage.as_ref().map(usage::table));
     columns(&mut page, report);
-    traffic(&mut page, report);
+    place(&mut page, "traffic", quotas.into_iter().chain(tables(report)));
     checks(&mut page, &report.checks);
     page.raw("</main>").raw(FOOTER).raw("</div><script>").raw(SCRIPT);
     page.raw("</script></body></html>\n");
@@ -207,14 +203,14 @@ fn hour(page: &mut Markup, report: &Report) {
     for drawing in drawings(report) {
         chart(page, &drawing);
     }
-    page.raw("</div></section>");
+    page.element("</div><p class=\"note\">", WINDOW_NOTE, "</p></section>");
 }
 
 fn columns(page: &mut Markup, report: &Report) {
     let sections = sections(report);
     page.raw("<div class=\"columns\">");
     for ids in [
-        &["member", "work", "backups"][..],
+        &["member", "standby", "work", "backups"][..],
         &["revisions", "tls", "processes"],
         &["storage", "requests"],
     ] {
@@ -241,7 +237,7 @@ fn checks(page: &mut Markup, checks: &[Check]) {
     );
     for check in checks {
         let (level, word) = status(check.status);
-        page.raw("<tr role=\"row\"><th role=\"rowheader\" scope=\"row\">").text(&check.name);
+        page.raw("<tr role=\"row\"><th role=\"rowheader\" scope=\"row\">").text(label(&check.name));
         page.element(" <span class=\"note\">", &check.meaning, "</span>");
         page.raw("</th><td role=\"cell\"><b").attribute("class", class(level)).raw(">");
         shape(page, level);
@@ -252,11 +248,11 @@ fn checks(page: &mut Markup, checks: &[Check]) {
     page.raw("</tbody></table></section>");
 }
 
-/// The tables of quotas, limits, clients and slow calls. They are in an element of their own, so
-/// that the script changes nothing else when a table appears or disappears.
-fn traffic(page: &mut Markup, report: &Report) {
-    page.raw("<div id=\"traffic\">");
-    for table in quotas::table(report).into_iter().chain(tables(report)) {
+/// Writes tables into an element of their own, so that the script changes nothing else when a table
+/// appears or disappears.
+fn place(page: &mut Markup, id: &str, tables: impl IntoIterator<Item = Table>) {
+    page.raw("<div class=\"place\"").attribute("id", id).raw(">");
+    for table in tables {
         lines(page, &table);
     }
     page.raw("</div>");

@@ -48,7 +48,7 @@
       heard = new Date();
       say('');
     } catch {
-      say(`The sidecar has not answered since ${heard.toLocaleTimeString()}. This page shows its last answer.`);
+      say(`The sidecar has not responded since ${heard.toLocaleTimeString()}. This page shows its last response.`);
     }
     asking = false;
     // A hidden page does not refresh itself.

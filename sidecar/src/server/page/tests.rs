@@ -69,8 +69,8 @@ fn a_core_that_never_answered_has_a_page() {
 #[test]
 fn a_silent_core_is_shown_as_old() {
     let page = html(&Sample::healthy().silent(5));
-    assert!(page.contains("Core is silent"), "{page}");
-    assert!(page.contains("The values of core below are 5 s old."));
+    assert!(page.contains("Core is not responding"), "{page}");
+    assert!(page.contains("values below are 5 s old."));
     assert!(page.contains("8e9e05c52164694d"), "old values stay");
 }
 
@@ -80,7 +80,11 @@ fn the_members_are_right_below_the_verdict() {
     let (_, below) = page.split_once("<section class=\"verdict warn\">").unwrap();
     let (verdict, next) = below.split_once("</section>").unwrap();
     assert!(verdict.contains("<span>2 of 3 members</span>"), "{verdict}");
-    assert!(next.starts_with("<div id=\"members\"><section aria-labelledby=\"cluster\">"));
+    assert!(
+        next.starts_with(
+            "<div class=\"place\" id=\"members\"><section aria-labelledby=\"cluster\">"
+        )
+    );
 }
 
 #[test]

@@ -269,6 +269,7 @@ impl Download {
         let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
         let command = &|_: &str, _| String::new();
         Restore {
+            since_ms: Restore::SHORTEST_LOG,
             archive,
             identities,
             until,

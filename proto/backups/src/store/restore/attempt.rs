@@ -11,7 +11,7 @@ use crate::format::documents::Manifest;
 use crate::format::names::{BackupName, Id, SegmentName};
 use crate::format::segment::Entry;
 use crate::moment::Until;
-use crate::rules::catalog::{Catalog, Link};
+use crate::rules::catalog::{Catalog, Link, Span};
 use crate::rules::cut::Contents;
 use crate::rules::plan::{Plan, plan};
 use crate::rules::unusable::Unusable;
@@ -117,7 +117,9 @@ impl<'a> Attempt<'a> {
     }
 
     fn follow(&self, plan: &Plan, target: &mut dyn Target, lock: &mut ReadLock) -> Result<Outcome> {
-        for &backup in plan.backups.iter().rev() {
+        let is_later = |backup: &&BackupName| backup.unix_ms > self.restore.since_ms;
+        let earlier = plan.backups.iter().rev().filter(|backup| !is_later(backup));
+        for &backup in earlier.chain(plan.backups.iter().filter(is_later)) {
             if !self.unusable.borrow_mut().backups.insert(backup) {
                 continue;
             }
@@ -154,7 +156,22 @@ impl<'a> Attempt<'a> {
         let mixed = "the backup is encrypted, but a part of the log after it is not: give every \
             sidecar the same METASTORE_BACKUP_RECIPIENTS";
         let others = plan.warning.clone().into_iter().chain(is_mixed.then(|| mixed.to_owned()));
-        others.chain(self.unusable.borrow().warnings()).collect()
+        others.chain(self.earlier_log(backup)).chain(self.unusable.borrow().warnings()).collect()
+    }
+
+    /// Names a part of the log that was asked for, and that ends before `backup`.
+    fn earlier_log(&self, backup: &BackupName) -> Option<String> {
+        let is_missed = |span: &Span| {
+            span.first_revision < span.last_revision.min(backup.revision)
+                && span.last_ms.min(backup.unix_ms) > self.restore.since_ms
+        };
+        let span = self.catalog.spans().into_iter().rfind(is_missed)?;
+        let revision = span.last_revision.min(backup.revision - 1);
+        Some(format!(
+            "the stored log is interrupted before revision {}; for its earlier part, run `{}`",
+            backup.revision,
+            (self.restore.command)(&self.restore.archive.location().to_string(), revision)
+        ))
     }
 
     /// `None`: the backup is known to fail, or the log of the plan is of another history.

@@ -25,6 +25,9 @@ pub struct Restore<'a> {
     pub archive: &'a Archive,
     pub identities: &'a Identities,
     pub until: Until,
+    /// The log is applied to the newest backup up to this time, or else to the oldest one.
+    /// [`Restore::SHORTEST_LOG`] unless the entries themselves are of interest.
+    pub since_ms: i64,
     /// Whether other objects may replace damaged ones. A verification must fail instead.
     pub avoids_damage: bool,
     /// Names the lock, so it must be random. `None`: no lock is taken, and nothing is written.
@@ -32,6 +35,10 @@ pub struct Restore<'a> {
     pub retry: &'a Retry<'a>,
     /// Words the command that restores a revision of a source, for the refusal of a time.
     pub command: &'a dyn Fn(&str, i64) -> String,
+}
+
+impl Restore<'_> {
+    pub const SHORTEST_LOG: i64 = i64::MAX;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

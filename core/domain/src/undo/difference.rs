@@ -1,64 +1,13 @@
-//! The rules of `undo`: how a key differs from its earlier state, and the guarded write that puts
-//! it back.
-
-use std::ops::ControlFlow;
+//! How a key differs from its earlier state, and the guarded write that puts it back.
 
 use bytes::Bytes;
 
+use super::page::Key;
+use crate::KeyRange;
 use crate::command::{Command, Compare, DeleteRange, Operand, Operation, Put, Relation, Txn};
-use crate::kv::key::successor;
-use crate::{KeyRange, RowRef};
 
 /// The most writes that are sent to core together.
 pub const BATCH_KEYS: usize = 1000;
-/// A page reads about 2 MiB, where each key counts 256 bytes more.
-const PAGE_BYTES: usize = 2 << 20;
-const KEY_BYTES: usize = 256;
-
-/// A key at one revision.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Key {
-    pub key: Bytes,
-    pub value: Bytes,
-    pub create: i64,
-    pub modified: i64,
-    pub has_lease: bool,
-}
-
-/// Keys in ascending order.
-#[derive(Debug, Default)]
-pub struct Page {
-    pub keys: Vec<Key>,
-    /// Where the next page begins; `None` in the last one.
-    pub next: Option<Bytes>,
-    read_bytes: usize,
-}
-
-impl Page {
-    pub fn new(keys: Vec<Key>, next: Option<Bytes>) -> Self {
-        Self { keys, next, read_bytes: 0 }
-    }
-
-    /// Adds a whole row if `segment` is empty, or is a part of its key between slashes.
-    pub fn add(&mut self, row: RowRef<'_>, segment: &[u8]) -> ControlFlow<()> {
-        if segment.is_empty() || row.key.split(|byte| *byte == b'/').any(|it| it == segment) {
-            let fields = row.fields();
-            self.keys.push(Key {
-                key: Bytes::copy_from_slice(row.key),
-                value: Bytes::copy_from_slice(fields.value),
-                create: fields.create,
-                modified: fields.modified,
-                has_lease: fields.lease != 0,
-            });
-        }
-        self.read_bytes += row.key.len() + row.fields.len() + KEY_BYTES;
-        if self.read_bytes < PAGE_BYTES {
-            return ControlFlow::Continue(());
-        }
-        self.next = Some(successor(row.key));
-        ControlFlow::Break(())
-    }
-}
 
 /// What has happened to a key since the earlier state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

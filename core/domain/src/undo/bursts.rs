@@ -1,0 +1,230 @@
+//! Groups the deletions of a history into bursts, in bounded memory.
+//!
+//! A Kubernetes object counts as deleted from the write that sets its `deletionTimestamp`. Only a
+//! revision before that write brings it back for good.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use super::page::KEY_BYTES;
+use crate::usage::names::shown;
+
+/// The keys that a burst names.
+const KEYS_NAMED: usize = 5;
+/// The pause that ends a burst.
+const PAUSE: Pause = Pause { ms: 2000, revisions: 100 };
+/// The same while an object of the burst is terminating. Kubernetes waits 5 s before it empties a
+/// namespace, and usually gives a pod 30 s.
+const PAUSE_WHILE_TERMINATING: Pause = Pause { ms: 60_000, revisions: 20_000 };
+/// The memory for terminating objects. One that is forgotten is listed again when it is deleted.
+const TERMINATING_BYTES_MAX: usize = 16 << 20;
+
+/// Revisions count only where the times are not exact.
+struct Pause {
+    ms: u64,
+    revisions: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deletion {
+    pub key: Bytes,
+    pub revision: i64,
+    pub kind: DeletionKind,
+    pub has_lease: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeletionKind {
+    Deleted,
+    /// A Kubernetes object got a `deletionTimestamp`.
+    Marked,
+    /// An object with a `deletionTimestamp` was deleted.
+    Finalized,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Moment {
+    pub revision: i64,
+    pub time_ms: Option<i64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Burst {
+    pub first: Moment,
+    pub last: Moment,
+    pub count: u64,
+    /// The first keys, as text.
+    pub keys: Vec<String>,
+    /// Its objects that are marked, and not yet deleted.
+    terminating: u64,
+}
+
+#[derive(Debug, Clone)]
+pub struct Bursts {
+    limit: usize,
+    include_leased: bool,
+    /// How much earlier than its deletion a time may be.
+    time_error_ms: u64,
+    /// The newest ones, oldest first. The last one is kept even if the limit is 0.
+    newest: VecDeque<Burst>,
+    /// The number of all bursts.
+    pub count: u64,
+    /// The keys that were skipped because they had a lease.
+    pub leased: u64,
+    /// The revision at which each terminating object was marked.
+    terminating: BTreeMap<Bytes, i64>,
+    terminating_bytes: usize,
+}
+
+impl Bursts {
+    /// It keeps the newest `limit` bursts.
+    pub fn new(limit: usize, include_leased: bool, time_error_ms: u64) -> Self {
+        Self {
+            limit,
+            include_leased,
+            time_error_ms,
+            newest: VecDeque::new(),
+            count: 0,
+            leased: 0,
+            terminating: BTreeMap::new(),
+            terminating_bytes: 0,
+        }
+    }
+
+    pub fn clear(&mut self) {
+        *self = Self::new(self.limit, self.include_leased, self.time_error_ms);
+    }
+
+    /// Revisions must not decrease.
+    pub fn add(&mut self, deletion: &Deletion, time_ms: Option<i64>) {
+        let Deletion { ref key, revision, kind, has_lease } = *deletion;
+        if has_lease && !self.include_leased {
+            self.leased += u64::from(kind != DeletionKind::Marked);
+            return;
+        }
+        let moment = Moment { revision, time_ms };
+        let is_continued = self.newest.back().is_some_and(|last| self.continues(last, moment));
+        let marked_at = self.forget(key);
+        if let Some(last) = self.newest.back_mut()
+            && marked_at.is_some_and(|marked_at| marked_at >= last.first.revision)
+        {
+            last.terminating -= 1;
+            if is_continued {
+                last.last = moment;
+            }
+        }
+        if kind == DeletionKind::Finalized && marked_at.is_some() {
+            return;
+        }
+        if !is_continued {
+            self.begin(moment);
+        }
+        if kind == DeletionKind::Marked {
+            self.remember(key, revision);
+        }
+        let Some(burst) = self.newest.back_mut() else { return };
+        burst.last = moment;
+        burst.count += 1;
+        burst.terminating += u64::from(kind == DeletionKind::Marked);
+        if burst.keys.len() < KEYS_NAMED {
+            burst.keys.push(shown(key));
+        }
+    }
+
+    /// The newest bursts, oldest first.
+    pub fn newest(&self) -> impl Iterator<Item = &Burst> {
+        self.newest.iter().take(self.limit)
+    }
+
+    fn continues(&self, burst: &Burst, next: Moment) -> bool {
+        let pause = if burst.terminating > 0 { PAUSE_WHILE_TERMINATING } else { PAUSE };
+        let is_near = next.revision - burst.last.revision <= pause.revisions;
+        match next.time_ms.zip(burst.last.time_ms).map(|(next, last)| next.abs_diff(last)) {
+            None => is_near,
+            Some(ms) => ms <= pause.ms + self.time_error_ms && (is_near || self.time_error_ms == 0),
+        }
+    }
+
+    fn begin(&mut self, first: Moment) {
+        if self.newest.len() >= self.limit {
+            self.newest.pop_front();
+        }
+        let burst = Burst { first, last: first, count: 0, keys: Vec::new(), terminating: 0 };
+        self.newest.push_back(burst);
+        self.count += 1;
+    }
+
+    fn remember(&mut self, key: &[u8], revision: i64) {
+        if self.terminating_bytes > TERMINATING_BYTES_MAX {
+            self.terminating.clear();
+            self.terminating_bytes = 0;
+        }
+        // A copy, because the key may share the memory of its whole page.
+        self.terminating.insert(Bytes::copy_from_slice(key), revision);
+        self.terminating_bytes += key.len() + KEY_BYTES;
+    }
+
+    fn forget(&mut self, key: &[u8]) -> Option<i64> {
+        let marked_at = self.terminating.remove(key)?;
+        self.terminating_bytes -= key.len() + KEY_BYTES;
+        Some(marked_at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DeletionKind::{Deleted, Finalized, Marked};
+    use super::*;
+
+    type Row = (&'static str, i64, DeletionKind, Option<i64>);
+
+    /// The first revision, the last revision and the count of each burst.
+    fn grouped(limit: usize, time_error_ms: u64, rows: &[Row]) -> Vec<(i64, i64, u64)> {
+        let mut bursts = Bursts::new(limit, false, time_error_ms);
+        for &(key, revision, kind, time_ms) in rows {
+            bursts.add(&Deletion { key: key.into(), revision, kind, has_lease: false }, time_ms);
+        }
+        bursts.newest().map(|it| (it.first.revision, it.last.revision, it.count)).collect()
+    }
+
+    #[test]
+    fn a_pause_ends_a_burst_by_the_best_measure_that_is_known() {
+        let rows = [(10, 0), (5000, 2000), (5001, 4001), (5002, 20_000)];
+        let timed = rows.map(|(revision, ms)| ("k", revision, Deleted, Some(ms)));
+        assert_eq!(grouped(9, 0, &timed), [(10, 5000, 2), (5001, 5001, 1), (5002, 5002, 1)]);
+        assert_eq!(grouped(9, 10_000, &timed), [(10, 10, 1), (5000, 5001, 2), (5002, 5002, 1)]);
+        let untimed = rows.map(|(revision, _)| ("k", revision, Deleted, None));
+        assert_eq!(grouped(9, 0, &untimed), [(10, 10, 1), (5000, 5002, 3)]);
+        assert_eq!(grouped(1, 0, &untimed), [(5000, 5002, 3)]);
+        assert_eq!(grouped(0, 0, &untimed), []);
+    }
+
+    #[test]
+    fn an_object_counts_once_and_from_its_mark() {
+        let rows = [
+            ("namespace", 10, Marked, Some(0)),
+            ("secret", 20, Deleted, Some(5000)),
+            ("claim", 21, Marked, Some(5000)),
+            ("other", 30, Deleted, Some(600_000)),
+            ("claim", 40, Finalized, Some(900_000)),
+            ("namespace", 41, Finalized, Some(900_000)),
+            ("marked before the history", 50, Finalized, Some(990_000)),
+            ("pod", 60, Marked, Some(2_000_000)),
+            ("pod", 61, Finalized, Some(2_030_000)),
+            ("other", 62, Deleted, Some(2_035_000)),
+        ];
+        let expected = [(10, 21, 3), (30, 30, 1), (50, 50, 1), (60, 61, 1), (62, 62, 1)];
+        assert_eq!(grouped(9, 0, &rows), expected);
+    }
+
+    #[test]
+    fn objects_that_never_end_take_bounded_memory() {
+        let mut bursts = Bursts::new(1, false, 0);
+        for revision in 0..100_000 {
+            let key = Bytes::from(revision.to_string());
+            bursts.add(&Deletion { key, revision, kind: Marked, has_lease: false }, None);
+        }
+        assert!(bursts.terminating.len() * KEY_BYTES <= TERMINATING_BYTES_MAX);
+    }
+}

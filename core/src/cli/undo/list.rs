@@ -1,0 +1,110 @@
+//! The steps of `undo --list`.
+
+use metastore_core::restore::{self, Covered, Progress, Stage};
+use metastore_domain::Fault;
+use metastore_domain::machine::marks;
+use metastore_domain::undo::{Bursts, Deletion, DeletionKind, Moment, Scope};
+use metastore_messages::admin as pb;
+
+use super::arguments::{NAME, Undo};
+use super::listing::{Clock, Listing};
+use super::running::Running;
+use super::source::own_backups;
+use crate::cli::admin_call;
+use crate::cli::restore::warn;
+
+impl Undo {
+    pub(super) fn list(
+        &self,
+        scope: &Scope,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Listing, Fault> {
+        // A source that is named requires no running core.
+        if self.from.is_some() {
+            return self.list_copy(scope, None, progress);
+        }
+        let settings = admin_call::required_settings()?;
+        let core = Running { socket: &settings.admin.socket, scope };
+        let backups = own_backups(&settings, core.state()?.cluster_id);
+        if self.is_from_copy() {
+            return self.list_copy(scope, backups, progress);
+        }
+        let mut listing = self.list_history(&core, progress)?;
+        listing.backups_command = backups.map(|backups| self.line(Some(&backups), None));
+        Ok(listing)
+    }
+
+    fn list_copy(
+        &self,
+        scope: &Scope,
+        own_backups: Option<String>,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Listing, Fault> {
+        let (source, temporary) = self.source(own_backups)?;
+        let mut bursts = Bursts::new(self.limit as usize, self.include_leased, 0);
+        let covered =
+            restore::list_deletions(&source, self.since, scope, &mut bursts, temporary, progress)
+                .map_err(|fault| self.naming_other_backups(fault))?;
+        warn(NAME, &covered.warnings);
+        let command = |revision| self.undo_line(Some(&source.location), revision);
+        Ok(Listing::new(&scope.prefix, &covered, &bursts, Clock::TimeOfDay, &command))
+    }
+
+    fn list_history(
+        &self,
+        core: &Running<'_>,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Listing, Fault> {
+        let time_error_ms = marks::INTERVAL_MS.unsigned_abs();
+        let mut bursts = Bursts::new(self.limit as usize, self.include_leased, time_error_ms);
+        let mut page = core.deletions(None)?;
+        let mut first = page.compacted_revision.max(1);
+        // A fixed end, because clients may write faster than the command reads.
+        let last = self.to_revision.map_or(page.revision, |last| last.min(page.revision));
+        let mut done = 0;
+        loop {
+            done += page.read_bytes;
+            progress(Progress { stage: Stage::Scanning, done, total: 0 });
+            for listed in page.deletions.iter().filter(|listed| listed.revision <= last) {
+                bursts.add(&deletion(listed), listed.mark_ms);
+            }
+            let Some(next) = page.next.filter(|next| next.revision <= last) else { break };
+            page = core.deletions(Some(next))?;
+            if page.compacted_revision >= next.revision {
+                // A compaction has overtaken the command, and has removed all that it has read.
+                bursts.clear();
+                first = page.compacted_revision;
+            }
+        }
+        if last < first {
+            return Err(Fault::setting(format!(
+                "revision {last} is compacted, and the history begins at {first}; name backups or a \
+                 snapshot with --from"
+            )));
+        }
+        let [first, last] = [first, last].map(|revision| Moment { revision, time_ms: None });
+        let covered = Covered { first, last, warnings: Vec::new() };
+        let clock = Clock::Steady { now_ms: page.now_ms };
+        let command = |revision| self.undo_line(None, revision);
+        Ok(Listing::new(&core.scope.prefix, &covered, &bursts, clock, &command))
+    }
+
+    /// The dry run that goes back to `revision`.
+    fn undo_line(&self, source: Option<&str>, revision: i64) -> String {
+        Self { list: false, json: false, ..self.clone() }.line(source, Some(revision))
+    }
+}
+
+fn deletion(listed: &pb::Deletion) -> Deletion {
+    let kind = match listed.kind() {
+        pb::deletion::Kind::Deleted => DeletionKind::Deleted,
+        pb::deletion::Kind::Marked => DeletionKind::Marked,
+        pb::deletion::Kind::Finalized => DeletionKind::Finalized,
+    };
+    Deletion {
+        key: listed.key.clone(),
+        revision: listed.revision,
+        kind,
+        has_lease: listed.has_lease,
+    }
+}

@@ -1,0 +1,157 @@
+//! The result of `undo --list`, as JSON and as text. Keys are escaped in both.
+
+use metastore_backups::shown_time;
+use metastore_core::restore::Covered;
+use metastore_domain::undo::{Burst, Bursts, Moment};
+use metastore_domain::usage::names::shown;
+use metastore_messages::words::{count, counted, milliseconds};
+use metastore_settings::harmless;
+use serde::Serialize;
+
+/// What the times of the deletions mean.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Clock {
+    TimeOfDay,
+    /// The running store's steady time, which gives only an age.
+    Steady {
+        now_ms: i64,
+    },
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Listing {
+    prefix: String,
+    /// The part of the history that was read.
+    #[serde(flatten)]
+    covered: Span,
+    /// Oldest first.
+    bursts: Vec<Listed>,
+    /// The bursts before those.
+    omitted: u64,
+    /// The deleted keys that were skipped because they had a lease.
+    leased: u64,
+    /// The same command for this cluster's backups, if the history was read.
+    #[serde(skip)]
+    pub backups_command: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Span {
+    first_revision: i64,
+    last_revision: i64,
+    first_time: Option<String>,
+    last_time: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    span: Span,
+    /// About how long ago it began, if the running store knows that.
+    age_ms: Option<u64>,
+    count: u64,
+    /// The first ones.
+    keys: Vec<String>,
+    to_revision: i64,
+    command: String,
+}
+
+impl Listing {
+    /// `command` returns the line that goes back to a revision.
+    pub(super) fn new(
+        prefix: &[u8],
+        covered: &Covered,
+        bursts: &Bursts,
+        clock: Clock,
+        command: &dyn Fn(i64) -> String,
+    ) -> Self {
+        let listed = |burst: &Burst| Listed {
+            span: Span::new(burst.first, burst.last, clock),
+            age_ms: clock.age_ms(burst.first),
+            count: burst.count,
+            keys: burst.keys.clone(),
+            to_revision: burst.first.revision - 1,
+            command: command(burst.first.revision - 1),
+        };
+        let newest: Vec<_> = bursts.newest().map(listed).collect();
+        Self {
+            prefix: shown(prefix),
+            covered: Span::new(covered.first, covered.last, clock),
+            omitted: bursts.count - newest.len() as u64,
+            bursts: newest,
+            leased: bursts.leased,
+            backups_command: None,
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut paragraphs =
+            vec![format!("Deletes under {}, {}:", self.prefix, self.covered.text())];
+        if self.omitted > 0 {
+            let bursts = counted(self.omitted, "earlier burst", "earlier bursts");
+            paragraphs.push(format!("({bursts} not listed; see --limit)"));
+        }
+        paragraphs.extend(self.bursts.iter().map(Listed::text));
+        let mut notes = vec![match (self.bursts.len(), self.omitted) {
+            (0, 0) => "There are none in this part of the history.".to_owned(),
+            _ => "Each command is a dry run, and also covers the keys that were deleted later."
+                .into(),
+        }];
+        if self.leased > 0 {
+            let keys = counted(self.leased, "deleted key", "deleted keys");
+            notes.push(format!("Skipped without --include-leased: {keys} with a lease."));
+        }
+        if let Some(command) = &self.backups_command {
+            notes.push(format!("For earlier deletes and exact times, run: {}", harmless(command)));
+        }
+        paragraphs.push(notes.join("\n"));
+        paragraphs.join("\n\n")
+    }
+}
+
+impl Clock {
+    fn time(self, moment: Moment) -> Option<String> {
+        moment.time_ms.filter(|_| matches!(self, Self::TimeOfDay)).map(shown_time)
+    }
+
+    fn age_ms(self, moment: Moment) -> Option<u64> {
+        let Self::Steady { now_ms } = self else { return None };
+        Some((now_ms - moment.time_ms?).max(0).unsigned_abs())
+    }
+}
+
+impl Span {
+    fn new(first: Moment, last: Moment, clock: Clock) -> Self {
+        Self {
+            first_revision: first.revision,
+            last_revision: last.revision,
+            first_time: clock.time(first),
+            last_time: clock.time(last),
+        }
+    }
+
+    fn text(&self) -> String {
+        let moment = |revision: i64, time: &Option<String>| match time {
+            Some(time) => format!("{revision} ({time})"),
+            None => revision.to_string(),
+        };
+        let first = moment(self.first_revision, &self.first_time);
+        if self.first_revision == self.last_revision {
+            return format!("at revision {first}");
+        }
+        format!("from revision {first} to {}", moment(self.last_revision, &self.last_time))
+    }
+}
+
+impl Listed {
+    fn text(&self) -> String {
+        let age = self.age_ms.map(|age_ms| format!(", about {} ago", milliseconds(age_ms)));
+        let keys = counted(self.count, "key", "keys");
+        let mut lines = vec![format!("{keys} {}{}:", self.span.text(), age.unwrap_or_default())];
+        lines.extend(self.keys.iter().map(|key| format!("  {key}")));
+        let more = self.count - self.keys.len() as u64;
+        lines.extend((more > 0).then(|| format!("  ({} more)", count(more))));
+        lines.push(format!("  Undo: {}", harmless(&self.command)));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,160 @@
+//! Reads a source for `undo`: its keys at a revision, and the deletions in its history.
+
+use bytes::Bytes;
+use metastore_backups::{BackupName, Entry};
+use metastore_domain::undo::{Bursts, Moment, Page, Scope};
+use metastore_domain::{At, Fault, Revision};
+
+use super::backup::{self, BackupSource, Mode, Observer, Until};
+use super::copy::{SourceCopy, copy, explained};
+use super::progress::{Progress, Stage};
+use super::request::Source;
+use super::scratch::Scratch;
+use super::sources;
+use super::temporary::Temporary;
+use crate::store::Rows;
+use crate::store::read::undo;
+
+/// A source as it was at a revision.
+#[derive(Debug)]
+pub struct PastCopy {
+    pub copy: SourceCopy,
+    pub revision: i64,
+}
+
+/// The part of a history whose deletions were read.
+#[derive(Debug)]
+pub struct Covered {
+    /// The oldest state that an undo can return to.
+    pub first: Moment,
+    pub last: Moment,
+    /// Sentences for the operator, about data that may be missing.
+    pub warnings: Vec<String>,
+}
+
+impl PastCopy {
+    /// Backups are restored up to the requested moment. Any other source is read in its history.
+    pub fn of(
+        source: &Source,
+        temporary: Temporary,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Self, Fault> {
+        let revision = match source.until {
+            Until::Revision(revision) if !sources::is_backups(source, progress)? => revision,
+            _ => {
+                let copy = copy(source, temporary, progress)?;
+                return Ok(Self { revision: copy.machine.revision, copy });
+            }
+        };
+        let copy = copy(&Source { until: Until::Newest, ..source.clone() }, temporary, progress)?;
+        let oldest = copy.machine.compacted.max(1);
+        let newest = copy.machine.revision;
+        if !(oldest..=newest).contains(&revision) {
+            return Err(Fault::setting(format!(
+                "{} contains the revisions from {oldest} to {newest}, and not {revision}",
+                source.location
+            )));
+        }
+        Ok(Self { copy, revision })
+    }
+
+    /// The keys of the scope, from the key `from` on.
+    pub fn page(&self, scope: &Scope, from: Bytes) -> Result<Page, Fault> {
+        let page = undo::keys(&self.copy.store.newest(), scope, from, At::after(self.revision));
+        page.map_err(|fault| self.copy.blame_source(fault))
+    }
+}
+
+/// Adds the deletions of a source to `bursts`. Of backups, the log is read from the newest backup
+/// up to `since_ms`, or from the oldest one. Writes only to `temporary`, and removes it.
+pub fn list_deletions(
+    source: &Source,
+    since_ms: Option<i64>,
+    scope: &Scope,
+    bursts: &mut Bursts,
+    temporary: Temporary,
+    progress: &dyn Fn(Progress),
+) -> Result<Covered, Fault> {
+    if sources::is_backups(source, progress)? {
+        let since_ms = since_ms.unwrap_or(i64::MIN);
+        let mut log = LogDeletions { since_ms, scope, bursts, read_revision: 0 };
+        return log.read(source, Scratch { path: &temporary.path, progress });
+    }
+    if since_ms.is_some() {
+        let location = &source.location;
+        return Err(Fault::setting(format!("{location} records no times; omit --since")));
+    }
+    let PastCopy { copy, revision } = PastCopy::of(source, temporary, progress)?;
+    let oldest = copy.machine.compacted.max(1);
+    let mut next = Some(Revision::start_of(oldest + 1));
+    let mut done = 0;
+    while let Some(from) = next.filter(|from| from.main <= revision) {
+        progress(Progress { stage: Stage::Scanning, done, total: 0 });
+        let page = undo::deletions(&copy.store.newest(), scope, from);
+        let page = page.map_err(|fault| copy.blame_source(fault))?;
+        for deletion in page.deletions.iter().filter(|deletion| deletion.revision <= revision) {
+            bursts.add(deletion, None);
+        }
+        done += page.read_bytes as u64;
+        next = page.next;
+    }
+    let [first, last] = [oldest, revision].map(|revision| Moment { revision, time_ms: None });
+    Ok(Covered { first, last, warnings: copy.warnings })
+}
+
+/// Finds the deletions of each log segment after it is applied.
+struct LogDeletions<'l> {
+    since_ms: i64,
+    scope: &'l Scope,
+    bursts: &'l mut Bursts,
+    read_revision: i64,
+}
+
+impl LogDeletions<'_> {
+    fn read(&mut self, source: &Source, scratch: Scratch<'_>) -> Result<Covered, Fault> {
+        let Source { location, until, identity_file, command, .. } = source;
+        let backups =
+            BackupSource { location: location.clone(), identity_file: identity_file.clone() };
+        let mode = Mode::ReadOnly(Some(self));
+        let fetched =
+            backup::fetch(&backups, *until, command, mode, &scratch.state(), scratch.progress)
+                .map_err(|fault| explained(fault, scratch.path, location))?;
+        Ok(Covered {
+            first: Moment {
+                revision: fetched.backup.revision,
+                time_ms: Some(fetched.backup.unix_ms),
+            },
+            last: Moment { revision: fetched.revision, time_ms: Some(fetched.unix_ms) },
+            warnings: fetched.warnings,
+        })
+    }
+}
+
+impl Observer for LogDeletions<'_> {
+    fn since_ms(&self) -> i64 {
+        self.since_ms
+    }
+
+    fn begin(&mut self, backup: &BackupName) {
+        self.bursts.clear();
+        self.read_revision = backup.revision;
+    }
+
+    fn applied(&mut self, rows: &Rows<'_>, entries: &[Entry]) -> Result<(), Fault> {
+        let mut entries = entries.iter().peekable();
+        let mut next = Some(Revision::start_of(self.read_revision + 1));
+        while let Some(from) = next {
+            let page = undo::deletions(rows, self.scope, from)?;
+            for deletion in &page.deletions {
+                // The first entry that leads to a revision has made it.
+                while entries.next_if(|entry| entry.revision < deletion.revision).is_some() {}
+                let entry = entries.peek().filter(|entry| entry.revision == deletion.revision);
+                let time_ms = entry.map(|entry| entry.unix_ms).filter(|unix_ms| *unix_ms != 0);
+                self.bursts.add(deletion, time_ms);
+            }
+            next = page.next;
+        }
+        self.read_revision = rows.state()?.revision;
+        Ok(())
+    }
+}

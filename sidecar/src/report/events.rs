@@ -1,0 +1,256 @@
+//! The recent events of a member: elections, alarms, refusals, backups and restarts. They are the
+//! differences between consecutive states, and exist only in memory. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use metastore_messages::admin::{Consensus, ObserveResponse, Phase};
+use metastore_messages::words::{self, counted};
+use tokio::time::Instant;
+
+use crate::backup::state::{BackupState, Step};
+use crate::health::response::{alarm_name, phase};
+use crate::health::warnings::name;
+
+/// Of each kind, so that a flood of refusals hides no election.
+const EVENTS_MAX: usize = 4;
+/// Refusals by one quota or limit are one event until they pause for this long.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventKind {
+    Election,
+    Alarm,
+    Refusal,
+    Backup,
+    Restart,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    pub at: Instant,
+    pub kind: EventKind,
+    pub is_trouble: bool,
+    subject: String,
+    /// The calls that the subject has refused.
+    refused: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Events {
+    /// Oldest first.
+    list: Vec<Event>,
+    boot_id: u64,
+    /// The term and its leader.
+    leader: Option<(u64, u64)>,
+    alarms: BTreeSet<&'static str>,
+    /// By quota and rate limit. `None` before the first response, whose counts may be old.
+    refused: Option<BTreeMap<String, u64>>,
+    backup_ms: Option<i64>,
+    failing_steps: BTreeSet<Step>,
+}
+
+impl EventKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Election => "election",
+            Self::Alarm => "alarm",
+            Self::Refusal => "refusal",
+            Self::Backup => "backup",
+            Self::Restart => "restart",
+        }
+    }
+}
+
+impl Event {
+    pub fn text(&self) -> String {
+        match self.kind {
+            EventKind::Refusal => {
+                format!("{} refused {}", self.subject, counted(self.refused, "call", "calls"))
+            }
+            _ => self.subject.clone(),
+        }
+    }
+}
+
+impl Events {
+    pub fn starting(start: Instant) -> Self {
+        let mut events = Self::default();
+        events.add(start, EventKind::Restart, false, "the sidecar started".to_owned());
+        events
+    }
+
+    pub fn newest_first(&self) -> impl Iterator<Item = &Event> {
+        self.list.iter().rev()
+    }
+
+    /// Adds what has changed since the previous response of core.
+    pub fn observe_core(&mut self, response: &ObserveResponse, at: Instant) {
+        // The boot id is 0 while core starts.
+        let process = response.process.as_ref();
+        if let Some(process) = process.filter(|it| ![0, self.boot_id].contains(&it.boot_id)) {
+            let is_restart = self.boot_id != 0;
+            let verb = if is_restart { "restarted" } else { "started" };
+            let started = at.checked_sub(Duration::from_millis(process.uptime_ms)).unwrap_or(at);
+            let subject = format!("core {} {verb}", process.version);
+            self.add(started, EventKind::Restart, is_restart, subject);
+            self.boot_id = process.boot_id;
+            self.refused = is_restart.then(BTreeMap::new);
+        }
+        // In other phases core reports neither a leader nor alarms.
+        if matches!(phase(response), Phase::Serving | Phase::Draining) {
+            if let Some(consensus) = &response.consensus {
+                self.observe_leader(consensus, at);
+            }
+            self.observe_alarms(response, at);
+            self.observe_refusals(response, at);
+        }
+    }
+
+    /// `now_ms` is the time of day at `now`.
+    pub fn observe_backups(&mut self, state: &BackupState, now: Instant, now_ms: i64) {
+        if let Some(backup_ms) = state.backup_ms.filter(|it| Some(*it) > self.backup_ms) {
+            let at = now.checked_sub(state.age(backup_ms, now_ms)).unwrap_or(now);
+            self.add(at, EventKind::Backup, false, "a backup was made".to_owned());
+            self.backup_ms = Some(backup_ms);
+        }
+        let failing: BTreeSet<_> = state.failures.keys().copied().collect();
+        let before = std::mem::replace(&mut self.failing_steps, failing.clone());
+        for step in failing.difference(&before) {
+            self.add(now, EventKind::Backup, true, step.failure().to_owned());
+        }
+    }
+
+    fn observe_leader(&mut self, consensus: &Consensus, at: Instant) {
+        let Consensus { term, leader_id, .. } = *consensus;
+        let leader = (leader_id != 0).then_some((term, leader_id));
+        if std::mem::replace(&mut self.leader, leader) == leader {
+            return;
+        }
+        let member = consensus.members.iter().find(|member| member.id == leader_id);
+        let subject = match leader {
+            None => "this member lost its leader".to_owned(),
+            Some(_) => {
+                let name = member.map_or_else(|| words::id(leader_id), name);
+                format!("{name} is the leader in term {term}")
+            }
+        };
+        self.add(at, EventKind::Election, leader.is_none(), subject);
+    }
+
+    fn observe_alarms(&mut self, response: &ObserveResponse, at: Instant) {
+        let raised: BTreeSet<_> = response.alarms.iter().map(|it| alarm_name(it.kind())).collect();
+        let before = std::mem::replace(&mut self.alarms, raised.clone());
+        for name in raised.symmetric_difference(&before) {
+            let is_raised = raised.contains(name);
+            let verb = if is_raised { "raised" } else { "cleared" };
+            self.add(at, EventKind::Alarm, is_raised, format!("the alarm {name} was {verb}"));
+        }
+    }
+
+    fn observe_refusals(&mut self, response: &ObserveResponse, at: Instant) {
+        let quotas = response.quotas.iter().filter(|quota| !quota.is_trial && quota.refused > 0);
+        let quotas = quotas.map(|quota| (format!("the quota of {}", quota.prefix), quota.refused));
+        let rules = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
+        let rules = rules.map(|rule| (format!("the rate limit {}", rule.rule), rule.refused));
+        let counts: BTreeMap<_, _> = quotas.chain(rules).collect();
+        let Some(before) = self.refused.replace(counts.clone()) else { return };
+        for (subject, count) in counts {
+            let mut refused = count.saturating_sub(before.get(&subject).copied().unwrap_or(0));
+            if refused == 0 {
+                continue;
+            }
+            let goes_on = |event: &Event| event.subject == subject && at - event.at < REFUSAL_PAUSE;
+            if let Some(position) = self.list.iter().position(goes_on) {
+                refused += self.list.remove(position).refused;
+            }
+            self.insert(Event { at, kind: EventKind::Refusal, is_trouble: true, subject, refused });
+        }
+    }
+
+    fn add(&mut self, at: Instant, kind: EventKind, is_trouble: bool, subject: String) {
+        self.insert(Event { at, kind, is_trouble, subject, refused: 0 });
+    }
+
+    fn insert(&mut self, event: Event) {
+        let kind = event.kind;
+        self.list.insert(self.list.partition_point(|earlier| earlier.at <= event.at), event);
+        let is_same_kind = |event: &Event| event.kind == kind;
+        if self.list.iter().filter(|event| is_same_kind(event)).count() > EVENTS_MAX
+            && let Some(oldest) = self.list.iter().position(is_same_kind)
+        {
+            self.list.remove(oldest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metastore_messages::admin::{AlarmKind, PrefixQuota, RaisedAlarm};
+
+    use super::*;
+    use crate::admin::fake_core::serving;
+
+    /// A second, and what happens to core's response then.
+    type Change<'c> = (u64, &'c dyn Fn(&mut ObserveResponse));
+
+    /// Applies each change to one response, and returns the texts of one kind.
+    fn texts(kind: EventKind, steps: &[Change<'_>]) -> Vec<String> {
+        let start = Instant::now();
+        let mut events = Events::starting(start);
+        let mut response = serving();
+        for (second, change) in steps {
+            change(&mut response);
+            events.observe_core(&response, start + Duration::from_secs(*second));
+        }
+        events.newest_first().filter(|event| event.kind == kind).map(Event::text).collect()
+    }
+
+    fn refused(refused: u64) -> impl Fn(&mut ObserveResponse) {
+        move |response| {
+            let quota = PrefixQuota { prefix: "/a/".to_owned(), refused, ..Default::default() };
+            response.quotas = vec![PrefixQuota { is_trial: true, ..quota.clone() }, quota];
+        }
+    }
+
+    #[test]
+    fn refusals_are_one_event_until_they_pause() {
+        let steps: [Change<'_>; 5] = [
+            (0, &refused(100)),
+            (1, &refused(103)),
+            (50, &refused(110)),
+            (100, &refused(110)),
+            (111, &refused(111)),
+        ];
+        let expected = ["the quota of /a/ refused 1 call", "the quota of /a/ refused 10 calls"];
+        assert_eq!(texts(EventKind::Refusal, &steps), expected);
+    }
+
+    #[test]
+    fn a_restart_clears_no_alarm() {
+        let raise = |response: &mut ObserveResponse| {
+            let kind = AlarmKind::Nospace.into();
+            response.alarms = vec![RaisedAlarm { kind, ..RaisedAlarm::default() }];
+            response.process.as_mut().unwrap().set_phase(Phase::Serving);
+        };
+        let open = |response: &mut ObserveResponse| {
+            response.alarms.clear();
+            response.process.as_mut().unwrap().set_phase(Phase::Opening);
+        };
+        let clear = |response: &mut ObserveResponse| response.alarms.clear();
+        let found = texts(EventKind::Alarm, &[(0, &raise), (1, &open), (2, &raise), (3, &clear)]);
+        assert_eq!(found, ["the alarm NOSPACE was cleared", "the alarm NOSPACE was raised"]);
+    }
+
+    #[test]
+    fn only_the_newest_events_of_a_kind_are_kept() {
+        let elect = |response: &mut ObserveResponse| {
+            let consensus = response.consensus.as_mut().unwrap();
+            consensus.leader_id = 10;
+            consensus.term += 1;
+        };
+        let steps: Vec<Change<'_>> = (0..9).map(|second| (second, &elect as _)).collect();
+        assert_eq!(texts(EventKind::Election, &steps).len(), EVENTS_MAX);
+        assert!(texts(EventKind::Restart, &steps).contains(&"the sidecar started".to_owned()));
+    }
+}

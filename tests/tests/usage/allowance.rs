@@ -1,0 +1,87 @@
+//! A full quota lets existing keys grow a little, and quotas may be nested.
+
+use futures_util::future::join_all;
+use metastore_tests::client::requests::{Operation, delete, put, txn};
+use metastore_tests::client::{Client, numbered};
+use metastore_tests::cluster::Members;
+use metastore_tests::data::Values;
+use metastore_tests::member::Core;
+
+use crate::quotas::{QUOTAS, assert_full, listed, metric, used};
+
+const LIMIT: u64 = 1_000_000;
+const ALLOWANCE: u64 = LIMIT / 10;
+const VALUE_BYTES: usize = 1000;
+
+/// Enlarges a key in steps, until the quota refuses that.
+async fn enlarge(client: &Client, key: &[u8], step: usize) {
+    for bytes in (VALUE_BYTES + step..).step_by(step) {
+        let result = client.put(put(key, vec![1; bytes])).await;
+        if result.is_err() {
+            return assert_full(result);
+        }
+    }
+}
+
+#[tokio::test]
+async fn far_above_its_limit_a_prefix_takes_small_changes_and_no_new_key() {
+    let mut core = Core::start().await;
+    Values::of(VALUE_BYTES).fill(&core.client(), "/t", 0..3000, |_| 0).await;
+    core.stop().await;
+    core.set(QUOTAS, &format!("/t/={LIMIT}B"));
+    core.restart().await;
+    let [_, before] = used(&core, "/t/", false).await;
+    let client = core.client();
+    let [lease, pod, abused] = [0, 1, 2].map(|number| numbered("/t", number));
+
+    client.txn(txn([put(&pod, [1; VALUE_BYTES + 1500]).op()])).await.unwrap();
+    assert_full(client.put(put("/t/new", "")).await);
+    assert_full(client.put(put(&pod, [1; 20_000])).await);
+    let renamed = [delete(&lease).op(), put("/t/renamed", [1; VALUE_BYTES + 100]).op()];
+    assert_full(client.txn(txn(renamed)).await);
+
+    enlarge(&client, &abused, 500).await;
+    let [_, after] = listed(&client, "/t/").await;
+    assert!((ALLOWANCE / 3..=ALLOWANCE / 2).contains(&(after - before)), "{before} to {after}");
+    client.set(&lease, [1; VALUE_BYTES + 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_at_all_members_stay_within_the_allowance() {
+    let members = Members::start(3, &[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
+    for core in &members.cores {
+        used(core, "/t/", false).await;
+    }
+    let clients = [0, 1, 2].map(|member| members.client(member));
+    Values::of(VALUE_BYTES).fill(&clients[0], "/t", 0..900, |_| 0).await;
+    let keys: Vec<_> = (0..60).map(|number| numbered("/t", number)).collect();
+    for step in [2000, 100] {
+        let writers = keys.iter().zip(clients.iter().cycle());
+        join_all(writers.map(|(key, client)| enlarge(client, key, step))).await;
+        let [_, bytes] = listed(&clients[0], "/t/").await;
+        assert!((LIMIT + ALLOWANCE / 2..=LIMIT + ALLOWANCE).contains(&bytes), "{bytes} bytes");
+    }
+    for (number, client) in (100..).zip(&clients) {
+        assert_full(client.put(put("/t/new", "")).await);
+        client.set(numbered("/t", number), [1; VALUE_BYTES + 1]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_key_counts_toward_each_quota_whose_prefix_it_has() {
+    let core = Core::start_with(&[(QUOTAS, "/t/events/=2keys,/t/=4keys")]).await;
+    used(&core, "/t/", false).await;
+    used(&core, "/t/events/", false).await;
+    let client = core.client();
+    for key in ["/t/events/a", "/t/events/b", "/t/leases/a"] {
+        client.set(key, "v").await;
+    }
+    assert_full(client.put(put("/t/events/c", "v")).await);
+    client.set("/t/leases/b", "v").await;
+    client.txn(txn([delete("/t/events/a").op(), put("/t/leases/c", "v").op()])).await.unwrap();
+    assert_full(client.put(put("/t/events/c", "v")).await);
+    for prefix in ["/t/", "/t/events/"] {
+        assert_eq!(used(&core, prefix, false).await, listed(&client, prefix).await);
+        assert_eq!(metric(&core, "refused_total", prefix, false).await, Some(1));
+    }
+}

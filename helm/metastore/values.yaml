@@ -1,5 +1,5 @@
 # Every value with its description. helm/tools/documents generates files/schema.json, files/defaults.yaml and the table
-# in README.md from this file. `@schema` gives the type of a value if its default does not show it.
+# in README.md from this file. `@schema` gives the type of a value if its default does not show it, and its range.
 #
 # A key that is left empty (null) has the default of this file. A setting with the default "" has the default of the
 # program, which its description names behind the variable.
@@ -73,7 +73,7 @@ auth:
     # @schema key-or-empty
     existingSecretPasswordKey: ""
     # -- The cost of bcrypt for new passwords. (METASTORE_BCRYPT_COST; `10`)
-    # @schema count
+    # @schema count 0,4..31
     bcryptCost: ""
   token:
     # -- Whether `type` counts. If false, tokens are simple.
@@ -82,7 +82,7 @@ auth:
     # @schema {"enum": ["simple", "jwt"]}
     type: simple
     # -- How long a simple token may stay unused. (METASTORE_AUTH_TOKEN_TTL; `300`)
-    # @schema duration-or-count
+    # @schema seconds 0,1s..
     idleTimeout: ""
     privateKey:
       # -- The key in the Secret with the private key that signs JWTs.
@@ -174,7 +174,7 @@ auth:
     # @schema {"type": ["string", "number"]}
     renewal: ""
     # -- Years for which a certificate of `useAutoTLS` is valid. (METASTORE_SELF_SIGNED_CERT_VALIDITY; `1`)
-    # @schema count
+    # @schema count 1..1000
     autoTLSYears: ""
   certManager:
     # -- Whether cert-manager makes and renews the certificates, instead of the chart.
@@ -202,20 +202,20 @@ backup:
   # -- Where the sidecars store backups and the log: `s3://bucket/prefix`, `gs://…`, `az://…`, or `file:///backup` with `existingClaim`. Empty: no backups. Read docs/operations/backup.md. (METASTORE_BACKUP_URL)
   url: ""
   # -- How often a backup is made. (METASTORE_BACKUP_INTERVAL; `1h`)
-  # @schema duration
+  # @schema duration 1s..
   interval: ""
   # -- How often the log is stored, which determines what a restore may lose; 0: only backups. (METASTORE_BACKUP_LOG_INTERVAL; `10s`)
-  # @schema duration
+  # @schema duration 0,100ms..
   logInterval: ""
   keep:
     # -- For how many hours one backup of each is kept. (METASTORE_BACKUP_KEEP_HOURLY; `24`)
-    # @schema count
+    # @schema count 0..10000
     hourly: ""
     # -- For how many days one backup of each is kept. (METASTORE_BACKUP_KEEP_DAILY; `7`)
-    # @schema count
+    # @schema count 0..10000
     daily: ""
     # -- For how many weeks one backup of each is kept. (METASTORE_BACKUP_KEEP_WEEKLY; `4`)
-    # @schema count
+    # @schema count 0..10000
     weekly: ""
     # -- How long the log is kept, so that any second can be restored. (METASTORE_BACKUP_KEEP_LOG; `168h`)
     # @schema duration
@@ -270,7 +270,7 @@ backup:
     # @schema go-duration
     maxAge: 50h
     # -- Seconds after which a run is ended as failed.
-    # @schema positive
+    # @schema positive-long
     activeDeadlineSeconds: 14400
     scratch:
       # -- The size of the scratch space. Empty: `persistence.size`.
@@ -291,13 +291,13 @@ restore:
   # -- What pod 0 restores if no pod has data: backups (`s3://bucket/prefix/CLUSTER`), or a snapshot of etcd in a bucket or in `/restore`. While it is set, no empty cluster starts. Read docs/operations/restore.md first, and remove it afterwards. (METASTORE_RESTORE_FROM)
   from: ""
   # -- The time (`2026-03-01T12:00:00Z`) or the revision to restore from backups. Empty: the newest. (METASTORE_RESTORE_TO)
-  # @schema {"type": ["string", "integer"], "pattern": "^([1-9][0-9]*|[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9:.]{8,}([Zz]|[+-][0-9]{2}:[0-9]{2}))?$", "title": "a revision, or a time such as 2026-03-01T12:00:00Z"}
+  # @schema revision-or-time
   to: ""
   # -- A name for this restore that no earlier one had, such as the date. It works once, and is no secret. (METASTORE_RESTORE_TOKEN)
   # @schema {"type": ["string", "integer"], "pattern": "^([A-Za-z0-9][A-Za-z0-9._-]{0,63})?$", "title": "up to 64 letters, digits, dots, dashes and underscores"}
   token: ""
   # -- What is added to the revision, so that clients list again; the default is a minimum, and any other value is exact; 0 keeps revision and history, for a move. (METASTORE_RESTORE_BUMP_REVISION; `1000000000`)
-  # @schema count
+  # @schema count 0..1152921504606846976
   bumpRevision: ""
   # -- The name of a claim that core mounts at `/restore` while `from` is set. Pods on several nodes need ReadWriteMany.
   existingClaim: ""
@@ -379,7 +379,7 @@ initialClusterState: ""
 # @schema {"enum": ["", "periodic", "revision"]}
 autoCompactionMode: ""
 # -- History that stays readable after a compaction, written as for etcd: hours, a duration, or a number of revisions. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_RETENTION)
-# @schema duration-or-count
+# @schema retention
 autoCompactionRetention: ""
 
 # -- Limits of calls, or of bytes, in a second. Each has a `method` (`/etcdserverpb.KV/Put` or `Put`) or a `class` (`read`, `write`, `watch`, `lease`, `auth`, `all`), and `qps` or `bytesPerSecond`. It may have a `burst`, which is twice the rate otherwise, and `perClient: true` if it holds for each client by itself. Takes effect without a restart. (METASTORE_RATE_LIMITS)
@@ -395,7 +395,7 @@ rateLimitWait: ""
 # @schema names
 rateLimitExempt: []
 
-# -- Quotas for the live data under prefixes that do not overlap. Each has a `prefix`, in which `\xNN` is a byte and `\\` a backslash, and `bytes`, `keys` or both. For Kubernetes' events: `[{prefix: /registry/events/, bytes: 512MiB, keys: 200000}]`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS)
+# -- Quotas for the live data under prefixes. Each has a `prefix`, in which `\xNN` is a byte and `\\` a backslash, and `bytes`, `keys` or both. A prefix may begin with another one, and a write must then fit both quotas. For Kubernetes' events: `[{prefix: /registry/events/, bytes: 512MiB, keys: 200000}]`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS)
 # @schema quotas
 prefixQuotas: []
 # -- Quotas that only count the writes that they would refuse, written as `prefixQuotas`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS_TRIAL)
@@ -408,7 +408,7 @@ tracing:
   enabled: ""
   # -- The collector's port for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
   endpoint: ""
-  # -- How many calls are traced of those whose client does not say whether it traces them: `1%`, a fraction such as `0.01`, or a number in a million. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
+  # -- How many calls are traced of those whose client does not say whether it traces them: `1%`, a fraction such as `0.01`, or a number in a million. For all calls write `100%`, because YAML reads `1.0` as 1. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
   # @schema rate
   samplingRate: ""
   # -- The name under which traces show this store. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME; `metastore`)
@@ -465,13 +465,13 @@ core:
   # @schema size
   ballastBytes: ""
   # -- The size of the largest request that core accepts. (METASTORE_MAX_REQUEST_BYTES; `1572864`)
-  # @schema size
+  # @schema size 1B..
   maxRequestBytes: ""
   # -- The most operations in one transaction. (METASTORE_MAX_TXN_OPS; `128`)
   # @schema count
   maxTxnOps: ""
   # -- The most requests and streams that one connection may have open; 0: no limit. (METASTORE_MAX_CONCURRENT_STREAMS; `4294967295`)
-  # @schema count
+  # @schema count 0..4294967295
   maxConcurrentStreams: ""
   # -- Whether core serves its API as JSON too, below `/v3/`. (METASTORE_ENABLE_GRPC_GATEWAY; `true`)
   # @schema switch
@@ -481,13 +481,13 @@ core:
   # -- The names and addresses that HTTP requests without TLS may have in `Host`, separated by commas. (METASTORE_HOST_WHITELIST; `*`)
   hostWhitelist: ""
   # -- Threads that serve clients; 0: chosen from the number of processors. (METASTORE_SERVING_THREADS; `0`)
-  # @schema count
+  # @schema count 0..1024
   servingThreads: ""
   # -- How often a leader sends heartbeats to the other members. (METASTORE_HEARTBEAT_INTERVAL; `100ms`)
-  # @schema duration-or-count
+  # @schema milliseconds 1ms..10s
   heartbeatInterval: ""
   # -- How long members wait for a heartbeat before they elect a leader; at least five heartbeats. (METASTORE_ELECTION_TIMEOUT; `1000ms`)
-  # @schema duration-or-count
+  # @schema milliseconds 5ms..50s
   electionTimeout: ""
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
@@ -496,16 +496,16 @@ core:
   # @schema {"enum": ["", "auto", "lz4", "none"]}
   raftLogCompression: ""
   # -- How often each member verifies its files, and the leader runs a consistency check of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
-  # @schema duration
+  # @schema signed-duration
   corruptCheckTime: ""
   # -- How often core sends the newest revision to a watch without events, if the client asked for that. (METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL; `10m`)
-  # @schema duration
+  # @schema signed-duration
   watchProgressNotifyInterval: ""
   # -- Core logs a call that takes longer, with the time that each stage took. Takes effect without a restart. (METASTORE_WARNING_UNARY_REQUEST_DURATION; `300ms`)
-  # @schema duration
+  # @schema signed-duration
   warningUnaryRequestDuration: ""
   # -- Core counts and logs a group of writes whose application takes longer. Takes effect without a restart. (METASTORE_WARNING_APPLY_DURATION; `100ms`)
-  # @schema duration
+  # @schema signed-duration
   warningApplyDuration: ""
   # -- The time between two scans for the heaviest key prefixes; 0: only on request. Takes effect without a restart. (METASTORE_USAGE_INTERVAL; `1m`)
   # @schema duration
@@ -554,7 +554,7 @@ core:
     # @schema positive
     failureThreshold: 12
     # -- Seconds that core has to stop if the liveness probe restarts it.
-    # @schema positive
+    # @schema positive-long
     terminationGracePeriodSeconds: 30
   # -- Seconds between the removal of the pod from its Services and SIGTERM to core, so that no client connects to a closed port; 0: none.
   # @schema {"type": "integer", "minimum": 0, "maximum": 600}
@@ -593,22 +593,22 @@ sidecar:
   # @schema {"enum": ["", "error", "warn", "info", "debug", "trace"]}
   logLevel: ""
   # -- How often the sidecar asks core for its state. (METASTORE_OBSERVE_INTERVAL; `1s`)
-  # @schema duration
+  # @schema duration 10ms..
   observeInterval: ""
   # -- How old core's last response may be before readiness fails. Takes effect without a restart. (METASTORE_OBSERVATION_MAX_AGE; `2500ms`)
   # @schema duration
   observationMaxAge: ""
   # -- How long core may make no progress, other than waiting for the disk, before liveness fails. Takes effect without a restart. (METASTORE_LIVENESS_WINDOW; `60s`)
-  # @schema duration
+  # @schema duration 1s..
   livenessWindow: ""
   # -- Whether a member without a leader is ready: `quorum` says no, `local` says yes. Takes effect without a restart. (METASTORE_READINESS_MODE; `quorum`)
   # @schema {"enum": ["", "quorum", "local"]}
   readinessMode: ""
   # -- How many consecutive responses of core must report no leader, or a failed read, before a probe fails. Takes effect without a restart. (METASTORE_PROBE_FAILURES; `3`)
-  # @schema count
+  # @schema count 1..1000
   probeFailures: ""
   # -- How many consecutive responses of core must be good again before the probe succeeds. Takes effect without a restart. (METASTORE_PROBE_SUCCESSES; `2`)
-  # @schema count
+  # @schema count 1..1000
   probeSuccesses: ""
   # -- How long the sidecar keeps serving after SIGTERM while core runs; less than `terminationGracePeriodSeconds`. While `rollout.waitSeconds` is in effect, it serves until core has stopped. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
   # @schema duration
@@ -624,13 +624,13 @@ sidecar:
     # @schema switch
     enabled: ""
     # -- How many of the newest revisions stay readable after a compaction. Takes effect without a restart. (METASTORE_KEEP_REVISIONS; `100000`)
-    # @schema count
+    # @schema count 1..9223372036854775807
     keepRevisions: ""
     # -- How much of the newest history stays readable after a compaction, even if it has more revisions than that; 0: no time. Takes effect without a restart. (METASTORE_KEEP_DURATION; `10m`)
     # @schema duration
     keepDuration: ""
     # -- How often the sidecar checks whether to compact. Takes effect without a restart. (METASTORE_CHECK_INTERVAL; `1h`)
-    # @schema duration
+    # @schema duration 1s..
     checkInterval: ""
 
   startupProbe:
@@ -669,7 +669,7 @@ persistence:
   # @schema quantity
   size: 8Gi
   # -- The size in the claim template of the StatefulSet, which cannot change. Set it to the size at the install if the volume was expanded since. A new claim has this size.
-  # @schema quantity-or-empty
+  # @schema installed-quantity
   claimTemplateSize: ""
   # -- The storage class. `-`: a volume without one. Empty: the cluster's default.
   storageClass: ""
@@ -914,7 +914,7 @@ containerSecurityContext:
     drop: [ALL]
 
 # -- Seconds that the pod has to stop. It needs `core.preStopSeconds`, `core.shutdownGrace` and 5 s for the last sync. A pod that is scaled away has the rest, up to 300 s, to leave the cluster. The pod's grace period is this value plus `rollout.waitSeconds`.
-# @schema positive
+# @schema positive-long
 terminationGracePeriodSeconds: 60
 # -- Seconds that a new pod must be ready before a rollout replaces the next one.
 # @schema not-negative

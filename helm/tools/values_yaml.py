@@ -16,42 +16,81 @@ CHART = Path(__file__).resolve().parents[2] / "helm" / "metastore"
 # Kubernetes' grammar of quantities, without negative ones.
 QUANTITY = r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?[0-9]+)?"
 TEXTS = {"type": "object", "additionalProperties": {"type": "string"}}
-AMOUNTS = {"type": "object", "additionalProperties": {"type": ["string", "number"]}}
 
-# The forms that proto/settings/src/value/parse.rs takes. The programs also check ranges.
-WHOLE = r"\+?([0-9_]+|0[xXoObB][0-9a-fA-F_]+)"
+# The forms that proto/settings/src/value/parse.rs takes.
+WHOLE = r"\+?_*[0-9][0-9_]*|0[xX]_*[0-9a-fA-F][0-9a-fA-F_]*|0[oO]_*[0-7][0-7_]*|0[bB]_*[01][01_]*"
+DECIMAL = r"([0-9]+\.?[0-9]*|\.[0-9]+)"
 UNIT = "w|weeks?|d|days?|h|hr|hours?|m|min|minutes?|s|sec|seconds?|ms|msec|us|µs|μs|ns"
-DURATION = rf"[+-]?(0|([0-9.]+ *({UNIT}) *)+)"
-SIZE_WITH_UNIT = "[0-9.]+ *([bB]|[kKmMgGtT][iI]?[bB]?)"
-SIZE = rf"{WHOLE}|{SIZE_WITH_UNIT}"
+DURATION = rf"\+?(0|({DECIMAL} *({UNIT}) *)+)"
+SIZE = rf"{WHOLE}|[0-9]+\.? *[bB]|([0-9]+(\.[0-9]{{0,9}})?|\.[0-9]{{1,9}}) *[kKmMgGtT][iI]?[bB]?"
+PERCENTAGE = r"0*(100(\.00?)?|[0-9]{1,2}(\.[0-9]{1,2})?) *%"
+
+INT32, INT64, UINT64 = 2**31 - 1, 2**63 - 1, 2**64 - 1
+CENTURY = "876000h"
+
+
+def amount(unit: str, least: int | str = 0, most: int | str = UINT64, **more: bool) -> dict:
+    """The keyword `amount`, which templates/values/_amounts.tpl checks and describes. Unlike `minimum`, it applies to texts, too."""
+    return {"amount": {"unit": unit, "least": str(least), "most": str(most), **more}}
 
 
 def setting(pattern: str, title: str) -> dict:
     return {"type": ["string", "number"], "pattern": rf"^\s*({pattern})?\s*$", "title": title}
 
 
-AMOUNT = setting(SIZE, "a number or a size, such as 1048576, 64MiB or 2GB")
+A_COUNT = setting(WHOLE, "a whole number in digits, without commas or a unit")
+A_SIZE = setting(SIZE, "a number or a size, such as 1048576, 64MiB or 2GB")
+A_DURATION = setting(DURATION, "a duration with a unit, such as 500ms, 10s or 1h30m")
+A_TIME = setting(f"{DURATION}|{WHOLE}", "a whole number, or a duration such as 500ms or 1h")
 
-# The words behind `@schema`. JSON is allowed there, too. The chart prints `title` behind "write".
+RESOURCE = {
+    "type": ["string", "number"],
+    "pattern": rf"^\s*{QUANTITY}\s*$",
+    "title": "a quantity of Kubernetes, such as 250m for CPU or 512Mi for memory",
+}
+STORAGE = {"type": ["string", "integer"], "minimum": 1}
+RESOURCES = {
+    "type": "object",
+    "properties": dict.fromkeys(("memory", "ephemeral-storage"), RESOURCE | amount("quantity")),
+    "additionalProperties": RESOURCE,
+}
+
+# The words behind `@schema`. JSON is allowed there, too. The chart prints `title` behind "write". A range may follow a word whose
+# schema has an `amount`: `1..1000`, `10ms..`, or `0,100ms..` if 0 is allowed in addition.
 KINDS = {
-    "duration": setting(DURATION, "a duration with a unit, such as 500ms, 10s or 1h30m"),
-    "duration-or-count": setting(f"{DURATION}|{WHOLE}", "a whole number, or a duration such as 500ms or 1h"),
-    "size": AMOUNT,
-    "signed-size": setting(f"-?({SIZE})", AMOUNT["title"]),
-    "share": setting(f"{SIZE}|[0-9.]+ *%", "a percentage or a size, such as 20% or 2GiB"),
-    "rate": setting(f"{WHOLE}|[0-9.]+([eE][+-]?[0-9]+)? *%?", "a percentage, a fraction or a number in a million"),
-    "count": setting(WHOLE, "a whole number"),
-    "port-or-empty": {"type": ["string", "integer"], "pattern": "^[0-9]{0,5}$", "maximum": 65535, "title": "a port"},
-    "positive": {"type": "integer", "minimum": 1},
-    "positive-or-empty": {"type": ["string", "integer"], "pattern": "^([1-9][0-9]*)?$", "minimum": 1},
-    "not-negative": {"type": "integer", "minimum": 0},
+    "duration": A_DURATION | amount("duration", most=CENTURY),
+    "signed-duration": setting(f"-?{DURATION}", A_DURATION["title"]),
+    "milliseconds": A_TIME | amount("milliseconds", most=CENTURY),
+    "seconds": A_TIME | amount("seconds", most=CENTURY),
+    "retention": setting(rf"-?{DURATION}|\+?[0-9]+", A_TIME["title"]) | amount("count", most=INT64, decimal=True),
+    "size": A_SIZE | amount("bytes"),
+    "signed-size": setting(f"-?({SIZE})", A_SIZE["title"]) | amount("bytes", most=INT64),
+    # The programs refuse a size of up to 100 bytes, because it is probably a percentage without its sign.
+    "share": setting(f"{SIZE}|{PERCENTAGE}", "a percentage up to 100% or a size, such as 20% or 2GiB") | amount("bytes", "101B", zero=True),
+    "rate": setting(f"{WHOLE}|{DECIMAL}([eE][+-]?[0-9]{{1,2}})? *%?", "a percentage, a fraction or a number in a million")
+    | amount("millionths"),
+    "count": A_COUNT | amount("count"),
+    "revision-or-time": {
+        "type": ["string", "integer"],
+        "pattern": "^([1-9][0-9]*|[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9:.]{8,}([Zz]|[+-][0-9]{2}:[0-9]{2}))?$",
+        "title": "a revision, or a time such as 2026-03-01T12:00:00Z",
+        **amount("count", 1, INT64),
+    },
+    "port-or-empty": {"type": ["string", "integer"], "pattern": "^[0-9]{0,5}$", "title": "a port"} | amount("count", most=65535),
+    "positive": {"type": "integer", "minimum": 1, "maximum": INT32},
+    # For the fields of Kubernetes that have 64 bits. Helm reads larger numbers inexactly.
+    "positive-long": {"type": "integer", "minimum": 1, "maximum": 2**53},
+    "positive-or-empty": {"type": ["string", "integer"], "pattern": "^([1-9][0-9]*)?$", "minimum": 1} | amount("count", 1, INT32),
+    "not-negative": {"type": "integer", "minimum": 0, "maximum": INT32},
     "port": {"type": "integer", "minimum": 1, "maximum": 65535},
     "ports": {"type": "array", "items": {"type": "integer", "minimum": 1, "maximum": 65535}},
-    "pods": {"type": ["string", "integer"], "pattern": "^((0|[1-9][0-9]*)%?)?$", "minimum": 0},
+    "pods": {"type": ["string", "integer"], "pattern": "^(0|[1-9][0-9]*|([1-9]?[0-9]|100)%)?$", "minimum": 0} | amount("count", most=INT32),
     "switch": {"enum": ["", True, False, "true", "false"]},
     "scrape-time": {"type": "string", "pattern": "^([0-9]{1,9}h)?([0-9]{1,9}m)?([0-9]{1,9}s)?([0-9]{1,9}ms)?$"},
-    "quantity": {"type": ["string", "integer"], "pattern": f"^{QUANTITY}$", "minimum": 1},
-    "quantity-or-empty": {"type": ["string", "integer"], "pattern": f"^({QUANTITY})?$", "minimum": 1},
+    "quantity": STORAGE | {"pattern": f"^{QUANTITY}$"} | amount("quantity", 1),
+    "quantity-or-empty": STORAGE | {"pattern": f"^({QUANTITY})?$"} | amount("quantity", 1),
+    # It repeats whatever size an existing StatefulSet has.
+    "installed-quantity": STORAGE | {"pattern": f"^({QUANTITY})?$"},
     "path": {"type": "string", "pattern": "^/[^ :]*[^/ :]$"},
     "digest": {"type": "string", "pattern": "^(sha256:[0-9a-f]{64})?$"},
     "key": {"type": "string", "pattern": "^[-._a-zA-Z0-9]+$", "title": "the name of a key in a Secret"},
@@ -80,9 +119,10 @@ KINDS = {
             "properties": {
                 "method": {"type": "string", "pattern": "^[A-Za-z0-9./]+$"},
                 "class": {"enum": ["read", "write", "watch", "lease", "auth", "all"]},
-                "qps": {"type": "integer", "minimum": 1},
-                "bytesPerSecond": AMOUNT,
-                "burst": AMOUNT,
+                "qps": A_COUNT | amount("count", 1, 10_000_000),
+                "bytesPerSecond": A_SIZE | amount("bytes", "1KiB", "10GiB", zero=True, decimal=True),
+                # metastore.refuseLimits checks it as one of the two fields above.
+                "burst": A_SIZE,
                 "perClient": {"type": "boolean"},
             },
             "additionalProperties": False,
@@ -99,15 +139,15 @@ KINDS = {
                     "pattern": r"^([^*\\\x00-\x1f\x7f]|\\\\|\\x[0-9a-fA-F]{2})+$",
                     "title": r"a text without wildcards; \\ is a backslash, \x2a an asterisk, and \xNN any other byte",
                 },
-                "bytes": setting(f"[0-9]+|{SIZE_WITH_UNIT}", AMOUNT["title"]),
-                "keys": {"type": "integer", "minimum": 0},
+                "bytes": A_SIZE | amount("bytes", decimal=True),
+                "keys": A_COUNT | amount("count"),
             },
             "additionalProperties": False,
         },
     },
     "resources": {
         "type": "object",
-        "properties": {"requests": AMOUNTS, "limits": AMOUNTS, "claims": {"type": "array"}},
+        "properties": {"requests": RESOURCES, "limits": RESOURCES, "claims": {"type": "array"}},
         "additionalProperties": False,
     },
 }
@@ -125,6 +165,7 @@ class Value:
     sentence: str
     kind: str
     default: object
+    range: str = ""
 
     @property
     def name(self) -> str:
@@ -133,6 +174,11 @@ class Value:
     def schema(self) -> dict:
         if self.kind.startswith("{"):
             return json.loads(self.kind)
+        if self.range:
+            zero, least, most = re.fullmatch(r"(0,)?(\w+)\.\.(\w*)", self.range).groups()
+            usual = KINDS[self.kind]["amount"]
+            own = {"least": least, "most": most or usual["most"]} | ({"zero": True} if zero else {})
+            return KINDS[self.kind] | {"amount": usual | own}
         return KINDS[self.kind] if self.kind else KIND_OF_DEFAULT[type(self.default)]
 
 
@@ -163,7 +209,8 @@ def read(text: str | None = None) -> list[Value]:
             key, rest = re.fullmatch(r" *([A-Za-z0-9]+):(.*)", line).groups()
             path = path[: indent // 2] + [key]
             if sentence or kind:
-                value = Value(tuple(path), " ".join(sentence), kind, lookup(defaults, path))
+                word, _, bounds = (kind, "", "") if kind.startswith("{") else kind.partition(" ")
+                value = Value(tuple(path), " ".join(sentence), word, lookup(defaults, path), bounds)
                 found.append(value)
                 leaf_indent = indent
             elif rest.strip():

@@ -4,7 +4,10 @@ from values_yaml import Value
 
 OF_KIND = {
     "duration": "7s",
-    "duration-or-count": "7s",
+    "signed-duration": "7s",
+    "milliseconds": "7s",
+    "seconds": "7s",
+    "retention": "7s",
     "size": "100MiB",
     "signed-size": "3GiB",
     "share": "7%",
@@ -14,6 +17,7 @@ OF_KIND = {
     "ports": [7],
     "pods": 3,
     "positive": 77,
+    "positive-long": 77,
     "positive-or-empty": 77,
     "not-negative": 7,
     "port": 7777,
@@ -21,6 +25,7 @@ OF_KIND = {
     "scrape-time": "20s",
     "quantity": "9Gi",
     "quantity-or-empty": "9Gi",
+    "installed-quantity": "9Gi",
     "path": "/srv/elsewhere/x",
     "digest": "sha256:" + "7" * 64,
     "key": "seven",

@@ -27,7 +27,7 @@ REFUSED = [
     ),
     *(
         ({"core": {"resources": {"limits": {"memory": memory}}}}, f"core.resources.limits.memory is {text}: core may need")
-        for memory, text in (("100Mi", "100Mi"), ("512m", "512m"), (1e8, "100000000"))
+        for memory, text in (("100Mi", "100Mi"), (1e8, "100000000"))
     ),
     ({"core": {"blockCacheBytes": "9999999TiB"}}, "core.resources.limits.memory is 512Mi: core may need"),
     *(
@@ -71,14 +71,20 @@ REFUSED = [
             ({"qps": 1}, "neither method nor class: set one of them for its calls"),
             ({"method": "Put", "class": "all", "qps": 1}, "method and class: set one of them for its calls"),
             ({"method": "Put", "burst": 1}, "neither qps nor bytesPerSecond: set one of them for its rate"),
-            ({"class": "all", "qps": 1, "bytesPerSecond": 1}, "qps and bytesPerSecond: set one of them for its rate"),
+            ({"class": "all", "qps": 1, "bytesPerSecond": 1024}, "qps and bytesPerSecond: set one of them for its rate"),
         )
     ),
     ({"prefixQuotas": [{"prefix": "a", "keys": 0}, {"prefix": "b=", "bytes": ""}]}, "prefixQuotas: quota 2 has neither bytes nor keys"),
-    *(
-        ({"prefixQuotasTrial": [{"prefix": it, "keys": 1} for it in (one, "/b/", two)]}, f"prefixQuotasTrial: the prefixes {one} and {two} overlap")
-        for one, two in (("/a/", "/a/b/"), ("/a/b/", "/a/"), ("/a/", "/a/"))
-    ),
+    ({"prefixQuotasTrial": [{"prefix": it, "keys": 1} for it in ("/a/", "/b/", "/a/")]}, "prefixQuotasTrial: the prefix /a/ has two quotas"),
+    ({"prefixQuotas": [{"prefix": f"/{it}/", "keys": 1} for it in range(257)]}, "prefixQuotas has 257 quotas: write at most 256"),
+    ({"rateLimits": [{"method": f"Put{it}", "qps": 1} for it in range(65)]}, "rateLimits has 65 limits: write at most 64"),
+    ({"rateLimits": [{"method": "Put", "qps": 1}, {"method": "KV/Put", "qps": 2}]}, "rateLimits: limits 1 and 2 both set qps for Put"),
+    ({"rateLimits": [{"class": "watch", "bytesPerSecond": "1MiB"}]}, "rateLimits[0].bytesPerSecond is set, but the bytes of watches"),
+    ({"sidecar": {"livenessWindow": "2500ms"}}, "sidecar.livenessWindow is 2500ms: write more than sidecar.observationMaxAge"),
+    ({"persistence": {"sharedFilesystem": True, "size": "128Mi"}}, "core.ballastBytes is 128MiB, and persistence.size is only 128Mi"),
+    ({"tracing": {"samplingRate": 1.0}}, "tracing.samplingRate is 1: write 100% for all calls"),
+    ({"persistence": {"size": "500m"}}, 'persistence.size is "500m": write 500M or 500Mi'),
+    ({"sidecar": {"resources": {"limits": {"memory": "128m"}}}}, 'sidecar.resources.limits.memory is "128m": write 128M or 128Mi'),
     (
         {"sidecar": {"extraEnvVars": [{"name": "METASTORE_KEEP_REVISIONS", "value": "7"}]}},
         "sidecar.extraEnvVars: METASTORE_KEEP_REVISIONS is set by the chart: set sidecar.compaction.keepRevisions instead",
@@ -206,6 +212,10 @@ ALLOWED = [
     {"core": {"shutdownGrace": 0}, "terminationGracePeriodSeconds": 26},
     {"core": {"liveness": "sidecar", "livenessProbe": {"failureThreshold": 9}}},
     {"extraEnvVars": [{"name": "METASTORE_WAL_DIR", "value": "/x"}, {"name": "ETCD_NAME", "value": "x"}]},
+    {"prefixQuotas": [{"prefix": it, "keys": 1} for it in ("/a/b/", "/a/", "/a/b/c/")]},
+    {"rateLimits": [{"class": "all", "qps": 1}, {"class": "all", "qps": 1, "perClient": True}, {"class": "all", "bytesPerSecond": "1M"}]},
+    # A null field that is not the rest of a number.
+    {"core": {"gone": None}, "podLabels": {"2fa": None}},
     # Sizes and durations as the programs take them.
     {"core": {"quotaBackendBytes": "8G", "electionTimeout": "0.5m"}, "sidecar": {"disk": {"warnFree": 600000000}}},
     # Of Bitnami's chart: switched off, or true of this chart in any case.

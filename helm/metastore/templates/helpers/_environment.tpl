@@ -22,25 +22,32 @@
 
 {{/* A limit of rateLimits as the programs take it: client:read=64MiB/128MiB. */}}
 {{- define "metastore.limit" -}}
-{{- $unit := ternary "B" "" (empty .qps) -}}
-{{- if .perClient }}client:{{ end }}{{ .method | default .class }}={{ include "metastore.amount" (list (.qps | default .bytesPerSecond) $unit) }}
-{{- with .burst }}/{{ include "metastore.amount" (list . $unit) }}{{ end -}}
+{{- $form := ternary "metastore.size" "metastore.count" (empty .qps) -}}
+{{- if .perClient }}client:{{ end }}{{ .method | default .class }}={{ include $form (.qps | default .bytesPerSecond) }}
+{{- with .burst }}/{{ include $form . }}{{ end -}}
 {{- end }}
 
 {{/* A quota of prefixQuotas as the programs take it: /jobs/=64MiB/1000keys. They accept separators and quotes only as escapes. */}}
 {{- define "metastore.quota" -}}
 {{- $limits := list -}}
-{{- with include "metastore.text" .bytes | trim }}{{ $limits = append $limits (include "metastore.amount" (list . "B")) }}{{ end -}}
-{{- with include "metastore.text" .keys }}{{ $limits = append $limits (print . "keys") }}{{ end -}}
+{{- with include "metastore.size" .bytes }}{{ $limits = append $limits . }}{{ end -}}
+{{- with include "metastore.count" .keys }}{{ $limits = append $limits (print . "keys") }}{{ end -}}
 {{- $prefix := .prefix -}}
 {{- range list "," " " "=" `"` "'" }}{{ $prefix = replace . (printf `\x%x` .) $prefix }}{{ end -}}
 {{- $prefix }}={{ join "/" $limits -}}
 {{- end }}
 
-{{/* Takes (list number unit): the number with that unit, unless it has one. */}}
-{{- define "metastore.amount" -}}
-{{- $text := include "metastore.text" (index . 0) -}}
-{{- $text }}{{ if regexMatch "^[0-9]+$" $text }}{{ index . 1 }}{{ end -}}
+{{/* A size within a limit or a quota. It ends with B, because there the programs refuse 1G, which might be a count. */}}
+{{- define "metastore.size" -}}
+{{- $text := include "metastore.text" . | trim -}}
+{{- with include "metastore.count" $text }}{{ . }}B
+{{- else }}{{ $text }}{{ if regexMatch "[^bB]$" $text }}B{{ end }}
+{{- end -}}
+{{- end }}
+
+{{/* A count within a limit or a quota. There the programs accept only decimal digits. */}}
+{{- define "metastore.count" -}}
+{{- include "metastore.number" (list . "count") -}}
 {{- end }}
 
 {{/* Takes (list root into): a map from name to text of the variables that go there and are set. */}}

@@ -1,6 +1,6 @@
 {{/* Sizes, times and what is computed from them. */}}
 
-{{/* Bytes of a size as the programs take it (64MiB, 2GB) or as Kubernetes does (8Gi, 500M, 1e9, 1500m): rounded up, at most 2^63-1. */}}
+{{/* Bytes of a quantity of Kubernetes (8Gi, 500M, 1e9, 1500m), or of a size such as 64MiB: rounded up, at most 2^63-1. */}}
 {{- define "metastore.bytes" -}}
 {{- $text := include "metastore.text" . -}}
 {{- $number := regexFind "^[+-]?[0-9.]+([eE][+-]?[0-9]+)?" $text -}}
@@ -13,18 +13,37 @@
 {{- include "metastore.text" (mulf (float64 $number) (get $factors $unit) | ceil) -}}
 {{- end }}
 
-{{/* Whole milliseconds of a duration as the programs take it (10s, 1m30s, 1m 30s, 0.5h, 2min, 1d), or of a decimal number of them. */}}
-{{- define "metastore.milliseconds" -}}
-{{- $factors := dict "w" 604800000 "d" 86400000 "h" 3600000 "m" 60000 "s" 1000 -}}
-{{- $text := include "metastore.text" . | nospace -}}
-{{- $sum := regexFind "^[1-9][0-9]*$" $text | float64 -}}
-{{- range regexFindAll "[0-9.]+[a-z]+" $text -1 -}}
-{{- $number := regexFind "[0-9.]+" . -}}
-{{- $unit := trimPrefix $number . -}}
-{{- $factor := ternary 1 (get $factors (substr 0 1 $unit) | default 0) (hasPrefix "ms" $unit) -}}
-{{- $sum = addf $sum (mulf (float64 $number) $factor) -}}
+{{/* Takes (list value unit): what a value means to the programs, in decimal digits and without its sign. With the unit `count` or `bytes`
+these are things or bytes. With `duration` they are nanoseconds; so they are with `milliseconds` and `seconds`, which name the unit of a
+bare number. A leading zero has no meaning here. The result is empty if the value has another form, such as 20%. */}}
+{{- define "metastore.number" -}}
+{{- $unit := index . 1 -}}
+{{- $text := include "metastore.text" (index . 0) | trim | lower | replace " " "" | replace "_" "" | trimAll "+-" -}}
+{{- if regexMatch "^0[xob][0-9a-f]+$" $text -}}
+{{/* `int64` returns 0 for a number that is too large. */}}
+{{- $text = ternary "0" (int64 $text | default "18446744073709551616" | toString) (regexMatch "^0.0+$" $text) -}}
 {{- end -}}
-{{- int64 $sum -}}
+{{- if regexMatch "^[0-9]+$" $text -}}
+{{/* The programs reduce a bare number of seconds to a hundred years. */}}
+{{- if and (eq $unit "seconds") (lt (len $text) 20) }}{{ $text = minf $text 3153600000 | printf "%.0f" }}{{ end -}}
+{{- regexReplaceAll "^0+" (print $text (get (dict "milliseconds" "000000" "seconds" "000000000") $unit)) "" | default "0" -}}
+{{- else if and (ne $unit "count") (regexMatch "^([0-9.]+[a-zµμ]+)+$" $text) -}}
+{{- $factors := dict "w" 604800e9 "d" 86400e9 "h" 3600e9 "m" 60e9 "s" 1e9 "ms" 1e6 "u" 1e3 "µ" 1e3 "μ" 1e3 "n" 1 -}}
+{{- if eq $unit "bytes" -}}
+{{- $factors = dict "b" 1 "k" 1e3 "m" 1e6 "g" 1e9 "t" 1e12 "ki" 1024 "mi" 1048576 "gi" 1073741824 "ti" 1099511627776 -}}
+{{- end -}}
+{{- $sum := 0.0 -}}
+{{- range regexFindAll "[0-9.]+[^0-9.]+" $text -1 -}}
+{{- $name := regexFind (ternary "[a-z]i?" "ms|[^0-9.]" (eq $unit "bytes")) . -}}
+{{- $sum = addf $sum (mulf (regexFind "[0-9.]+" . | float64) (get $factors $name)) -}}
+{{- end -}}
+{{- ceil $sum | printf "%.0f" -}}
+{{- end -}}
+{{- end }}
+
+{{/* Whole milliseconds of a duration as the programs take it (10s, 1m30s, 1m 30s, 0.5h, 2min, 1d). */}}
+{{- define "metastore.milliseconds" -}}
+{{- divf (include "metastore.number" (list . "duration")) 1e6 | int64 -}}
 {{- end }}
 
 {{- define "metastore.seconds" -}}

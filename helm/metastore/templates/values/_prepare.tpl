@@ -6,6 +6,10 @@ all templates of a chart the same root, so only the first does the work, and `.n
 {{- $schema := .Files.Get "files/schema.json" | fromJson -}}
 {{- include "metastore.defaults" . -}}
 {{- include "metastore.renderValues" . -}}
+{{- range $key, $value := omit .Values "global" -}}
+{{- if hasKey $schema.properties $key }}{{ include "metastore.checkBraces" (list $ $value $key) }}{{ end -}}
+{{- end -}}
+{{- include "metastore.checkStrayFields" (list . .Values "") -}}
 {{- include "metastore.completeRolloutResources" . -}}
 {{- include "metastore.checkFields" (list . $schema .Values "") -}}
 {{/* The check removes wrong values, so that the later steps can go on with defaults. */}}

@@ -58,23 +58,27 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Settings that must be a multiple of another one. */}}
+{{/* Durations that must be longer than another one. */}}
 {{- define "metastore.refuseTimes" -}}
 {{- $no := list -}}
 {{- range list
   (list "core.electionTimeout" "1000ms" 5 "core.heartbeatInterval" "100ms")
   (list "sidecar.observationMaxAge" "2500ms" 2 "sidecar.observeInterval" "1s") -}}
-{{- $long := include "metastore.value" (list $ (index . 0)) | default (index . 1) -}}
-{{- $short := include "metastore.value" (list $ (index . 3)) | default (index . 4) -}}
-{{- $has := include "metastore.milliseconds" $long | int64 -}}
-{{- if and (gt $has 0) (lt $has (mul (index . 2) (include "metastore.milliseconds" $short))) -}}
+{{- $long := include "metastore.value" (list $ (index . 0)) | trim | default (index . 1) -}}
+{{- $short := include "metastore.value" (list $ (index . 3)) | trim | default (index . 4) -}}
+{{- if lt (include "metastore.number" (list $long "milliseconds") | int64) (mul (index . 2) (include "metastore.number" (list $short "milliseconds"))) -}}
 {{- $no = append $no (printf "%s is %s: write at least %d times %s, which is %s" (index . 0) $long (index . 2) (index . 3) $short) -}}
 {{- end -}}
+{{- end -}}
+{{- $window := include "metastore.text" .Values.sidecar.livenessWindow | trim | default "60s" -}}
+{{- $age := include "metastore.text" .Values.sidecar.observationMaxAge | trim | default "2500ms" -}}
+{{- if le (include "metastore.number" (list $window "duration") | int64) (include "metastore.number" (list $age "duration") | int64) -}}
+{{- $no = append $no (printf "sidecar.livenessWindow is %s: write more than sidecar.observationMaxAge, which is %s" $window $age) -}}
 {{- end -}}
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Memory, and the size of a claim that exists. */}}
+{{/* Memory, the ballast, and the size of a claim that exists. */}}
 {{- define "metastore.refuseSizes" -}}
 {{- $no := list -}}
 {{/* Core warns below its cache and 256 MiB (core/src/server/limits.rs), and so does NOTES.txt. Only less than its cache and
@@ -84,6 +88,12 @@
 {{- $cache := include "metastore.bytes" (include "metastore.text" .Values.core.blockCacheBytes | default "64MiB") | int64 -}}
 {{- if and (gt $memory 0) (lt (sub $memory 201326592) $cache) -}}
 {{- $no = append $no (printf "core.resources.limits.memory is %s: core may need core.blockCacheBytes and 256 MiB, together %d MiB; set it to that or more" $limit (add (div $cache 1048576) 256)) -}}
+{{- end -}}
+{{- if or .Values.persistence.sharedFilesystem (not .Values.persistence.enabled) -}}
+{{- $ballast := include "metastore.text" .Values.core.ballastBytes | trim | default "128MiB" -}}
+{{- if ge (include "metastore.number" (list $ballast "bytes") | float64) (include "metastore.bytes" .Values.persistence.size | float64) -}}
+{{- $no = append $no (printf "core.ballastBytes is %s, and persistence.size is only %s: no space is left for data; write a smaller ballast or a larger size" $ballast (include "metastore.text" .Values.persistence.size)) -}}
+{{- end -}}
 {{- end -}}
 {{/* Empty without a cluster, as in `helm template`: then Kubernetes itself refuses the change. */}}
 {{- $installed := include "metastore.installed" . | fromJson -}}
@@ -97,11 +107,30 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Limits that say too little or too much. */}}
+{{/* Limits that say too little or too much, or that the programs refuse. A rate or a burst of 0 is removed, because it means none. */}}
 {{- define "metastore.refuseLimits" -}}
 {{- $no := list -}}
 {{- range $name, $limits := dict "rateLimits" .Values.rateLimits "rateLimitsTrial" .Values.rateLimitsTrial -}}
+{{- if gt (len $limits) 64 }}{{ $no = append $no (printf "%s has %d limits: write at most 64" $name (len $limits)) }}{{ end -}}
+{{- $seen := dict }}{{ $fields := dict -}}
+{{- if $limits }}{{ $fields = ($.Files.Get "files/schema.json" | fromJson).properties.rateLimits.items.properties }}{{ end -}}
 {{- range $at, $limit := $limits -}}
+{{- range list "qps" "bytesPerSecond" "burst" -}}
+{{- if has (include "metastore.number" (list (get $limit .) "bytes")) (list "" "0") }}{{ $_ := unset $limit . }}{{ end -}}
+{{- end -}}
+{{- $rate := ternary "bytesPerSecond" "qps" (empty .qps) -}}
+{{- if and .burst (get $limit $rate) -}}
+{{- $_ := include "metastore.checkValue" (list $ (get $fields $rate) .burst (printf "%s[%d].burst" $name $at)) -}}
+{{- end -}}
+{{- $calls := .method | default .class | default "" | splitList "/" | last -}}
+{{- if and .bytesPerSecond (eq (lower $calls) "watch") -}}
+{{- $no = append $no (printf "%s[%d].bytesPerSecond is set, but the bytes of watches are never limited: set qps instead" $name $at) -}}
+{{- end -}}
+{{- $subject := list $calls $rate (empty .perClient) | toJson -}}
+{{- if and $calls (get $limit $rate) (not (and .method .class)) -}}
+{{- with get $seen $subject }}{{ $no = append $no (printf "%s: limits %d and %d both set %s for %s: remove one of them" $name . (add $at 1) $rate $calls) }}{{ end -}}
+{{- $_ := set $seen $subject (add $at 1) -}}
+{{- end -}}
 {{- range $pair := list (list "method" "class" "its calls") (list "qps" "bytesPerSecond" "its rate") -}}
 {{- $one := not (empty (get $limit (index $pair 0))) -}}
 {{- if eq $one (not (empty (get $limit (index $pair 1)))) -}}
@@ -113,17 +142,18 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Quotas without a limit, and prefixes that overlap. Only the programs notice an overlap that an escape hides. */}}
+{{/* Quotas without a limit, and repeated prefixes. Only the programs notice a repetition that an escape hides. */}}
 {{- define "metastore.refuseQuotas" -}}
 {{- $no := list -}}
 {{- range $name, $quotas := dict "prefixQuotas" .Values.prefixQuotas "prefixQuotasTrial" .Values.prefixQuotasTrial -}}
+{{- if gt (len $quotas) 256 }}{{ $no = append $no (printf "%s has %d quotas: write at most 256" $name (len $quotas)) }}{{ end -}}
 {{- range $at, $quota := $quotas -}}
 {{- if hasSuffix "=" (include "metastore.quota" $quota) -}}
 {{- $no = append $no (printf "%s: quota %d has neither bytes nor keys: set at least one of them" $name (add $at 1)) -}}
 {{- end -}}
 {{- range slice $quotas 0 $at -}}
-{{- if or (hasPrefix .prefix $quota.prefix) (hasPrefix $quota.prefix .prefix) -}}
-{{- $no = append $no (printf "%s: the prefixes %s and %s overlap: remove one of them" $name .prefix $quota.prefix) -}}
+{{- if eq .prefix $quota.prefix -}}
+{{- $no = append $no (printf "%s: the prefix %s has two quotas: write bytes and keys in one of them, and remove the other" $name .prefix) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

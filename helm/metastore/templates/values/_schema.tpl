@@ -37,12 +37,18 @@ reasons and advice. These templates know the keywords that helm/tools/values_yam
 {{- if and $fits (hasKey $schema "maximum") }}{{ $fits = le (float64 $value) $schema.maximum }}{{ end -}}
 {{- end -}}
 {{- if eq $type "object" }}{{ range $schema.required }}{{ if not (get $value .) }}{{ $fits = false }}{{ end }}{{ end }}{{ end -}}
+{{- $remedy := $schema.title -}}
+{{- if and $fits $schema.amount -}}
+{{- with include "metastore.checkAmount" (list $schema $value) }}{{ $fits = false }}{{ $remedy = . }}{{ end -}}
+{{- else if and (eq $type "string") (has "integer" $types) (not (has "string" $types)) -}}
+{{- $remedy = print $remedy ", in digits and without quotes" -}}
+{{- end -}}
 {{- if not $fits -}}
 {{/* Other charts write "" for a number or a list that is not set. */}}
 {{- if or (ne (toJson $value) `""`) (has "string" $types) (hasSuffix "]" $path) -}}
 {{- $shown := get (dict "object" "a map" "array" "a list") $type | default (ternary (toJson $value) $text (has $type (list "string" "null"))) -}}
 {{- if $schema.writeOnly }}{{ $shown = ternary "no list" "no text" (has "array" $types) }}{{ end -}}
-{{- include "metastore.note" (list $root "reasons" (printf "%s is %s: write %s" $path $shown $schema.title)) -}}
+{{- include "metastore.note" (list $root "reasons" (printf "%s is %s: write %s" $path $shown $remedy)) -}}
 {{- end -}}
 remove
 {{- else if and (eq $type "object") (or $schema.properties $schema.additionalProperties) -}}

@@ -61,8 +61,8 @@ test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) 
 	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
 	  tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
 
-test-chart: ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
-	@tests/pod/chart
+test-chart: build ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
+	@. .ci/env; export $(call binaries,optimised/debug); tests/pod/chart
 
 test-run: ## Follow README.md: `make run` with one member and three, a write, Ctrl-C.
 	@echo "step: make run"; tests/first_run.py

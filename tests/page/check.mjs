@@ -151,17 +151,18 @@ try {
 
   await check('a refresh changes only what has changed, and keeps a selection', async () => {
     await tab.evaluate(`(() => {
-      window.touched = [];
-      // Clients and slow calls come and go.
-      const isTraffic = ({ target }) => (target.closest ? target : target.parentElement)?.closest('#traffic');
-      new MutationObserver((all) => all.filter((one) => !isTraffic(one)).forEach(({ type, target }) => window.touched.push(type + ' ' + (target.tagName ?? target.parentElement?.tagName)))).observe(document.body, { childList: true, subtree: true, characterData: true });
+      window.replaced = [];
+      // Clients and slow calls come and go. A chart gets the text of its range with its second value.
+      const isReplacement = ({ target, removedNodes }) => removedNodes.length > 0 && !target.closest('#traffic');
+      const record = (all) => window.replaced.push(...all.filter(isReplacement).map(({ target }) => target.outerHTML.slice(0, 200)));
+      new MutationObserver(record).observe(document.body, { childList: true, subtree: true });
       getSelection().selectAllChildren(document.querySelector('#member + dl dd'));
       window.selected = String(getSelection());
     })()`);
     const time = await text('time');
     await until('two refreshes', async () => (await text('time')) !== time, 8_000);
-    const { replaced, selection } = await tab.evaluate(`({ replaced: window.touched.filter((touch) => touch.startsWith('childList')).length, selection: [window.selected, String(getSelection())] })`);
-    assert.equal(replaced, 0, 'elements were replaced');
+    const { replaced, selection } = await tab.evaluate(`({ replaced: window.replaced, selection: [window.selected, String(getSelection())] })`);
+    assert.deepEqual(replaced, []);
     assert.equal(selection[0], 'alpha');
     assert.equal(selection[1], 'alpha');
     await tab.evaluate('getSelection().removeAllRanges()');
@@ -187,15 +188,6 @@ try {
     await readable(tab);
   });
   await picture(tab, 'dark');
-
-  if (pictures) {
-    const busy = crowd(20);
-    await new Promise((resolve) => setTimeout(resolve, 14_000));
-    await picture(tab, 'limits-dark', '#traffic');
-    await tab.scheme('light');
-    await picture(tab, 'limits-light', '#traffic');
-    await busy;
-  }
 
   await check('a phone shows all of it', async () => {
     for (const width of [360, 320, 700, 1024]) {
@@ -269,6 +261,17 @@ try {
     pod.sidecar = pod.run(sidecar, 'sidecar');
     await until('and that it is back', async () => (await text('#link')) === '', 10_000);
   });
+
+  // Last for this store, because the banner shows refusals for a minute.
+  if (pictures) {
+    await tab.scheme('dark');
+    const busy = crowd(20);
+    await new Promise((resolve) => setTimeout(resolve, 14_000));
+    await picture(tab, 'limits-dark', '#traffic');
+    await tab.scheme('light');
+    await picture(tab, 'limits-light', '#traffic');
+    await busy;
+  }
 
   await checkUsage(browser, core, sidecar, { check, picture, readable, tooWide: TOO_WIDE });
   await checkQuotas(browser, core, sidecar, { check, picture, readable, tooWide: TOO_WIDE });

@@ -1,6 +1,7 @@
 //! A full quota lets existing keys grow a little, and quotas may be nested.
 
 use futures_util::future::join_all;
+use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::requests::{Operation, delete, put, txn};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::cluster::Members;
@@ -44,6 +45,14 @@ async fn far_above_its_limit_a_prefix_takes_small_changes_and_no_new_key() {
     let [_, after] = listed(&client, "/t/").await;
     assert!((ALLOWANCE / 3..=ALLOWANCE / 2).contains(&(after - before)), "{before} to {after}");
     client.set(&lease, [1; VALUE_BYTES + 1]).await;
+
+    // The id of a lease takes space too.
+    for (number, step) in [(3, 50), (4, 3)] {
+        enlarge(&client, &numbered("/t", number), step).await;
+    }
+    let attach =
+        pb::PutRequest { lease: client.granted(60).await, ignore_value: true, ..put(&pod, "") };
+    assert_full(client.put(attach).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,6 +74,36 @@ async fn writers_at_all_members_stay_within_the_allowance() {
         assert_full(client.put(put("/t/new", "")).await);
         client.set(numbered("/t", number), [1; VALUE_BYTES + 1]).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writer_that_takes_back_what_it_has_moved_stays_near_the_bound() {
+    const MOVED: usize = 20_000;
+    let core = Core::start_with(&[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
+    used(&core, "/t/", false).await;
+    let client = core.client();
+    Values::of(VALUE_BYTES).fill(&client, "/t", 0..900, |_| 0).await;
+    client.set("/t/source", [1; MOVED]).await;
+    for number in 0..100 {
+        let moves = txn([put("/t/source", "").op(), put(numbered("/t", number), [1; MOVED]).op()]);
+        let (moved, taken) =
+            tokio::join!(client.txn(moves), client.put(put("/t/source", [1; MOVED])));
+        if moved.is_err() || taken.is_err() {
+            break;
+        }
+    }
+    let [_, bytes] = listed(&client, "/t/").await;
+    assert!(bytes <= LIMIT + ALLOWANCE + 2 * MOVED as u64, "{bytes} bytes");
+}
+
+#[tokio::test]
+async fn below_its_limit_a_key_may_grow_beyond_it_by_a_sixteenth_of_the_allowance() {
+    let core = Core::start_with(&[(QUOTAS, "/t/=1000B")]).await;
+    used(&core, "/t/", false).await;
+    let client = core.client();
+    client.set("/t/a", "").await;
+    assert_full(client.put(put("/t/a", [1; 5200])).await);
+    client.set("/t/a", [1; 5000]).await;
 }
 
 #[tokio::test]

@@ -6,8 +6,8 @@
 /// The allowance is a tenth of the limit, and at least 64 KiB.
 const LIMIT_DIVISOR: i64 = 10;
 const BYTES_MIN: i64 = 64 << 10;
-/// The writes in flight at one member may take a sixteenth of what remains. So large writes cannot
-/// take the space that small ones need, and all members together stay below the ceiling.
+/// The writes in flight at one member may take a sixteenth of what remains. So large writes are
+/// refused long before small ones, and all members together stay below the ceiling.
 const REMAINDER_DIVISOR: i64 = 16;
 /// The writes that were in flight when a prefix filled up are applied within a second.
 const OVERSHOOT_MS: i64 = 1000;
@@ -54,7 +54,7 @@ impl Allowance {
             Self::AboveLimit { since_ms, base_bytes } => {
                 (base_bytes, now_ms - since_ms >= SETTLED_MS)
             }
-            Self::Unmeasured | Self::BelowLimit => (limit, false),
+            Self::Unmeasured | Self::BelowLimit => (limit, true),
         };
         // Half of the allowance remains however far the prefix is above its limit.
         let bytes = limit.saturating_add(allowance).max(base_bytes.saturating_add(allowance / 2));
@@ -75,7 +75,7 @@ impl Ceiling {
 
     fn is_small_part(self, ceiling: i64, used: i64, growth: i64) -> bool {
         let from = used.max(self.limit);
-        used + growth - from <= (ceiling - from) / REMAINDER_DIVISOR
+        used + growth - from <= (ceiling - from).div_euclid(REMAINDER_DIVISOR)
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
         let overshoot = [(0, 0), (5, 1_003_000), (40, 2_000_000), (1500, 2_000_000)];
         assert_eq!(after(&overshoot), [1_050_000, 2_050_000]);
         assert_eq!(after(&[&overshoot[..], &[(2005, 2_040_000)]].concat()), [2_050_000; 2]);
-        assert_eq!(after(&[(0, 5_000_000), (1, LIMIT)]), [1_050_000, 1_100_000]);
+        assert_eq!(after(&[(0, 5_000_000), (1, LIMIT)]), [1_100_000; 2]);
     }
 
     #[test]

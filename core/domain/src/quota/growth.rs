@@ -7,6 +7,7 @@ use super::amount::Amount;
 use super::prefixes::Prefixes;
 use crate::command::{Command, Operation, Put};
 use crate::kv::totals::new_row_bytes;
+use crate::kv::version::varint_len;
 use crate::view::Detail;
 use crate::{Fault, View};
 
@@ -116,16 +117,23 @@ fn of_puts<T>(
     Ok(sums)
 }
 
-/// An overwrite compares only the values. The revisions in a row may take a byte more, which must
-/// not refuse a value of the same length.
+/// An overwrite compares only the values and the lease ids. The revisions in a row may take a byte
+/// more, which must not refuse a value of the same length.
 fn of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
-    if put.ignore_value {
-        return Ok(Amount::ZERO);
-    }
-    let Some(old) = view.live(&put.key)? else { return Ok(of_new_key(put)) };
+    let Some(old) = view.live(&put.key)? else {
+        return Ok(if put.ignore_value { Amount::ZERO } else { of_new_key(put) });
+    };
     let old = old.fields();
     let old_len = old.apart.map_or(old.value.len(), |apart| apart.len);
-    Ok(Amount { keys: 0, bytes: put.value.len() as i64 - old_len as i64 })
+    let of_value = if put.ignore_value { 0 } else { put.value.len() as i64 - old_len as i64 };
+    let of_lease =
+        if put.ignore_lease { 0 } else { lease_bytes(put.lease) - lease_bytes(old.lease) };
+    Ok(Amount { keys: 0, bytes: of_value + of_lease })
+}
+
+/// The field's tag and its number.
+fn lease_bytes(lease: i64) -> i64 {
+    if lease == 0 { 0 } else { 1 + varint_len(lease.cast_unsigned()) as i64 }
 }
 
 /// The keys that the branch deletes for certain, so not those of nested transactions.

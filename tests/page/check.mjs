@@ -122,7 +122,7 @@ try {
   });
 
   await check('requests are counted', async () => {
-    const isThere = async () => /read calls[0-9,.]+\/s.in the last minute; p50 .*p99 .*failed/s.test(await text('section[aria-labelledby=requests]'));
+    const isThere = async () => /read calls[0-9,.]+\/s.successful, in the last minute; p50 .*p99 .*failed/s.test(await text('section[aria-labelledby=requests]'));
     await until('the gets above are there', isThere, 15_000);
   });
 

@@ -107,7 +107,8 @@ pub enum Command {
 pub struct Usage {
     /// Show only what is below this prefix; \xNN is a byte, and \\ a backslash
     pub prefix: Option<OsString>,
-    /// The number of prefixes on each level, and of keys, to show [default: 20 and 5]
+    /// The number of prefixes on each level, and of the largest keys, to show [default: 20
+    /// prefixes and 5 keys]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(LIMIT_MAX)))]
     pub limit: Option<u32>,

@@ -28,7 +28,7 @@ pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check 
 /// A warning while less than `METASTORE_DISK_WARN_FREE` is free and core has not raised NOSPACE.
 pub fn warning(state: &DiskState) -> Option<String> {
     let free = state.free_in_words().filter(|_| state.level == Level::Warn)?;
-    Some(format!("the disk fills up: {free}"))
+    Some(format!("disk space is low: {free}"))
 }
 
 fn reading(state: &DiskState, settings: &DiskSettings) -> Option<Reading> {
@@ -61,7 +61,7 @@ mod tests {
                 Some(150),
                 None,
                 None,
-                Some("the disk fills up: 150 B of 1000 B are free"),
+                Some("disk space is low: 150 B of 1000 B are free"),
             ),
             (Level::Low, Some(50), None, Some("DISK LOW: 50 B of 1000 B are free"), None),
             (Level::Low, Some(500), Some(9), Some("DISK LOW: 9 of 1,000 inodes are free"), None),

@@ -9,6 +9,8 @@ use super::quotas;
 use super::response::{lag, memory};
 use super::trend::LAG_MAX;
 
+/// The beginning of a member's `waits_for` if it is unreachable.
+pub const NO_CONNECTION: &str = "a connection";
 /// Every write waits for a sync of the log. etcd alerts above the same duration.
 const SYNC_SLOW: Duration = Duration::from_millis(500);
 /// A warning if core's last test read is older than 10 s. Core makes one each second.
@@ -134,12 +136,12 @@ fn of_members(members: &[ClusterMember]) -> Vec<String> {
 /// A member has no contact age with itself, and waits for no connection to itself.
 fn is_silent(member: &ClusterMember) -> bool {
     let age = member.contact_age_ms.map(Duration::from_millis);
-    age.map_or(member.waits_for.starts_with("a connection"), |age| age > SILENCE_LONG)
+    age.map_or(member.waits_for.starts_with(NO_CONNECTION), |age| age > SILENCE_LONG)
 }
 
 /// Whether a member is silent or has no connection. Unlike the warning, this holds at once.
 pub fn is_unreachable(member: &ClusterMember) -> bool {
-    is_silent(member) || member.waits_for.starts_with("a connection")
+    is_silent(member) || member.waits_for.starts_with(NO_CONNECTION)
 }
 
 /// A member that has never started has only an id.

@@ -388,7 +388,7 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
             "helm upgrade RELEASE CHART --reset-then-reuse-values --set core.quotaBackendBytes={mebibytes}Mi"
         ),
         Some(mebibytes) => format!(
-            "METASTORE_QUOTA_BACKEND_BYTES={mebibytes}MiB   # in METASTORE_ENV_FILE, or restart core"
+            "METASTORE_QUOTA_BACKEND_BYTES={mebibytes}MiB   # in METASTORE_ENV_FILE, or restart"
         ),
         None => "# a larger quota needs a larger volume".to_owned(),
     };

@@ -132,7 +132,10 @@ impl Events {
             None => "this member lost its leader".to_owned(),
             Some(_) => {
                 let name = member.map_or_else(|| words::id(leader_id), name);
-                format!("{name} is the leader in term {term}")
+                // The first leader may have been elected long before the sidecar started.
+                let is_first = self.list.iter().all(|event| event.kind != EventKind::Election);
+                let verb = if is_first { "is" } else { "became" };
+                format!("{name} {verb} the leader in term {term}")
             }
         };
         self.add(at, EventKind::Election, leader.is_none(), subject);

@@ -18,7 +18,7 @@ const NOT_FOLLOWING: &str = "Reads return old data. The warnings here or at the 
 const STANDBY_FULL: &str = "The standby has paused following, and serves old data. Give it more \
     space before the source compacts; the alarm below has the commands.";
 const QUOTA_FULL: &str = "Delete keys with that prefix, or raise its limit: \
-    docs/operations/quotas.md. Other prefixes are not affected.";
+    docs/operations/quotas.md. Keys outside that prefix are not affected.";
 const THROTTLING: &str = "The table of the busiest clients shows which. Slow them down, or raise the \
     limits: docs/operations/limits.md.";
 const NO_QUORUM: &str = "Writes and linearizable reads fail. Start the missing members, or repair \
@@ -164,7 +164,7 @@ fn degraded(report: &Report) -> Option<Headline> {
 fn refusing(report: &Report) -> Option<Headline> {
     let is_throttling = report.clients.iter().any(|client| client.calls_refused > 0);
     let (word, sentence, advice) = if let Some(names) = prefix_names(&report.quotas, is_full) {
-        ("Quota exceeded", format!("core refuses new keys under {names}"), QUOTA_FULL)
+        ("Quota exceeded", format!("a quota refuses writes under {names}"), QUOTA_FULL)
     } else if is_throttling {
         ("Calls are refused", "some clients get \"too many requests\"".to_owned(), THROTTLING)
     } else {
@@ -180,8 +180,8 @@ fn healthy(report: &Report) -> Headline {
             "core serves reads as a standby, and forwards writes"
         }
         _ if report.standby.is_some() => "core serves reads as a standby",
-        "leader" => "core serves clients and leads",
-        "follower" => "core serves clients and follows a leader",
+        "leader" => "core serves clients as the leader",
+        "follower" => "core serves clients as a follower",
         _ => "core serves clients",
     };
     let warnings = match report.warnings.len() {

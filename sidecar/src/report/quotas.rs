@@ -34,7 +34,7 @@ pub fn table(report: &Report) -> Option<Table> {
                   trial only counts: nothing was refused.",
         heads: &["prefix", "used", "live", "keys", "refused"],
         lines: quotas.into_iter().map(line).collect(),
-        note: String::new(),
+        note: "Refused writes are those of this member since core started.".to_owned(),
     })
 }
 

@@ -63,6 +63,13 @@ pub fn reading(reading: Option<&Reading>) -> String {
     match unit.as_str() {
         "seconds" => format!("{}, at most {}", seconds(*value), seconds(*threshold)),
         "bytes" => format!("{}, at least {}", bytes(whole(*value)), bytes(whole(*threshold))),
+        "answers" => {
+            format!(
+                "changes after {} results in a row, now {}",
+                count(whole(*threshold)),
+                count(whole(*value))
+            )
+        }
         "inodes" => format!("{}, at least {}", count(whole(*value)), count(whole(*threshold))),
         unit => format!("{} of {} {unit}", count(whole(*value)), count(whole(*threshold))),
     }
@@ -348,7 +355,11 @@ fn rate(label: &'static str, rate: RequestRate) -> Row {
         return row(label, per_second(0), "in the last minute");
     }
     let [p50, p99] = [rate.half_within_ms, rate.most_within_ms].map(latency);
-    row(label, per_second(rate.per_minute), format!("in the last minute; p50 {p50}, p99 {p99}"))
+    row(
+        label,
+        per_second(rate.per_minute),
+        format!("successful, in the last minute; p50 {p50}, p99 {p99}"),
+    )
 }
 
 /// Every rate is shown per second.

@@ -57,8 +57,8 @@ fn headlines() {
     let role =
         |role| Sample::with(move |response| response.consensus.as_mut().unwrap().set_role(role));
     for (sample, expected) in [
-        (Sample::healthy(), ("Healthy", "core serves clients and leads")),
-        (role(Role::Follower), ("Healthy", "core serves clients and follows a leader")),
+        (Sample::healthy(), ("Healthy", "core serves clients as the leader")),
+        (role(Role::Follower), ("Healthy", "core serves clients as a follower")),
         (phase(Phase::Opening), ("Starting", "opening the store")),
         (phase(Phase::Draining), ("Not ready", "draining")),
         (alarm(AlarmKind::Nospace), ("Not healthy", "ALARM NOSPACE")),
@@ -134,8 +134,13 @@ fn the_rows_of_a_healthy_leader() {
         ("storage", "disk, free", "60.0 GiB", "60 % of 100 GiB"),
         ("storage", "database", "1.21 GiB", "quota 8.00 GiB"),
         ("storage", "last log sync", "1.2 ms", ""),
-        ("requests", "read calls", "5,000/s", "in the last minute; p50 1 ms, p99 8 ms"),
-        ("requests", "write calls", "0.20/s", "in the last minute; p50 4 ms, p99 over 8 s"),
+        ("requests", "read calls", "5,000/s", "successful, in the last minute; p50 1 ms, p99 8 ms"),
+        (
+            "requests",
+            "write calls",
+            "0.20/s",
+            "successful, in the last minute; p50 4 ms, p99 over 8 s",
+        ),
         ("requests", "failed calls", "1,200 Unavailable", "in the last 5 min"),
         ("work", "watchers", "1,200", "none lagging"),
         ("processes", "core", "0.1.0, serving", "up 3 h 4 min, process 12"),
@@ -219,7 +224,7 @@ fn no_number_is_too_large_or_too_small() {
 #[test]
 fn an_alarm_has_its_cause_and_the_commands_that_end_it() {
     let compact = "etcdctl compact 5000   # a delete changes this number";
-    let raise = "METASTORE_QUOTA_BACKEND_BYTES=16384MiB   # in METASTORE_ENV_FILE, or restart core";
+    let raise = "METASTORE_QUOTA_BACKEND_BYTES=16384MiB   # in METASTORE_ENV_FILE, or restart";
     let disarm = "etcdctl alarm disarm";
     let either = "# either delete keys that you do not need (etcdctl del), and compact:";
     let (or, then) = ("# or raise the quota:", "# then, in both cases:");
@@ -331,7 +336,7 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
     let lines = traffic::members(&sample.report()).unwrap().lines;
     let phrases: Vec<_> =
         lines.iter().map(|line| (line.name.as_str(), line.phrase.as_str())).collect();
-    let lost = "voter, 0.1.0, lag 1,234 entries, last seen 12 s ago, needs a connection: \
+    let lost = "follower, 0.1.0, lag 1,234 entries, last seen 12 s ago, unreachable: \
                 Connection refused";
     assert_eq!(
         phrases,

@@ -9,6 +9,7 @@ use super::model::{
     Client, ClusterMember, Event, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
 };
 use super::rows::Level;
+use crate::health::warnings::NO_CONNECTION;
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;
@@ -162,7 +163,8 @@ pub fn tables(report: &Report) -> Vec<Table> {
                       only counts: nothing was delayed or refused.",
             heads: &["limit", "used", "admitted", "delayed", "refused"],
             lines: report.limits.iter().map(limit_in_words).collect(),
-            note: String::new(),
+            note: "Use is measured over 10 s. Calls are counted since the limit took effect."
+                .to_owned(),
         },
         Table {
             id: "clients",
@@ -170,7 +172,10 @@ pub fn tables(report: &Report) -> Vec<Table> {
             caption: "The clients with the most calls, data, or calls in flight.",
             heads: &["client", "calls/s", "data/s", "in flight", "queued", "refused"],
             lines: report.clients.iter().map(client_in_words).collect(),
-            note: "Rates are measured over 10 s, and refused calls over one minute.".to_owned(),
+            note:
+                "Rates are measured over 10 s. Calls in flight include open streams. Refused calls \
+                   are those that got \"too many requests\" in the last minute."
+                    .to_owned(),
         },
         Table {
             id: "slow",
@@ -192,12 +197,15 @@ fn member_in_words(member: &ClusterMember) -> Line {
     let contact = member.contact_age_ms;
     let is_silent = contact.is_some_and(|age| age > SILENT_MS) || member.role == "not started";
     let status = match &member.waits_for {
-        Some(missing) => Some(format!("needs {missing}")),
+        Some(missing) => Some(match missing.strip_prefix(NO_CONNECTION) {
+            Some(why) => format!("unreachable{why}"),
+            None => format!("needs {missing}"),
+        }),
         None if member.role == "not started" => None,
         None => Some(if is_silent { "unreachable" } else { "ok" }.to_owned()),
     };
     let facts = [
-        ("", Some(member.role.clone())),
+        ("", Some(if member.role == "voter" { "follower" } else { &member.role }.to_owned())),
         ("", member.version.clone()),
         ("lag ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
         ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),

@@ -114,7 +114,7 @@ mod tests {
         sample.warnings = vec!["of the configuration".to_owned()];
         sample.disk.level = Level::Warn;
         let now = sample.start + sample.age;
-        let fills = "the disk fills up: 60.0 GiB of 100 GiB are free";
+        let fills = "disk space is low: 60.0 GiB of 100 GiB are free";
         let state = sample.state();
         assert_eq!(state.warnings(now), ["of the configuration", "of core", fills]);
         let later = now + Duration::from_secs(3);

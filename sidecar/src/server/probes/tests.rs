@@ -351,7 +351,7 @@ async fn a_disk_fails_no_probe_of_kubernetes() {
         assert_eq!(get(on_a_disk(Level::Low), path).await.0, 200, "{path}");
     }
     let (_, body) = json(on_a_disk(Level::Warn), "/health").await;
-    let fills = serde_json::json!(["the disk fills up: 150 B of 1000 B are free"]);
+    let fills = serde_json::json!(["disk space is low: 150 B of 1000 B are free"]);
     assert_eq!(body["warnings"], fills);
 }
 

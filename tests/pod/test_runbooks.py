@@ -16,7 +16,7 @@ def blocks(page: str, word: str) -> list[str]:
 
 
 BLOCKS = [*blocks("operations/restore.md", "kubectl"), *blocks("operations/recovery.md", "kubectl")]
-BLOCKS += blocks("deploy/sites.md", "delete pvc")
+BLOCKS += blocks("deploy/sites.md", "delete pvc") + blocks("operations/undo.md", "kubectl")
 
 
 def calls(block: str, helm: str, directory: Path, failing: int = 0) -> list[str]:

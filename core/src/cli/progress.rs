@@ -54,7 +54,9 @@ impl Display {
         let line = match (stage, total) {
             (Stage::Waiting(why), _) => harmless(why),
             (Stage::Listing, _) => "the backups and the log".to_owned(),
-            (Stage::Confirming, _) => "that no written key is deleted again".to_owned(),
+            (Stage::Confirming(wait), _) => {
+                format!("waiting {} s to see whether keys are deleted again", wait.as_secs())
+            }
             (_, 0) => HumanBytes(done).to_string(),
             _ => format!("{} of {}", HumanBytes(done), HumanBytes(total)),
         };

@@ -1,5 +1,7 @@
 //! How far a restore has come.
 
+use std::time::Duration;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
     /// Reads the listing, and finds the moment.
@@ -17,8 +19,8 @@ pub enum Stage {
     Scanning,
     Comparing,
     Writing,
-    /// Whether the keys that an undo has written stay.
-    Confirming,
+    /// An undo waits this long before it checks that its keys have stayed.
+    Confirming(Duration),
 }
 
 impl Stage {
@@ -36,7 +38,7 @@ impl Stage {
             Self::Scanning => "scanning",
             Self::Comparing => "comparing",
             Self::Writing => "writing",
-            Self::Confirming => "confirming",
+            Self::Confirming(_) => "confirming",
         }
     }
 }

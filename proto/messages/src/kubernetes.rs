@@ -6,8 +6,6 @@ use serde::de::IgnoredAny;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
-/// Custom resources begin with the first field, and their definitions with the second.
-const JSON_PREFIXES: [&[u8]; 2] = [br#"{"apiVersion":"#, br#"{"kind":"#];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Object {
@@ -24,7 +22,7 @@ impl Object {
             return Some(Self::Encrypted);
         } else if let Some(envelope) = value.strip_prefix(PROTOBUF_MAGIC) {
             Envelope::decode(envelope).ok()?.raw?.metadata?.deletion_timestamp.is_some()
-        } else if JSON_PREFIXES.iter().any(|prefix| value.starts_with(prefix)) {
+        } else if value.starts_with(b"{") {
             serde_json::from_slice::<JsonObject>(value).ok()?.metadata.deletion_timestamp.is_some()
         } else {
             return None;
@@ -85,6 +83,7 @@ mod tests {
             (json(r#""metadata":{"deletionTimestamp":"x"}"#), Some(Object::Terminating)),
             (json(r#""metadata":{"deletionTimestamp":null}"#), Some(Object::Active)),
             (json(template), Some(Object::Active)),
+            (br#"{"allow":1,"apiVersion":"v1","metadata":{}}"#.to_vec(), Some(Object::Active)),
             (br#"{"kind":"cat","metadata":{}}"#.to_vec(), None),
             (Vec::new(), None),
         ] {

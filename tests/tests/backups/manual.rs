@@ -1,5 +1,5 @@
-//! The commands for hosts of `docs/operations/backup.md` and `docs/operations/restore.md`, as the
-//! pages have them. Only `/srv` is replaced.
+//! The commands for hosts of the pages on backups, restores and undo, as the pages have them. Only
+//! `/srv` is replaced.
 
 use std::path::Path;
 
@@ -12,6 +12,7 @@ use crate::harness::{Bucket, restore, run, temporary, text};
 const PAGES: &str = concat!(
     include_str!("../../../docs/operations/backup.md"),
     include_str!("../../../docs/operations/restore.md"),
+    include_str!("../../../docs/operations/undo.md"),
 );
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //! (`make test-upgrade`).
 
 use std::path::PathBuf;
+use std::process::Command;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::requests::{key, put};
@@ -333,4 +334,26 @@ async fn stop_without_errors(members: &mut Members) {
         let errors: Vec<_> = output.lines().filter(|line| line.contains(" ERROR ")).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }
+}
+
+/// On a host, the programs are replaced before core is restarted.
+#[tokio::test]
+#[ignore = "needs the program of a release: make test-upgrade"]
+async fn the_new_undo_deletes_no_key_that_only_a_released_core_takes_for_its_segment() {
+    let directory = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let mut core = Core::launch_program(&released_binary(), &directory.path().join("data"), &[]);
+    core.ready().await;
+    let client = core.client();
+    for key in ["/registry/namespaces/registry", "/registry/namespaces/shop"] {
+        client.set(key, "v").await;
+    }
+    let snapshot = directory.path().join("snapshot.db");
+    std::fs::write(&snapshot, client.snapshot().await.unwrap().concat()).unwrap();
+    let mut undo = Command::new(core_binary());
+    undo.env_clear().args(["undo", "/registry/", "--segment=registry", "--delete", "--apply"]);
+    let ran =
+        undo.arg("--from").arg(&snapshot).arg("--data-dir").arg(core.data()).output().unwrap();
+    // The oldest releases do not support an undo.
+    assert!(matches!(ran.status.code(), Some(0 | 69)), "{ran:?}");
+    assert_eq!(client.value("/registry/namespaces/shop").await, "v");
 }

@@ -8,7 +8,7 @@ use metastore_tests::client::Client;
 use metastore_tests::client::requests::{delete, put};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, core_binary, sidecar_binary};
+use metastore_tests::member::{Core, core_binary};
 use serde_json::{Value, json};
 
 use crate::harness::{Backups, LIMIT, run};
@@ -138,10 +138,7 @@ async fn the_stored_log_lists_deletes_with_their_times_after_compactions_and_lat
         expected.push([revision, revision, 300]);
         client.compact_to(revision).await;
         if after_backup.is_empty() {
-            let mut backup = Command::new(sidecar_binary());
-            backup.env_clear().envs(backups.settings()).arg("backup").arg("--data-dir");
-            backup.arg(core.data());
-            run(backup).await.text();
+            backups.make(&core).await;
             after_backup = shown_time(now_ms());
             let has_paused = async || (now_ms() > ended + 2000).then_some(());
             eventually("the first burst ends", LIMIT, has_paused).await;
@@ -170,4 +167,34 @@ async fn the_stored_log_lists_deletes_with_their_times_after_compactions_and_lat
     core.restart().await;
     apply(&listing["bursts"][0]).await;
     assert_eq!(values(&core.client(), "/a/first").await.len(), 300);
+}
+
+#[tokio::test]
+async fn a_damaged_segment_gives_the_command_for_the_log_before_it() {
+    let core = Core::start().await;
+    let backups = Backups::start(&core).await;
+    let client = core.client();
+    client.set("/a/early", "v").await;
+    delete_prefix(&client, "/a/").await;
+    let early = client.revision().await;
+    backups.wait_for(early).await;
+    let before = backups.segments();
+    backups.wait_for(client.set("/a/lost", "v").await).await;
+    let damaged: Vec<_> = backups.segments().difference(&before).cloned().collect();
+    client.set("/a/late", "v").await;
+    backups.make(&core).await;
+    client.delete(delete("/a/late")).await.unwrap();
+    let late = client.revision().await;
+    backups.wait_for(late).await;
+    for segment in damaged {
+        std::fs::write(segment, "damaged").unwrap();
+    }
+
+    let listing = undo(&core, &format!("/a/ --list --json --from {}", backups.url)).await.json();
+    assert_eq!(bursts(&listing), [[late, late, 1]]);
+    let warnings = listing["warnings"].to_string();
+    let line = warnings.split('`').nth(1).unwrap_or_else(|| panic!("{warnings}"));
+    let mut command = Command::new(core_binary());
+    command.env_clear().args(line.split(' ').skip(1));
+    assert_eq!(bursts(&run(command).await.json()), [[early, early, 1]]);
 }

@@ -1,7 +1,7 @@
 //! Runs the commands, and computes what they must report from etcd's API alone.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -102,6 +102,24 @@ impl Backups {
 
     pub(crate) fn settings(&self) -> [(&str, &str); 2] {
         backup_settings(&self.url)
+    }
+
+    /// Makes another backup now.
+    pub(crate) async fn make(&self, core: &Core) {
+        let mut command = Command::new(sidecar_binary());
+        command.env_clear().envs(self.settings()).arg("backup").arg("--data-dir").arg(core.data());
+        run(command).await.text();
+    }
+
+    /// The files of the stored log.
+    pub(crate) fn segments(&self) -> BTreeSet<PathBuf> {
+        let entries =
+            |directory: PathBuf| directory.read_dir().unwrap().map(|it| it.unwrap().path());
+        entries(self.bucket.path().to_owned())
+            .flat_map(|cluster| entries(cluster.join("log")))
+            .flat_map(entries)
+            .flat_map(entries)
+            .collect()
     }
 
     pub(crate) async fn wait_for(&self, revision: i64) {

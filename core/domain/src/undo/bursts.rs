@@ -20,6 +20,9 @@ const PAUSE_WHILE_TERMINATING: Pause = Pause { ms: 60_000, revisions: 20_000 };
 /// The memory for terminating objects. One that is forgotten is listed again when it is deleted.
 const TERMINATING_BYTES_MAX: usize = 16 << 20;
 
+/// The resources whose objects take others with them.
+const CONTAINERS: [&[u8]; 2] = [b"namespaces", b"customresourcedefinitions"];
+
 /// Revisions count only where the times are not exact.
 struct Pause {
     ms: u64,
@@ -75,6 +78,7 @@ pub struct Bursts {
     /// The revision at which each terminating object was marked.
     terminating: BTreeMap<Bytes, i64>,
     terminating_bytes: usize,
+    was_container_last: bool,
 }
 
 impl Bursts {
@@ -89,6 +93,7 @@ impl Bursts {
             leased: 0,
             terminating: BTreeMap::new(),
             terminating_bytes: 0,
+            was_container_last: false,
         }
     }
 
@@ -117,9 +122,13 @@ impl Bursts {
         if kind == DeletionKind::Finalized && marked_at.is_some() {
             return;
         }
-        if !is_continued {
+        // Pods are deleted all the time, and would hide the start of an accident in their burst.
+        let resource = key.rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default();
+        let is_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource);
+        if !is_continued || (is_container && !self.was_container_last) {
             self.begin(moment);
         }
+        self.was_container_last = is_container;
         if kind == DeletionKind::Marked {
             self.remember(key, revision);
         }
@@ -216,6 +225,17 @@ mod tests {
         ];
         let expected = [(10, 21, 3), (30, 30, 1), (50, 50, 1), (60, 61, 1), (62, 62, 1)];
         assert_eq!(grouped(9, 0, &rows), expected);
+    }
+
+    #[test]
+    fn a_namespace_begins_a_burst_amid_other_deletes() {
+        let rows = [
+            ("/r/pods/a/1", 1, Marked, None),
+            ("/r/namespaces/b", 2, Marked, None),
+            ("/r/namespaces/c", 3, Marked, None),
+            ("/r/pods/b/1", 4, Marked, None),
+        ];
+        assert_eq!(grouped(9, 0, &rows), [(1, 1, 1), (2, 4, 3)]);
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl Undo {
         let [prefix, segment] = [self.prefix.as_bytes(), segment.as_bytes()].map(unescaped_key);
         if prefix.is_empty() {
             return Err(Fault::setting(
-                "the prefix is empty; to go back with all keys, use `restore`",
+                "the prefix is empty; name one, such as /, or use `restore` to go back with all keys",
             ));
         }
         if segment.contains(&b'/') {
@@ -99,6 +99,9 @@ impl Undo {
         }
         if self.since.is_some() && !self.list {
             return Err(Fault::setting("--since requires --list; to undo, use --to-time"));
+        }
+        if self.since.zip(self.to_time).is_some_and(|(since, to_time)| since > to_time) {
+            return Err(Fault::setting("--since is later than --to-time"));
         }
         Ok(Scope { prefix: prefix.into(), segment: segment.into() })
     }

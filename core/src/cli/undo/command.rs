@@ -117,10 +117,11 @@ impl Undo {
         if puts.is_empty() {
             return Ok(());
         }
-        progress(Stage::Confirming.into());
+        let wait = Duration::from_secs(self.wait);
+        progress(Stage::Confirming(wait).into());
         // One check at the end suffices, because a key that was deleted and created again has
         // another create revision.
-        sleep(Duration::from_secs(self.wait));
+        sleep(wait);
         puts.check(core, report).map_err(|fault| Fault {
             detail: format!(
                 "all keys were written, but the check that they stay has failed: {}; run the command \

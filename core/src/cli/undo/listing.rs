@@ -8,6 +8,9 @@ use metastore_messages::words::{count, counted, milliseconds};
 use metastore_settings::harmless;
 use serde::Serialize;
 
+const ABOUT_COMMANDS: &str = "Each command is a dry run, and also covers the keys that were deleted \
+    later.\nTo separate unrelated deletes, use a longer prefix or --segment.";
+
 /// What the times of the deletions mean.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Clock {
@@ -30,6 +33,8 @@ pub(super) struct Listing {
     omitted: u64,
     /// The deleted keys that were skipped because they had a lease.
     leased: u64,
+    /// About parts of the source that were not read. The text has them on standard error.
+    warnings: Vec<String>,
     /// The same command for this cluster's backups, if the history was read.
     #[serde(skip)]
     pub backups_command: Option<String>,
@@ -80,6 +85,7 @@ impl Listing {
             omitted: bursts.count - newest.len() as u64,
             bursts: newest,
             leased: bursts.leased,
+            warnings: covered.warnings.clone(),
             backups_command: None,
         }
     }
@@ -92,11 +98,12 @@ impl Listing {
             paragraphs.push(format!("({bursts} not listed; see --limit)"));
         }
         paragraphs.extend(self.bursts.iter().map(Listed::text));
-        let mut notes = vec![match (self.bursts.len(), self.omitted) {
-            (0, 0) => "There are none in this part of the history.".to_owned(),
-            _ => "Each command is a dry run, and also covers the keys that were deleted later."
-                .into(),
-        }];
+        let mut notes = Vec::new();
+        if !self.bursts.is_empty() {
+            notes.push(ABOUT_COMMANDS.to_owned());
+        } else if self.omitted == 0 {
+            notes.push("There are none in this part of the history.".to_owned());
+        }
         if self.leased > 0 {
             let keys = counted(self.leased, "deleted key", "deleted keys");
             notes.push(format!("Skipped without --include-leased: {keys} with a lease."));
@@ -104,7 +111,7 @@ impl Listing {
         if let Some(command) = &self.backups_command {
             notes.push(format!("For earlier deletes and exact times, run: {}", harmless(command)));
         }
-        paragraphs.push(notes.join("\n"));
+        paragraphs.extend((!notes.is_empty()).then(|| notes.join("\n")));
         paragraphs.join("\n\n")
     }
 }

@@ -143,7 +143,7 @@ impl Report {
         let then = self.was_terminating.summary().map(|keys| {
             format!(
                 "Kubernetes was already deleting {keys} at revision {}, and will go on after an \
-                 undo; find an earlier revision with --list",
+                 undo; to prevent that, find an earlier revision with --list",
                 self.to_revision
             )
         });
@@ -156,8 +156,7 @@ impl Report {
     /// Why the command fails although all writes were made.
     pub(super) fn failure(&self) -> Option<String> {
         let remedy = if self.is_kubernetes {
-            "stop every kube-controller-manager, and run the command again with --overwrite: \
-             docs/operations/undo-kubernetes.md"
+            "stop every kube-controller-manager, and follow docs/operations/undo-kubernetes.md"
         } else {
             "stop the client that deletes them, and run the command again"
         };

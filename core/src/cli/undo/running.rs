@@ -53,7 +53,10 @@ impl Running<'_> {
             modified: mod_revision,
             has_lease,
         };
-        let page = Page::new(read.keys.into_iter().map(key).collect(), read.next);
+        // An earlier release also matches the segment in the prefix. Compared with a copy, the
+        // additional keys would count as created, and --delete would remove them.
+        let keys = read.keys.into_iter().filter(|it| self.scope.contains(&it.key));
+        let page = Page::new(keys.map(key).collect(), read.next);
         Ok(((!read.is_unreadable).then_some(page), state))
     }
 

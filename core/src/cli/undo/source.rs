@@ -19,7 +19,7 @@ impl Undo {
     /// The source in `--from`, or else `own_backups`, and the directory for its copy.
     pub(super) fn source(&self, own_backups: Option<String>) -> Result<(Source, Temporary), Fault> {
         let directory = self.copy_directory()?;
-        let missing = "only backups record times; name them with --from, or use --to-revision";
+        let missing = "only backups record times; name them with --from, or omit the time";
         let arguments = SourceArguments {
             source: self.from.clone().or(own_backups).ok_or_else(|| Fault::setting(missing))?,
             to_time: self.to_time,

@@ -20,13 +20,17 @@ use crate::restore::progress::{Progress, Stage};
 use crate::store::Store;
 use crate::store::columns::FORMAT;
 use crate::store::directory::sync;
+use crate::store::engine::budget::Budget;
 use crate::store::engine::rocks::RocksEngine;
 use crate::store::snapshot::Summary;
 
-const CACHE_BYTES: usize = 64 << 20;
+const CACHE_BYTES: u64 = 64 << 20;
+/// An observer reads a long log beside a running core. With caches and memtables of this size, a
+/// short log already takes all the memory that a long one does.
+const OBSERVED_BYTES: u64 = 12 << 20;
 /// The cache also holds the Bloom filters of all keys. Otherwise each entry of the log would read
 /// a whole filter from the disk.
-const CACHE_BYTES_PER_KEY: usize = 2;
+const CACHE_BYTES_PER_KEY: u64 = 2;
 
 /// The moment that a store was brought to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -198,12 +202,16 @@ impl Target for NewStore<'_, '_> {
         if let Some(observer) = &mut self.observer {
             observer.begin(&manifest.name);
         }
-        self.attempt(|Self { state, log, .. }| {
+        self.attempt(|Self { state, log, observer, .. }| {
             sync(state)?;
             // The manifest is not compared yet. No key takes less than a byte of its files.
-            let keys = manifest.keys.unsigned_abs().min(manifest.bytes()) as usize;
-            let cache_bytes = CACHE_BYTES + CACHE_BYTES_PER_KEY * keys;
-            let store = Store::new(Arc::new(RocksEngine::open(state, false, cache_bytes)?));
+            let keys = manifest.keys.unsigned_abs().min(manifest.bytes());
+            let filters = CACHE_BYTES_PER_KEY * keys;
+            let budget = match observer {
+                Some(_) => Budget::fixed(OBSERVED_BYTES + filters).with_memtables(OBSERVED_BYTES),
+                None => Budget::fixed(CACHE_BYTES + filters),
+            };
+            let store = Store::new(Arc::new(RocksEngine::open_within(state, false, budget)?));
             compare(&store, manifest)?;
             *log = Some(Log::open(store, state)?);
             Ok(())

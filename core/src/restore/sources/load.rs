@@ -164,7 +164,7 @@ fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<
         }
         _ if until != Until::Newest => Err(Fault::setting(format!(
             "{location} contains only one state, and only backups can go back to {until}; omit \
-                 the time or the revision"
+                 the time or the revision, or find a revision for `undo` with `undo --list`"
         ))),
         Kind::File(path) => snapshot::load(&path, reading, scratch),
         Kind::Object => {

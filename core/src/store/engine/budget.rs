@@ -106,6 +106,11 @@ impl Budget {
         Self { cache_bytes_min: cache_bytes, cache_bytes_max: cache_bytes, ..self }
     }
 
+    /// The same with at most `most` bytes of memtables, even if that is less than the usual least.
+    pub fn with_memtables(self, most: u64) -> Self {
+        Self { memtable_bytes_max: self.memtable_bytes_max.min(most), ..self }
+    }
+
     /// Space for the live rows, and for the indexes and the most used blocks of all other files.
     pub(super) fn cache_bytes(&self, data: DataBytes) -> u64 {
         let others = data.all.saturating_sub(data.latest);
@@ -115,7 +120,7 @@ impl Budget {
     /// Flushed rows are merged with those of `latest`. The larger that is, the more a large flush
     /// saves.
     pub(super) fn memtable_bytes(&self, data: DataBytes) -> u64 {
-        (data.latest / 8).clamp(MEMTABLE_BYTES_MIN, self.memtable_bytes_max)
+        (data.latest / 8).max(MEMTABLE_BYTES_MIN).min(self.memtable_bytes_max)
     }
 }
 

@@ -1,8 +1,6 @@
 //! The reads of `undo`: keys at a revision, the deletions in the history, and whether a key
 //! that it has written is still there.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use metastore_domain::undo::{Deletion, DeletionKind, KEY_BYTES, PAGE_BYTES, Page, Scope};
 use metastore_domain::view::Detail;
@@ -10,6 +8,8 @@ use metastore_domain::{At, Fault, Order, Revision, RowRef, Timeline, Version, Vi
 use metastore_messages::kubernetes::Object;
 
 use super::rows::Rows;
+use crate::store::codec::{self, EventRow, encode_position};
+use crate::store::columns::Column;
 
 /// Deletions in the order of their revisions.
 #[derive(Debug, Default)]
@@ -18,14 +18,6 @@ pub struct Deletions {
     /// Where the next page begins; `None` in the last one.
     pub next: Option<Revision>,
     pub read_bytes: usize,
-}
-
-/// A change that has ended a version.
-struct Change {
-    key: Bytes,
-    at: Revision,
-    is_delete: bool,
-    ended: Version,
 }
 
 /// The keys of the scope at `at`, from the key `from` on.
@@ -39,42 +31,48 @@ pub fn keys(rows: &Rows<'_>, scope: &Scope, from: Bytes, at: At) -> Result<Page,
 /// The deletions in the scope, from the position `from` on. Its rows must not be reclaimed.
 pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Deletions, Fault> {
     let mut page = Deletions::default();
-    let mut changes = Vec::new();
-    rows.events(from, &mut |event| {
+    let start = encode_position(from);
+    // A large delete writes its events before it is visible.
+    let end = encode_position(Revision::start_of(rows.state()?.revision + 1));
+    if start >= end {
+        return Ok(page);
+    }
+    let mut cursor = rows.reads().scan(Column::Events, &start, Some(&end))?;
+    while let Some((position, row)) = cursor.row() {
+        let event = codec::decode_event(position, row);
+        let event = event.ok_or_else(|| codec::damaged_row(Column::Events, position))?;
         if page.read_bytes >= PAGE_BYTES {
             page.next = Some(event.at);
-            return ControlFlow::Break(());
+            break;
         }
-        page.read_bytes += event.key.len() + event.ended.len() + KEY_BYTES;
+        page.read_bytes += row.len() + KEY_BYTES;
         if scope.contains(event.key)
-            && let Some(ended) = event.ended().transpose()
+            && let Some(ended) = event.ended()?
         {
-            let apart = ended.as_ref().ok().and_then(|ended| ended.fields().apart);
-            page.read_bytes += apart.map_or(0, |apart| apart.len);
-            let key = Bytes::copy_from_slice(event.key);
-            let change = |ended| Change { key, at: event.at, is_delete: event.is_delete, ended };
-            changes.push(ended.map(change));
+            page.read_bytes += ended.fields().apart.map_or(0, |apart| apart.len);
+            page.deletions.extend(deletion(rows, event, ended)?);
         }
-        ControlFlow::Continue(())
-    })?;
-    for change in changes {
-        page.deletions.extend(deletion(rows, change?)?);
+        cursor.advance()?;
     }
     Ok(page)
 }
 
-fn deletion(rows: &Rows<'_>, change: Change) -> Result<Option<Deletion>, Fault> {
-    let Change { key, at, is_delete, ended } = change;
+fn deletion(
+    rows: &Rows<'_>,
+    event: EventRow<'_>,
+    ended: Version,
+) -> Result<Option<Deletion>, Fault> {
+    let EventRow { key, at, is_delete, .. } = event;
     let has_lease = ended.fields().lease != 0;
     let kind = match Object::of(&rows.whole(ended)?.value()) {
         Some(Object::Terminating) if is_delete => DeletionKind::Finalized,
         _ if is_delete => DeletionKind::Deleted,
-        Some(Object::Active) if is_terminating(rows, rows.written_at(&key, at)?)? => {
+        Some(Object::Active) if is_terminating(rows, rows.written_at(key, at)?)? => {
             DeletionKind::Marked
         }
         _ => return Ok(None),
     };
-    Ok(Some(Deletion { key, revision: at.main, kind, has_lease }))
+    Ok(Some(Deletion { key: Bytes::copy_from_slice(key), revision: at.main, kind, has_lease }))
 }
 
 /// Whether the key that `revision` has put was deleted since, or marked for deletion.

@@ -44,13 +44,17 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn plan(&self) -> Result<Plan> {
-        let Restore { archive, until, command, .. } = *self.restore;
-        let command = |timeline: Option<Id>, revision| {
-            let timeline = timeline.or(archive.timeline).map(|it| format!("/{it}"));
-            command(&format!("{}{}", archive.location(), timeline.unwrap_or_default()), revision)
-        };
         let rest = self.unusable.borrow().rest_of(self.catalog);
-        plan(&rest, until, self, &command)
+        plan(&rest, self.restore.until, self, &|timeline, revision| {
+            self.command(timeline, revision)
+        })
+    }
+
+    /// The command for a revision of `timeline`, or of the source as the operator has named it.
+    fn command(&self, timeline: Option<Id>, revision: i64) -> String {
+        let Restore { archive, command, .. } = *self.restore;
+        let timeline = timeline.or(archive.timeline).map(|it| format!("/{it}"));
+        command(&format!("{}{}", archive.location(), timeline.unwrap_or_default()), revision)
     }
 
     /// Each round ends the attempt, or leaves more objects out of the next plan.
@@ -161,16 +165,21 @@ impl<'a> Attempt<'a> {
 
     /// Names a part of the log that was asked for, and that ends before `backup`.
     fn earlier_log(&self, backup: &BackupName) -> Option<String> {
+        if self.restore.since_ms == Restore::SHORTEST_LOG {
+            return None;
+        }
         let is_missed = |span: &Span| {
             span.first_revision < span.last_revision.min(backup.revision)
                 && span.last_ms.min(backup.unix_ms) > self.restore.since_ms
         };
-        let span = self.catalog.spans().into_iter().rfind(is_missed)?;
+        let spans = self.unusable.borrow().rest_of(self.catalog).spans();
+        let span = spans.into_iter().rfind(is_missed)?;
+        let timeline = Some(span.timeline).filter(|timeline| *timeline != backup.timeline);
         let revision = span.last_revision.min(backup.revision - 1);
         Some(format!(
             "the stored log is interrupted before revision {}; for its earlier part, run `{}`",
             backup.revision,
-            (self.restore.command)(&self.restore.archive.location().to_string(), revision)
+            self.command(timeline, revision)
         ))
     }
 

@@ -1,50 +1,63 @@
 #!/usr/bin/env python3
-"""Events flood their quota under an API server, and `undo` brings back objects that were deleted through it.
+"""Quotas fill under an API server, and `undo` brings back objects that were deleted through it.
 
-Run by tests/pod/run --accidents, which names the programs.
+Run by tests/pod/run --accidents, which names the programs. METASTORE_ACCIDENTS_LONG=1 runs each procedure of the manual
+ten times, and keeps a tenant above its quota for five minutes.
 """
 
 import os
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
-from cluster import flood, stories, undo
-from cluster.api_server import ApiServer
+from cluster import flood, procedures, stories, tenant, undo
 from cluster.backed_up import BackedUp
+from cluster.controlled import Controlled
 from cluster.live_move import running
+from cluster.stores import Store
 
-CONTROLLERS = "kube-controller-manager"
-TOLD = [flood.events_fill_their_quota, undo.maps_from_history, undo.maps_from_a_backup, undo.namespace_from_history]
+WITH_HISTORY = [
+    flood.events_fill_their_quota,
+    undo.maps_from_history,
+    undo.maps_from_a_backup,
+    undo.namespace_from_history,
+]
+OF_THE_MANUAL = [
+    procedures.beside_the_controller_manager,
+    procedures.with_the_lease_taken,
+    procedures.namespace_named_like_a_resource,
+    procedures.from_a_snapshot,
+    procedures.from_history,
+]
+OF_A_TENANT = [tenant.events_fill_a_nested_quota, tenant.slightly_above_its_quota, tenant.far_above_its_quota]
 
 
-class KeepingServer(ApiServer):
-    """It neither compacts nor lets Events expire, so that only a story removes history or frees space."""
-
-    def of_api_server(self) -> dict:
-        return super().of_api_server() | {"etcd-compaction-interval": "0", "event-ttl": "1h"}
-
-    def logs(self) -> str:
-        return "\n".join(f"--- {name}\n{self.log(name)}" for name in self.running)
-
-
-def main() -> None:
+def tell(told: list[Callable], start_store: Callable[[Path], Store], flags: dict[str, str]) -> None:
+    """Runs the stories on a new store and control plane. `flags` are those of the API server."""
     programs = Path(os.environ["METASTORE_KUBERNETES_DIR"])
     with (
         tempfile.TemporaryDirectory(prefix="metastore-accidents.") as directory,
-        running(BackedUp(Path(directory), flood.SETTINGS)) as store,
-        running(KeepingServer(Path(directory) / "server", programs, store)) as server,
+        running(start_store(Path(directory))) as store,
+        running(Controlled(Path(directory) / "server", programs, store, flags)) as server,
     ):
         store.wait_for_voters()
         server.start_on(store)
-        server.run(CONTROLLERS, server.of_controller_manager())
+        server.start_controllers()
         at = stories.Cluster(None, server, 0)
         stories.boot(at)
-        for story in TOLD:
+        for story in told:
             begun = time.monotonic()
             said = story(at, store)
             print(f"== {story.__name__}, {time.monotonic() - begun:.0f} s\n  well: {said}", flush=True)
         assert all(it.poll() is None for it in server.running.values()), "a program of Kubernetes has ended"
+
+
+def main() -> None:
+    tell(WITH_HISTORY, lambda it: BackedUp(it, flood.SETTINGS), {})
+    tell(OF_THE_MANUAL, lambda it: BackedUp(it, {}), {})
+    tell([procedures.from_backups], lambda it: BackedUp(it, {}), {"etcd-compaction-interval": "5s"})
+    tell(OF_A_TENANT, tenant.Shared, tenant.FLAGS)
     print("all stories went well")
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cluster.members import Member
 from cluster.stores import Store, store_keys
-from lib.commands import command
+from lib.commands import Failed, command
 from lib.core import free_port
 from lib.waiting import until
 
@@ -16,7 +16,8 @@ class BackedUp(Store):
     def __init__(self, directory: Path, settings: dict[str, str]) -> None:
         core = Path(os.environ["METASTORE_CORE_BIN"])
         self.sidecar = core.with_name("metastore-sidecar")
-        backups = {"BACKUP_URL": (directory / "backups").as_uri(), "BACKUP_LOG_INTERVAL": "1s"}
+        self.backups = (directory / "backups").as_uri()
+        backups = {"BACKUP_URL": self.backups, "BACKUP_LOG_INTERVAL": "1s"}
         super().__init__(Member, core, directory / "member", store_keys(directory / "keys"), settings | backups)
         self.sidecars = [self.start_sidecar(it) for it in self.all]
 
@@ -27,10 +28,34 @@ class BackedUp(Store):
                 [self.sidecar], env=member.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
-    def undo(self, *words: object) -> dict:
+    def follower(self) -> Member:
+        return next(it for it in self.all if not it.leads())
+
+    def try_undo(self, *words: object) -> subprocess.CompletedProcess[str]:
         """Runs the command beside a follower."""
-        member = next(it for it in self.all if not it.leads())
-        return json.loads(command(member.binary, "undo", *words, "--json", variables=member.environment))
+        member = self.follower()
+        line = [member.binary, "undo", *map(str, words), "--json"]
+        return subprocess.run(line, capture_output=True, text=True, timeout=300, env=member.environment)
+
+    def undo(self, *words: object) -> dict:
+        done = self.try_undo(*words)
+        if done.returncode:
+            raise Failed(f"undo has exited with {done.returncode}: {done.stderr}{done.stdout}")
+        return json.loads(done.stdout)
+
+    def compact(self) -> int:
+        """Removes all history, and returns the revision."""
+        revision = self.revision()
+        done = self.etcdctl("root", "compact", str(revision))
+        assert done.returncode == 0, done.stderr
+        until(lambda: self.compacted() >= revision, "each member has compacted the history")
+        return revision
+
+    def save_snapshot(self, file: Path) -> None:
+        program = Path(os.environ["METASTORE_ETCDCTL_DIR"]) / "etcdctl"
+        files = {"cacert": "ca.crt", "cert": "root.crt", "key": "root.key"}
+        flags = [f"--{flag}={self.keys / name}" for flag, name in files.items()]
+        command(program, f"--endpoints={self.follower().url}", *flags, "snapshot", "save", file)
 
     def wait_for_backup(self, revision: int) -> None:
         """Waits until the sidecars have stored a backup and a log that reach the revision."""

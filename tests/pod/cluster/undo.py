@@ -18,6 +18,7 @@ from lib.waiting import until
 PREFIX = f"/registry/configmaps/{NAMESPACE}/"
 OBJECTS = 200
 NAMESPACES = "/api/v1/namespaces"
+APPLY = ("--apply", "--wait", 1)
 
 
 def maps_from_history(at: Cluster, store: BackedUp) -> str:
@@ -42,10 +43,7 @@ def maps_from_a_backup(at: Cluster, store: BackedUp) -> str:
         at.api.patch(f"{MAPS}/backup-0", {"data": {"text": "too new"}})
         at.api.post(MAPS, labelled_map("too-new", "backup"))
         delete_maps(at, informer, "backup")
-        compacted = store.revision()
-        done = store.etcdctl("root", "compact", str(compacted))
-        assert done.returncode == 0, done.stderr
-        until(lambda: store.compacted() >= compacted, "each member has compacted the history")
+        compacted = store.compact()
         try:
             raise AssertionError(f"compacted history was read: {store.undo(PREFIX, '--to-revision', revision)}")
         except Failed as failed:
@@ -103,8 +101,8 @@ def delete_maps(at: Cluster, informer: Informer, group: str) -> None:
 
 def bring_back(at: Cluster, store: BackedUp, informer: Informer, wanted: dict[str, dict], *moment: object) -> None:
     seen = len(informer.deliveries.events())
-    done = store.undo(PREFIX, *moment, "--apply")
-    assert (done["written"], done["conflicts"]["count"]) == (len(wanted), 0), done
+    done = store.undo(PREFIX, *moment, *APPLY)
+    assert (done["written"], done["conflicts"]["count"], done["deleted_again"]["count"]) == (len(wanted), 0, 0), done
     until(lambda: wanted.keys() <= informer.cache.copy().keys(), "the informer has the ConfigMaps again")
     events = informer.deliveries.events()[seen:]
     assert sorted((it.kind, it.name) for it in events) == [(history.ADDED, name) for name in sorted(wanted)], events
@@ -140,7 +138,9 @@ def namespace_from_history(at: Cluster, store: BackedUp) -> str:
     until(lambda: "team-a" not in names(at.api.get(NAMESPACES)), "the namespace controller has removed the namespace")
     assert not [key for key in store.versions("/registry/") if "team-a" in key.split("/")]
 
-    done = store.undo("/registry/", "--segment", "team-a", "--to-revision", revision, "--apply")
+    at.plane.stop_controllers()
+    done = store.undo("/registry/", "--segment", "team-a", "--to-revision", revision, *APPLY)
+    at.plane.start_controllers()
     restored = {path: at.api.get(path) for path in paths}
     assert_restored(restored, wanted)
     # The garbage collector deletes an object that comes back before its owner.

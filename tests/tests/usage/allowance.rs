@@ -77,7 +77,26 @@ async fn writers_at_all_members_stay_within_the_allowance() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_that_takes_back_what_it_has_moved_stays_near_the_bound() {
+async fn after_a_flood_through_all_members_each_still_takes_a_small_change() {
+    let members = Members::start(3, &[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
+    for core in &members.cores {
+        used(core, "/t/", false).await;
+    }
+    let clients = [0, 1, 2].map(|member| members.client(member));
+    clients[0].set("/t/lease", [1; 400]).await;
+    let value = vec![1; 100_000];
+    let flood = (0..60).map(|number| clients[number % 3].put(put(numbered("/t", number), &value)));
+    assert!(join_all(flood).await.iter().any(Result::is_err));
+    for client in &clients {
+        // A linearizable read, so that the member knows of the whole overshoot.
+        client.get("/t/lease").await;
+        client.set("/t/lease", [1; 1400]).await;
+        client.set("/t/lease", [1; 400]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writer_that_takes_back_what_it_has_moved_stays_within_the_allowance() {
     const MOVED: usize = 20_000;
     let core = Core::start_with(&[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
     used(&core, "/t/", false).await;
@@ -93,7 +112,7 @@ async fn a_writer_that_takes_back_what_it_has_moved_stays_near_the_bound() {
         }
     }
     let [_, bytes] = listed(&client, "/t/").await;
-    assert!(bytes <= LIMIT + ALLOWANCE + 2 * MOVED as u64, "{bytes} bytes");
+    assert!(bytes <= LIMIT + ALLOWANCE, "{bytes} bytes");
 }
 
 #[tokio::test]

@@ -46,21 +46,21 @@ impl Balance {
 
     /// `ceiling` is that of the limit of bytes, if there is one. No new key may use it.
     pub fn verdict(&self, limit: Limit, ceiling: Option<Ceiling>, growth: Growth) -> Verdict {
+        // A concurrent write may take back what a transaction frees. Above the limit, freeing space
+        // therefore pays for no growth.
+        let is_above = limit.bytes.is_some_and(|limit| self.used.bytes > limit);
+        let growth = if is_above { Growth { total: growth.added, ..growth } } else { growth };
         let within_limit = self.within_limit(limit, growth);
-        let Some(ceiling) = ceiling.filter(|_| growth.added.bytes > 0) else { return within_limit };
-        // A concurrent write may take back what a transaction frees. Above the ceiling, freeing
-        // space therefore pays for no growth.
-        let within_limit = within_limit.max(self.within_ceiling(ceiling, 0, 0));
-        if growth.added.keys > 0 {
-            return within_limit;
+        match ceiling.filter(|_| growth.added.keys == 0) {
+            Some(ceiling) => within_limit.min(self.within_ceiling(ceiling, growth.added.bytes)),
+            None => within_limit,
         }
-        within_limit.min(self.within_ceiling(ceiling, self.reserved.bytes, growth.added.bytes))
     }
 
-    fn within_ceiling(&self, ceiling: Ceiling, reserved: i64, growth: i64) -> Verdict {
+    fn within_ceiling(&self, ceiling: Ceiling, growth: i64) -> Verdict {
         if !ceiling.allows(self.used.bytes, growth) {
             Verdict::Full
-        } else if ceiling.allows_now(self.used.bytes, reserved + growth) {
+        } else if ceiling.allows(self.used.bytes, self.reserved.bytes + growth) {
             Verdict::Fits
         } else {
             Verdict::Wait
@@ -90,18 +90,19 @@ mod tests {
     use crate::quota::Allowance;
 
     #[test]
-    fn above_the_ceiling_a_transaction_cannot_pay_with_what_it_frees() {
+    fn above_the_limit_a_transaction_cannot_pay_with_what_it_frees() {
         let bytes = |bytes| Amount { keys: 0, bytes };
         let limit = Limit { keys: None, bytes: Some(1_000_000) };
         let mut allowance = Allowance::default();
         let mut verdict = |used, added| {
             let balance = Balance { used: bytes(used), reserved: Amount::ZERO };
-            let ceiling = allowance.observe(1_000_000, used, 0);
+            let ceiling = allowance.observe(1_000_000, bytes(used));
             balance.verdict(limit, Some(ceiling), Growth { added: bytes(added), total: bytes(0) })
         };
-        assert_eq!(verdict(1_000_001, 200_000), Verdict::Fits);
-        assert_eq!(verdict(1_100_001, 200_000), Verdict::Full);
-        assert_eq!(verdict(1_100_001, 0), Verdict::Fits);
+        assert_eq!(verdict(1_000_000, 200_000), Verdict::Fits);
+        assert_eq!(verdict(1_000_001, 200_000), Verdict::Full);
+        assert_eq!(verdict(1_000_001, 100), Verdict::Fits);
+        assert_eq!(verdict(9_000_000, 0), Verdict::Fits);
     }
 
     #[test]

@@ -62,6 +62,7 @@ impl Undo {
         // A fixed end, because clients may write faster than the command reads.
         let last = self.to_revision.map_or(page.revision, |last| last.min(page.revision));
         let mut done = 0;
+        let mut warnings = Vec::new();
         loop {
             done += page.read_bytes;
             progress(Progress { stage: Stage::Scanning, done, total: 0 });
@@ -74,6 +75,8 @@ impl Undo {
                 // A compaction has overtaken the command, and has removed all that it has read.
                 bursts.clear();
                 first = page.compacted_revision;
+                warnings =
+                    vec![format!("the history up to revision {first} was compacted meanwhile")];
             }
         }
         if last < first {
@@ -83,7 +86,8 @@ impl Undo {
             )));
         }
         let [first, last] = [first, last].map(|revision| Moment { revision, time_ms: None });
-        let covered = Covered { first, last, warnings: Vec::new() };
+        warn(NAME, &warnings);
+        let covered = Covered { first, last, warnings };
         let clock = Clock::Steady { now_ms: page.now_ms };
         let command = |revision| self.undo_line(None, revision);
         Ok(Listing::new(&core.scope.prefix, &covered, &bursts, clock, &command))

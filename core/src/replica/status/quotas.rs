@@ -12,8 +12,6 @@ use metastore_domain::Mutation;
 use metastore_domain::quota::{Allowance, Amount, Balance, Ceiling, Limit, Prefixes};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::clock;
-
 #[derive(Debug, Default)]
 pub struct PrefixQuotas {
     lists: ArcSwap<Lists>,
@@ -122,7 +120,7 @@ impl PrefixQuota {
     /// Tells the allowance what the prefix contains now. `None` without a limit of bytes.
     pub fn observe(&self, used: Amount) -> Option<Ceiling> {
         let limit = self.limit.bytes?;
-        Some(self.allowance.lock().observe(limit, used.bytes, clock::monotonic_ms()))
+        Some(self.allowance.lock().observe(limit, used))
     }
 }
 

@@ -17,7 +17,15 @@ pub(crate) fn object(is_terminating: bool, padding: usize) -> String {
 
 #[tokio::test]
 async fn keys_that_are_deleted_again_are_named_and_keys_that_only_change_are_not() {
-    const KEYS: [&str; 6] = ["changed", "deleted", "marked", "overwritten", "recreated", "same"];
+    const KEYS: [&str; 7] = [
+        "changed",
+        "deleted",
+        "ipaddresses/10.0.0.1",
+        "marked",
+        "overwritten",
+        "recreated",
+        "same",
+    ];
     let core = Core::start().await;
     let client = core.client();
     for key in KEYS {
@@ -34,7 +42,7 @@ async fn keys_that_are_deleted_again_are_named_and_keys_that_only_change_are_not
         running.signal(Signal::STOP);
         client.set("/a/changed", object(false, 1)).await;
         if is_deleted_again {
-            for key in ["/a/deleted", "/a/overwritten", "/a/recreated"] {
+            for key in ["/a/deleted", "/a/ipaddresses/10.0.0.1", "/a/overwritten", "/a/recreated"] {
                 client.delete(delete(key)).await.unwrap();
             }
             client.set("/a/recreated", object(false, 5000)).await;
@@ -72,7 +80,7 @@ async fn the_dry_run_has_the_procedure_for_kubernetes_and_warns_of_terminating_o
     delete_prefix(&client, "/plain/").await;
 
     let stuck = undo(&core, &format!("/t/ --to-revision {before}")).await;
-    assert!(stuck.stderr.contains("is deleting /t/namespaces/shop, and will go on unless you add"));
+    assert!(stuck.stderr.contains("is deleting /t/namespaces/shop, and will finish that unless"));
     assert!(stuck.text().contains("1. Stop every kube-controller-manager"));
     let overwriting = undo(&core, &format!("/t/ --to-revision {before} --overwrite")).await;
     assert!(!overwriting.stderr.contains("warning"), "{overwriting:?}");

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::page::KEY_BYTES;
+use super::page::{KEY_BYTES, resource};
 use crate::usage::names::shown;
 
 /// The keys that a burst names.
@@ -123,8 +123,7 @@ impl Bursts {
             return;
         }
         // Pods are deleted all the time, and would hide the start of an accident in their burst.
-        let resource = key.rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default();
-        let is_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource);
+        let is_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource(key));
         if !is_continued || (is_container && !self.was_container_last) {
             self.begin(moment);
         }

@@ -38,6 +38,11 @@ impl Scope {
     }
 }
 
+/// The last part but one of a key: the resource of a Kubernetes object that has no namespace.
+pub fn resource(key: &[u8]) -> &[u8] {
+    key.rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default()
+}
+
 /// A key at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {

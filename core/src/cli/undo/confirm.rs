@@ -6,12 +6,17 @@ use std::path::{Path, PathBuf};
 
 use metastore_core::disk::unnamed;
 use metastore_domain::Fault;
+use metastore_domain::undo::resource;
 use metastore_messages::admin::{UndoCheckRequest, UndoPut};
 use prost::Message;
 
 use super::plan::failed;
 use super::report::Report;
 use super::running::Running;
+
+/// A Kubernetes API server may replace a restored object of these resources with its own, if it
+/// sees the object before the Service or the CRD that it belongs to.
+const REPLACED_BY_API_SERVER: [&[u8]; 2] = [b"ipaddresses", b"apiservices"];
 
 /// The keys and revisions of the puts, in a file without a name. Each record is a length of 4
 /// bytes, and the request that checks one batch.
@@ -47,7 +52,9 @@ impl Puts {
         for _ in 0..self.batches {
             let request = self.read().map_err(|error| failed(&self.directory, &error))?;
             for key in core.check(request)?.deleted {
-                report.deleted_again.add(&key);
+                if !(report.is_kubernetes && REPLACED_BY_API_SERVER.contains(&resource(&key))) {
+                    report.deleted_again.add(&key);
+                }
             }
         }
         Ok(())

@@ -13,7 +13,8 @@ These keys belong to Kubernetes, whose garbage collector may delete restored obj
   1. Stop every kube-controller-manager, and the operators that manage these objects.
   2. Run this command with --apply.
   3. Start them again.
-  4. A minute later, run it without --apply, and check that it lists no deleted keys.
+  4. A minute later, run it without --apply, and check that no restored key is listed as deleted.
+For a namespace and its contents, use the API server's whole prefix with --segment NAME.
 See docs/operations/undo-kubernetes.md.";
 
 #[derive(Debug, Serialize)]
@@ -34,7 +35,7 @@ pub(super) struct Report {
     /// Those that have got one since, and are not overwritten.
     is_terminating: Keys,
     /// Whether a key that was deleted or changed is one of Kubernetes.
-    is_kubernetes: bool,
+    pub is_kubernetes: bool,
     /// Whether core has not reported the revisions of some puts.
     #[serde(skip)]
     pub is_unconfirmed: bool,
@@ -142,13 +143,15 @@ impl Report {
     pub(super) fn warnings(&self) -> Vec<String> {
         let then = self.was_terminating.summary().map(|keys| {
             format!(
-                "Kubernetes was already deleting {keys} at revision {}, and will go on after an \
-                 undo; to prevent that, find an earlier revision with --list",
+                "Kubernetes was already deleting {keys} at revision {}, and will finish that after \
+                 an undo; to prevent that, find an earlier revision with --list",
                 self.to_revision
             )
         });
         let now = self.is_terminating.summary().map(|keys| {
-            format!("Kubernetes is deleting {keys}, and will go on unless you add --overwrite")
+            format!(
+                "Kubernetes is deleting {keys}, and will finish that unless you add --overwrite"
+            )
         });
         then.into_iter().chain(now).collect()
     }

@@ -98,8 +98,8 @@ pub fn list_deletions(
         done += page.read_bytes as u64;
         next = page.next;
     }
-    let [first, last] = [oldest, revision].map(|revision| Moment { revision, time_ms: None });
-    Ok(Covered { first, last, warnings: copy.warnings })
+    let untimed = |revision| Moment { revision, time_ms: None };
+    Ok(Covered { first: untimed(oldest), last: untimed(revision), warnings: copy.warnings })
 }
 
 /// Finds the deletions of each log segment after it is applied.

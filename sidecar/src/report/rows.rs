@@ -354,7 +354,8 @@ fn rate(label: &'static str, rate: RequestRate) -> Row {
     if rate.per_minute == 0 {
         return row(label, per_second(0), "in the last minute");
     }
-    let [p50, p99] = [rate.half_within_ms, rate.most_within_ms].map(latency);
+    let p50 = latency(rate.half_within_ms);
+    let p99 = latency(rate.most_within_ms);
     row(
         label,
         per_second(rate.per_minute),

@@ -85,9 +85,9 @@ impl Undo {
                  snapshot with --from"
             )));
         }
-        let [first, last] = [first, last].map(|revision| Moment { revision, time_ms: None });
+        let untimed = |revision| Moment { revision, time_ms: None };
         warn(NAME, &warnings);
-        let covered = Covered { first, last, warnings };
+        let covered = Covered { first: untimed(first), last: untimed(last), warnings };
         let clock = Clock::Steady { now_ms: page.now_ms };
         let command = |revision| self.undo_line(None, revision);
         Ok(Listing::new(&core.scope.prefix, &covered, &bursts, clock, &command))

@@ -122,7 +122,8 @@ fn verify_one(
 ) -> Result<Proof, Fault> {
     file_modes::restrict_umask();
     let fetch = Fetch { archive, identities, retry, locks: true, state, progress: &|_progress| {} };
-    let (fetched, removed) = (fetch.run(Until::Newest, None, None), remove_if_exists(state));
+    let fetched = fetch.run(Until::Newest, None, None);
+    let removed = remove_if_exists(state);
     if archive.location().directory().is_some_and(|it| file_modes::is_private_to_another_user(&it))
     {
         // The sidecar must be able to read the result.

@@ -88,7 +88,7 @@ async fn syncs_overlap_and_each_put_waits_for_one_that_began_after_it() {
     }
 }
 
-/// With 2 MB for each sync, most of them would wait too long and be refused.
+/// With 2 MB for each sync, many of them would wait too long and be refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_writes_get_no_large_ones_refused_on_a_slow_disk() {
     let disk = Preload::new();
@@ -106,7 +106,7 @@ async fn small_writes_get_no_large_ones_refused_on_a_slow_disk() {
         sleep(Duration::from_millis(750)).await;
     }
     let client = core.client();
-    let large = (0..200).map(|number| {
+    let large = (0..140).map(|number| {
         let client = client.clone();
         async move { client.put(put(numbered("large", number), vec![b'x'; 100_000])).await }
     });

@@ -17,7 +17,7 @@ use super::past::scan_before;
 use super::prefetch::Prefetched;
 use crate::store::codec::{self, EventRow, encode_position, row_of_latest};
 use crate::store::columns::Column;
-use crate::store::engine::Reads;
+use crate::store::engine::{Cursor, Reads};
 use crate::store::state::StateRow;
 
 /// One call of `lease_keys` returns at most about 4 MiB of keys.
@@ -177,16 +177,23 @@ impl<'r> Rows<'r> {
         let start = encode_position(from);
         // Stop at the visible revision: a large delete writes its events before it is visible.
         let end = encode_position(Revision::start_of(self.state()?.revision + 1));
-        let mut cursor = self.reads.cursor(Column::Events, &start, Some(&end))?;
-        while let Some((key, row)) = cursor.row() {
-            let event = codec::decode_event(key, row);
-            let event = event.ok_or_else(|| codec::damaged_row(Column::Events, key))?;
-            if visit(event).is_break() {
-                break;
-            }
-            cursor.advance()?;
+        let cursor = self.reads.cursor(Column::Events, &start, Some(&end))?;
+        visit_events(cursor, &mut |event, _row_bytes| Ok(visit(event)))
+    }
+
+    /// As [`Self::events`], to read much of the history once: it adds nothing to the cache. The
+    /// revision `last` must be visible.
+    pub(super) fn scan_events(
+        &self,
+        from: Revision,
+        last: i64,
+        visit: VisitEvent<'_>,
+    ) -> Result<(), Fault> {
+        if from.main > last {
+            return Ok(());
         }
-        Ok(())
+        let end = encode_position(Revision::start_of(last + 1));
+        visit_events(self.reads.scan(Column::Events, &encode_position(from), Some(&end))?, visit)
     }
 
     /// Counts the keys of a range by reading each of them.
@@ -218,6 +225,21 @@ impl<'r> Rows<'r> {
         }
         Ok(())
     }
+}
+
+/// Takes an event and the size of its row.
+type VisitEvent<'v> = &'v mut dyn FnMut(EventRow<'_>, usize) -> Result<ControlFlow<()>, Fault>;
+
+fn visit_events(mut cursor: Box<dyn Cursor + '_>, visit: VisitEvent<'_>) -> Result<(), Fault> {
+    while let Some((key, row)) = cursor.row() {
+        let event = codec::decode_event(key, row);
+        let event = event.ok_or_else(|| codec::damaged_row(Column::Events, key))?;
+        if visit(event, row.len())?.is_break() {
+            break;
+        }
+        cursor.advance()?;
+    }
+    Ok(())
 }
 
 impl View for Rows<'_> {

@@ -1,6 +1,8 @@
 //! The reads of `undo`: keys at a revision, the deletions in the history, and whether a key
 //! that it has written is still there.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use metastore_domain::undo::{Deletion, DeletionKind, KEY_BYTES, PAGE_BYTES, Page, Scope};
 use metastore_domain::view::Detail;
@@ -8,8 +10,7 @@ use metastore_domain::{At, Fault, Order, Revision, RowRef, Timeline, Version, Vi
 use metastore_messages::kubernetes::Object;
 
 use super::rows::Rows;
-use crate::store::codec::{self, EventRow, encode_position};
-use crate::store::columns::Column;
+use crate::store::codec::EventRow;
 
 /// Deletions in the order of their revisions.
 #[derive(Debug, Default)]
@@ -31,29 +32,20 @@ pub fn keys(rows: &Rows<'_>, scope: &Scope, from: Bytes, at: At) -> Result<Page,
 /// The deletions in the scope, from the position `from` on. Its rows must not be reclaimed.
 pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Deletions, Fault> {
     let mut page = Deletions::default();
-    let start = encode_position(from);
-    // A large delete writes its events before it is visible.
-    let end = encode_position(Revision::start_of(rows.state()?.revision + 1));
-    if start >= end {
-        return Ok(page);
-    }
-    let mut cursor = rows.reads().scan(Column::Events, &start, Some(&end))?;
-    while let Some((position, row)) = cursor.row() {
-        let event = codec::decode_event(position, row);
-        let event = event.ok_or_else(|| codec::damaged_row(Column::Events, position))?;
+    rows.scan_events(from, rows.state()?.revision, &mut |event, row_bytes| {
         if page.read_bytes >= PAGE_BYTES {
             page.next = Some(event.at);
-            break;
+            return Ok(ControlFlow::Break(()));
         }
-        page.read_bytes += row.len() + KEY_BYTES;
+        page.read_bytes += row_bytes + KEY_BYTES;
         if scope.contains(event.key)
             && let Some(ended) = event.ended()?
         {
             page.read_bytes += ended.fields().apart.map_or(0, |apart| apart.len);
             page.deletions.extend(deletion(rows, event, ended)?);
         }
-        cursor.advance()?;
-    }
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(page)
 }
 

@@ -2,6 +2,8 @@
 //! delays no compaction and keeps no file on the disk. The scan of one prefix, for its quota, must
 //! be exact, and holds a snapshot.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use metastore_domain::kv::key::successor;
 use metastore_domain::quota::Amount;
@@ -72,25 +74,22 @@ impl UsageScan {
         from: Revision,
         budget: &mut usize,
     ) -> Result<Next, Fault> {
-        let from = encode_position(from.max(Revision::start_of(self.last.compacted + 1)));
-        let to = encode_position(Revision::start_of(self.first.revision + 1));
-        if from < to {
-            let mut cursor = rows.reads().scan(Column::Events, &from, Some(&to))?;
-            while let Some((position, row)) = cursor.row() {
-                let damaged = || codec::damaged_row(Column::Events, position);
-                let event = codec::decode_event(position, row).ok_or_else(damaged)?;
-                if *budget == 0 {
-                    return Ok(Next::Event(event.at));
-                }
-                if !event.ended.is_empty() {
-                    let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
-                    self.census.add_history(ended.key, bytes(ended));
-                }
-                *budget = budget.saturating_sub(row.len() + ROW_BYTES);
-                cursor.advance()?;
+        let from = from.max(Revision::start_of(self.last.compacted + 1));
+        let mut next = Next::Live(self.census.prefix().clone());
+        rows.scan_events(from, self.first.revision, &mut |event, row_bytes| {
+            if *budget == 0 {
+                next = Next::Event(event.at);
+                return Ok(ControlFlow::Break(()));
             }
-        }
-        Ok(Next::Live(self.census.prefix().clone()))
+            if !event.ended.is_empty() {
+                let damaged = || codec::damaged_row(Column::Events, &encode_position(event.at));
+                let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
+                self.census.add_history(ended.key, bytes(ended));
+            }
+            *budget = budget.saturating_sub(row_bytes + ROW_BYTES);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(next)
     }
 
     fn read_live(

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
+use metastore_core::restore::backup::command_line;
 use metastore_domain::Fault;
 use metastore_domain::undo::{Scope, Selection};
 use metastore_domain::usage::names::escaped;
-use metastore_messages::words::shell_quoted;
 use metastore_settings::unescaped_key;
 
 use crate::cli::restore::{option, time};
@@ -122,8 +122,7 @@ impl Undo {
         words.extend(source.into_iter().flat_map(|source| option("--from", source)));
         words.extend(revision.into_iter().flat_map(|revision| option("--to-revision", revision)));
         words.extend(self.identity.iter().flat_map(|path| option("--identity", path.display())));
-        let words: Vec<_> = words.iter().chain(&rest).map(|word| shell_quoted(word)).collect();
-        format!("metastore-core {}", words.join(" "))
+        command_line(words.iter().chain(&rest))
     }
 
     /// The words of this command before and after a source, its revision and its identity.

@@ -12,6 +12,6 @@ pub use fetch::{Fetched, Mode, fetch};
 pub use log::Observer;
 pub use metastore_backups::Until;
 pub use source::{
-    BackupSource, Command, download, fault, highest_revision, is_object, is_timeline,
+    BackupSource, Command, command_line, download, fault, highest_revision, is_object, is_timeline,
 };
 pub use verify::{Proof, Verified, verify};

@@ -34,10 +34,14 @@ impl Command {
             return format!("restore.from={source},restore.to={revision}");
         };
         let own = [source, "--to-revision", &revision.to_string()].map(str::to_owned);
-        let words: Vec<_> =
-            before.iter().chain(&own).chain(rest).map(|it| shell_quoted(it)).collect();
-        format!("metastore-core {}", words.join(" "))
+        command_line(before.iter().chain(&own).chain(rest))
     }
+}
+
+/// `metastore-core` with these arguments, as a line for a shell.
+pub fn command_line<'w>(arguments: impl Iterator<Item = &'w String>) -> String {
+    let words: Vec<_> = arguments.map(|word| shell_quoted(word)).collect();
+    format!("metastore-core {}", words.join(" "))
 }
 
 /// Runs `requests`, which wait out an outage of the object store and report that.

@@ -191,11 +191,14 @@ impl Changes {
             if *change == Amount::ZERO {
                 continue;
             }
+            let mut state = quota.sum.state.lock();
             // A trial shares the sum of an enforced quota with the same prefix.
             if !is_trial || enforced.find(&quota.sum.prefix).is_none() {
-                quota.sum.state.lock().balance.used += *change;
+                state.balance.used += *change;
             }
-            quota.sum.with_balance(|balance| quota.observe(balance.used));
+            if state.is_measured {
+                quota.observe(state.balance.used);
+            }
         }
     }
 }

@@ -159,8 +159,10 @@ impl Gaps {
     /// Adds the new borders, and counts the segments that may be empty. To be called by the writer
     /// when `reads` has all that was tracked. `revision` is the newest one.
     pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
-        let uncounted = self.0.write().add_borders();
-        let removed = std::mem::take(&mut self.0.write().removed);
+        let mut segments = self.0.write();
+        let uncounted = segments.add_borders();
+        let removed = std::mem::take(&mut segments.removed);
+        drop(segments);
         // A seek into a range tombstone passes all later rows under it, whatever the cursor's bound
         // is. So the segments under one tombstone share a cursor.
         let share_tombstone = |(_, a): &(usize, KeyRange), (_, b): &(usize, KeyRange)| {

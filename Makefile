@@ -236,9 +236,9 @@ image: ## Build the images of core, of the sidecar, and of core in etcd's place,
 	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \
 	for tool in docker podman buildah none; do "$$tool" info >/dev/null 2>&1 && break; done; \
 	[[ $$tool != none ]] || { echo "make image: no docker, podman or buildah works here" >&2; exit 1; }; \
-	for image in core=core:$$version sidecar=sidecar:$$version etcd=core:$$version-etcd; do \
-	  "$$tool" build --target "$${image%=*}" --tag "metastore-$${image#*=}" --build-arg VERSION="$$version" \
-	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" .; \
+	.ci/image-names | while read -r target name; do \
+	  "$$tool" build --target "$$target" --tag "$$name" --build-arg VERSION="$$version" \
+	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" . </dev/null; \
 	done
 
 # The same test that `make test` runs, without its dependencies: the answer takes a second.

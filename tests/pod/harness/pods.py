@@ -10,8 +10,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from cluster.api import Api
+from lib import cgroups
 from lib.waiting import NOT_YET
-from node import cgroups, paths
+from node import paths
 
 TASKS = Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io")
 # kubelet deletes the logs of old containers, so they get a second link here.

@@ -16,12 +16,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
+from lib import cgroups
 from lib.commands import Failed, command
+from lib.machine import Unavailable
 from lib.waiting import until
 
-from node import cgroups, images, packages, paths
+from node import images, packages, paths
 from node.network import FAMILIES
-from node.packages import Unavailable
 
 STATES = paths.CACHE / "nodes"
 NAMESPACES = ["--net", "--mount", "--uts", "--ipc", "--cgroup"]

@@ -4,7 +4,6 @@ Inside the node, `python -m node.images ARCHIVES TAG…` imports those of core a
 """
 
 import hashlib
-import io
 import json
 import os
 import re
@@ -13,7 +12,9 @@ import sys
 import tarfile
 from pathlib import Path
 
+from lib.archives import SLEEP, busybox, write
 from lib.commands import command
+from lib.kubelets import CTR
 
 from node import paths
 
@@ -27,7 +28,6 @@ PAUSE = "localhost/pause:1"
 CHART = paths.ROOT / "helm/metastore"
 BUILD_SECONDS = 7200
 KEPT_BUILDS = 6
-CTR = ["ctr", "--namespace=k8s.io", "images"]
 
 
 def build(programs: Path | None, dockerfile: str = "") -> Path:
@@ -77,35 +77,11 @@ def load(archives: Path, *tags: str) -> None:
 def load_helpers() -> None:
     """The image of the pods' sandboxes, which also stands in for that of `helm test`."""
     test = command("helm", "template", CHART, "--show-only=templates/tests/client.yaml")
-    layer = io.BytesIO()
-    with tarfile.open(fileobj=layer, mode="w") as files:
-        for program in ("busybox", "etcdctl"):
-            _add(files, f"bin/{program}", Path(shutil.which(program) or program).read_bytes())
-        for applet in set(command("busybox", "--list").split()) - {"busybox"}:
-            link = tarfile.TarInfo(f"bin/{applet}")
-            link.type, link.linkname = tarfile.SYMTYPE, "busybox"
-            files.addfile(link)
-    image = {
-        "os": "linux",
-        "architecture": command("dpkg", "--print-architecture").strip(),
-        "config": {"Env": ["PATH=/bin"], "Entrypoint": ["sleep", "inf"]},
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer.getvalue()).hexdigest()}"]},
-    }
     names = [PAUSE, *re.findall(r'image: "(.*)"', test)]
-    manifest = [{"Config": "image.json", "Layers": ["layer.tar"], "RepoTags": names}]
     file = paths.HOME / "helpers.tar"
-    with tarfile.open(file, "w") as archive:
-        _add(archive, "layer.tar", layer.getvalue())
-        _add(archive, "image.json", json.dumps(image).encode())
-        _add(archive, "manifest.json", json.dumps(manifest).encode())
+    write(file, names, busybox() | {"bin/etcdctl": Path(shutil.which("etcdctl") or "etcdctl")}, SLEEP)
     command(*CTR, "import", file)
     file.unlink()
-
-
-def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
-    entry = tarfile.TarInfo(name)
-    entry.size, entry.mode = len(content), 0o755
-    archive.addfile(entry, io.BytesIO(content))
 
 
 if __name__ == "__main__":

@@ -3,20 +3,12 @@
 import socket
 from pathlib import Path
 
+from lib import cgroups, kubelets
 from lib.commands import command
 
-from node import cgroups, paths
+from node import paths
 
 NAME = "node"
-# kubelet refuses to start unless it reads these values, or may set them. They apply to the whole host.
-KUBELET_EXPECTS = {
-    "vm/overcommit_memory": 1,
-    "vm/panic_on_oom": 0,
-    "kernel/panic": 10,
-    "kernel/panic_on_oops": 1,
-    "kernel/keys/root_maxkeys": 1_000_000,
-    "kernel/keys/root_maxbytes": 25_000_000,
-}
 
 
 def isolate(state: Path) -> None:
@@ -33,7 +25,7 @@ def isolate(state: Path) -> None:
     # Only /proc/sys/net belongs to a namespace.
     for name in ("kernel", "vm", "fs"):
         command("mount", "--bind", "-o", "ro", f"/proc/sys/{name}", f"/proc/sys/{name}")
-    for name, value in KUBELET_EXPECTS.items():
+    for name, value in kubelets.SYSCTLS.items():
         if (setting := Path("/proc/sys", name)).exists():
             cover(setting, f"{value}\n")
     # kubelet requires shared mounts. They have no peer on the host, because `unshare` has made all of them private.

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from lib.commands import Failed, command
+from lib.machine import Unavailable
 
 from node.paths import CACHE, ROOT
 
@@ -20,10 +21,6 @@ ON_THE_HOST = ["busybox", "ip", "losetup", "mkfs.ext4", "nft", "nsenter", "opens
 DIRECTORY = CACHE / f"packages-{hashlib.sha256(' '.join(CONDA + DEBIAN).encode()).hexdigest()[:12]}"
 CNI_PLUGINS = DIRECTORY / "debian/usr/lib/cni"
 FETCH_SECONDS = 1200
-
-
-class Unavailable(Exception):
-    """This machine cannot run the node. The message says why."""
 
 
 def fetch() -> str:

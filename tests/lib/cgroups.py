@@ -1,6 +1,6 @@
-"""The node's cgroups, in version 1 or 2. No setting of an existing cgroup changes.
+"""The cgroups of a test's node or host, in version 1 or 2. No setting of an existing cgroup changes.
 
-The node has a group of its own in each hierarchy, which is the root of its cgroup namespace. Its daemons run in the
+It has a group of its own in each hierarchy, which is the root of its cgroup namespace. A node's daemons run in the
 child `daemons`, because version 2 allows no process in a group that passes controllers to its children.
 """
 
@@ -8,9 +8,8 @@ import os
 from pathlib import Path
 
 from lib.commands import command
+from lib.machine import Unavailable
 from lib.waiting import until
-
-from node.packages import Unavailable
 
 MOUNT = Path("/sys/fs/cgroup")
 DAEMONS = "daemons"
@@ -38,11 +37,17 @@ def _directory(controllers: str, group: str) -> Path | None:
     return None
 
 
+def beside_version_1() -> list[Path]:
+    """The group of this process in version 2, if the machine has both versions. systemd then uses it too."""
+    lines = [] if is_unified() else Path("/proc/self/cgroup").read_text().splitlines()
+    return [found for it in lines if it.startswith("0::") and (found := _directory("", it.removeprefix("0::")))]
+
+
 def parents() -> list[Path]:
-    """The groups below which the node's groups belong."""
+    """The groups below which the test's groups belong."""
     own = [found for it in _memberships().items() if (found := _directory(*it))]
     if not own or not all(os.access(it, os.W_OK) for it in own):
-        raise Unavailable(f"the node requires writable cgroups in {MOUNT}")
+        raise Unavailable(f"the test requires writable cgroups in {MOUNT}")
     if not is_unified():
         return own
     for group in [own[0], *own[0].parents]:
@@ -56,14 +61,14 @@ def parents() -> list[Path]:
 
 
 def create(group: Path) -> None:
-    _make(group)
-    _make(group / DAEMONS)
+    make(group)
+    make(group / DAEMONS)
     for setting, default in (("cpu.shares", 1024), ("cpu.weight", 100)):
         if (group / setting).exists():
             (group / setting).write_text(str(WEIGHT * default))
 
 
-def _make(group: Path) -> None:
+def make(group: Path) -> None:
     group.mkdir()
     # In version 1, a new cpuset is empty and accepts no process.
     for setting in ("cpuset.cpus", "cpuset.mems"):
@@ -88,26 +93,31 @@ def remove(group: Path) -> None:
     until(is_removed, f"the processes in {group} have ended")
 
 
-def mount_inside(memberships: list[str]) -> None:
-    """Mounts the hierarchies in the node's namespaces, and moves the node's processes to `daemons`."""
-    roots = [MOUNT / it.removeprefix("name=") for it in memberships]
+def mount(memberships: list[str], top: Path) -> list[Path]:
+    """Mounts the hierarchies, in new mount and cgroup namespaces, and returns their directories."""
+    roots = [top / it.removeprefix("name=") for it in memberships]
     if memberships == [""]:
-        command("mount", "-t", "cgroup2", "cgroup2", MOUNT)
+        command("mount", "-t", "cgroup2", "cgroup2", top)
     else:
-        command("mount", "-t", "tmpfs", "tmpfs", MOUNT)
+        command("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", top)
         for controllers, root in zip(memberships, roots, strict=True):
             root.mkdir()
             options = f"none,{controllers}" if controllers.startswith("name=") else controllers
             command("mount", "-t", "cgroup", "-o", options, "cgroup", root)
             for alias in set(root.name.split(",")) - {root.name}:
-                (MOUNT / alias).symlink_to(root.name)
-    for root in roots:
+                (top / alias).symlink_to(root.name)
+    return roots
+
+
+def mount_inside(memberships: list[str]) -> None:
+    """Mounts the hierarchies in the node's namespaces, and moves the node's processes to `daemons`."""
+    for root in mount(memberships, MOUNT):
         for pid in (1, os.getpid()):
             (root / DAEMONS / "cgroup.procs").write_text(str(pid))
 
 
 def hierarchies() -> list[str]:
-    """The argument of `mount_inside`. It must be read while the host's /sys is visible."""
+    """The argument of `mount` and `mount_inside`. It must be read while the host's /sys is visible."""
     return list(_memberships())
 
 

@@ -2,20 +2,19 @@
 
 import os
 import re
-from pathlib import Path
 
 from cluster.backed_up import BackedUp
 from cluster.controlled import Controlled
 from lib.commands import command
+from lib.pages import Page
 
-PAGE = Path(__file__).parents[3] / "docs/operations/undo-kubernetes.md"
+PAGE = Page("operations/undo-kubernetes.md")
 # The page's examples of a source, in the order of its definitions of `undo`.
 HISTORY, BACKUPS, SNAPSHOT = SOURCES = ("", "file:///srv/backups", "/srv/now.db")
 
 
 def blocks(heading: str) -> list[str]:
-    (section,) = re.findall(rf"^#+ {heading}\n(.*?)(?=^#+ |\Z)", PAGE.read_text(), re.DOTALL | re.MULTILINE)
-    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    return PAGE.blocks(heading)
 
 
 class Shell:

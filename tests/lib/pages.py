@@ -1,0 +1,60 @@
+"""Reads the code blocks of the manual, so that tests run what a reader would copy.
+
+PAGES names another directory than docs, such as that of an earlier release.
+"""
+
+import os
+import re
+import textwrap
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from lib.machine import ROOT
+
+# A line that begins with # is a heading only outside a block. A block in a list is indented.
+_HEADING_OR_BLOCK = re.compile(r"^#+ ([^\n]+)$|^ *```(\w*)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Block:
+    heading: str
+    language: str
+    text: str
+
+
+class Page:
+    def __init__(self, name: str) -> None:
+        """`name` is relative to docs."""
+        self.name = name
+
+    def all_blocks(self) -> list[Block]:
+        file = Path(os.environ.get("PAGES") or ROOT / "docs") / self.name
+        heading = ""
+        found = []
+        for title, language, text in _HEADING_OR_BLOCK.findall(file.read_text()):
+            if title:
+                heading = title
+            else:
+                found.append(Block(heading, language, textwrap.dedent(text)))
+        return found
+
+    def blocks(self, heading: str, language: str = "sh") -> list[str]:
+        """The blocks between the heading and the next one of any level."""
+        found = [it.text for it in self.all_blocks() if (it.heading, it.language) == (heading, language)]
+        assert found, f'{self.name} has no {language} block under "{heading}"'
+        return found
+
+    def block(self, heading: str, language: str = "sh") -> str:
+        """The only block under the heading."""
+        first, *others = self.blocks(heading, language)
+        assert not others, f'{self.name} has several {language} blocks under "{heading}"'
+        return first
+
+
+def filled(block: str, placeholders: Mapping[str, object]) -> str:
+    """Replaces each placeholder, which must occur. The longest match wins, and no replacement is replaced again."""
+    for placeholder in placeholders:
+        assert placeholder in block, f"the placeholder {placeholder} is not in this block:\n{block}"
+    pattern = "|".join(map(re.escape, sorted(placeholders, key=len, reverse=True)))
+    return re.sub(pattern, lambda it: str(placeholders[it[0]]), block) if placeholders else block

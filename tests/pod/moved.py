@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Moves an API server's data from etcd by the manual's steps, and later restores an older backup under it.
+"""Moves an API server's data from etcd with `restore`, and later restores an older backup under it.
 
 Then two API servers move from another etcd without an outage (cluster/live_move.py).
 Run by tests/pod/run --moved, which names the programs.
@@ -59,10 +59,14 @@ def move(at: Cluster, host: Host) -> str:
     for number in range(100):
         at.api.post(maps, config_map(f"item-{number}", n=str(number)))
     before = at.api.get(maps, labelSelector="of=stories")["items"]
-    host.follow("Rehearse")
+    hashkv = f"etcdctl --endpoints={host.url} endpoint hashkv"
     # "Stop the clients that write."
     at.plane.close()
-    first, second = (said.split(", ")[1] for line, said in host.follow("Move in on hosts") if "hashkv" in line)
+    first = host.run(hashkv).split(", ")[1]
+    host.stop("etcd")
+    host.run(f"metastore-core restore {host.directory}/etcd --data-dir {host.directory}/metastore --bump-revision 0")
+    host.start("metastore-core", "metastore-sidecar")
+    second = host.run(hashkv).split(", ")[1]
     assert first == second, f"the hash {first} became {second}"
     at.plane.start()
     assert at.api.get(maps, labelSelector="of=stories")["items"] == before

@@ -1,17 +1,14 @@
-"""One host that runs etcd or metastore at the same URL, and the manual's commands on it."""
+"""One host that runs etcd or metastore at the same URL."""
 
 import contextlib
 import os
-import re
 import subprocess
 import urllib.request
 from pathlib import Path
 
 from cluster.control_plane import free_port
 from cluster.stories import until
-from values_yaml import CHART
 
-MANUAL = CHART.parents[1] / "docs" / "deploy" / "migrate.md"
 SECONDS = 60
 
 
@@ -64,24 +61,6 @@ class Host:
         done = subprocess.run(line, shell=True, capture_output=True, text=True, timeout=SECONDS, env=variables)
         assert done.returncode == 0, f"{line}: {done.stderr}"
         return done.stdout
-
-    def follow(self, heading: str) -> list[tuple[str, str]]:
-        """Runs the commands of a section of the manual. Returns each with its output."""
-        section = MANUAL.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-        lines = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).replace("\\\n", "").splitlines()
-        said = []
-        for line in lines:
-            match line.split():
-                case ["systemctl", "enable", "--now", *units]:
-                    self.start(*units)
-                case ["systemctl", "disable", "--now", *units]:
-                    self.stop(*units)
-                case ["chown", *_]:
-                    pass  # one user runs everything here
-                case _:
-                    here = line.replace("http://host-a:2379", self.url).replace("/var/lib", str(self.directory))
-                    said.append((line, self.run(here)))
-        return said
 
     def logs(self) -> str:
         logs = sorted(self.directory.glob("*.log"))

@@ -25,6 +25,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
+.PHONY: test-hosts
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -70,9 +71,12 @@ test-run: ## Follow README.md: `make run` with one member and three, a write, Ct
 test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
 	@tests/newcomer
 
-test-dist: build-static ## Pack the debug programs, and test the archive, the .deb and the units outside the checkout.
+test-dist: build-static ## Pack the debug programs, test the archive and the .deb, and replace Debian's etcd on a host with systemd.
 	@echo "step: the packages"; . .ci/env; \
 	tests/dist/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
+
+test-hosts: build-static ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
+	@. .ci/env; tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --all $(if $(ONLY),--only "$(ONLY)") $(if $(DEBIAN),--release "$(DEBIAN)") || (($$? == 3))
 
 test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
 	@tests/pod/run --jobs 4

@@ -1,0 +1,181 @@
+"""The pages' procedures for one member or several. Each checks that the data and the hash stay the same."""
+
+import concurrent.futures
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
+
+from lib.waiting import until
+
+from hosts.manual import steps
+from hosts.manual.faults import DROP_IN_FILE
+from hosts.manual.member import Member, hashes
+from hosts.manual.steps import Step
+from hosts.stage import Stage
+
+ETCD = "etcd.service runs etcd"
+IN_PLACE = "etcd.service runs metastore-core"
+OWN_UNITS = "metastore-core.service runs metastore-core"
+Members = Sequence[Member]
+
+
+def listed(members: Members) -> str:
+    """Debian names a member after its host."""
+    if len(members) == 1:
+        return f"{members[0].host.name}=http://localhost:2380"
+    return ",".join(f"{it.host.name}={it.scheme}://{it.host.name}:2380" for it in members)
+
+
+def cluster_settings(member: Member, members: Members) -> str:
+    return f"""
+ETCD_INITIAL_CLUSTER="{listed(members)}"
+ETCD_INITIAL_ADVERTISE_PEER_URLS="{member.scheme}://{member.host.name}:2380"
+ETCD_LISTEN_PEER_URLS="{member.scheme}://0.0.0.0:2380"
+ETCD_LISTEN_CLIENT_URLS="{member.scheme}://0.0.0.0:2379"
+ETCD_ADVERTISE_CLIENT_URLS="{member.scheme}://{member.host.name}:2379"
+# The machine may be busy.
+ETCD_HEARTBEAT_INTERVAL=300
+ETCD_ELECTION_TIMEOUT=3000
+"""
+
+
+def configure_etcd(member: Member, settings: str) -> None:
+    member.host.run("cat >>/etc/default/etcd", stdin=settings)
+
+
+def debian_etcd(stage: Stage, count: int = 1, is_careless: bool = False, **options: object) -> list[Member]:
+    """Hosts on which Debian's etcd runs with some history, and metastore's package is installed."""
+    members = [Member.downloaded(stage, is_careless and number == 0, **options) for number in range(count)]
+    together(members, steps.INSTALL_ETCD)
+    together(members, steps.INSTALL_DEB)
+    if count > 1:
+        for member in members:
+            member.run("systemctl stop etcd; rm -r /var/lib/etcd/default")
+            configure_etcd(member, cluster_settings(member, members))
+            member.run("systemctl start --no-block etcd")
+    for member in members:
+        member.wait_until_healthy()
+    members[0].run("etcdctl put a old; etcdctl put a 'written in etcd'; etcdctl put gone 1; etcdctl del gone")
+    return members
+
+
+def together(members: Members, step: Step, placeholders: Mapping[str, object] | None = None) -> list[str]:
+    """One terminal for each host. A careless reader's is among them, so the others may wait for it."""
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        return list(pool.map(lambda it: it.follow(step, placeholders), members))
+
+
+def leader_last(members: Members) -> list[Member]:
+    return sorted(members, key=Member.is_leader)
+
+
+def write(members: Members, key: str) -> None:
+    members[-1].run(f"etcdctl put {key} '{members[-1].server()}'")
+
+
+def expect(members: Members, server: str, contents: str) -> None:
+    for member in members:
+        member.wait_until_healthy()
+        assert member.server() == server, f"on {member.host.name}, {member.server()}"
+        assert member.contents() == contents, f"{member.host.name} has {member.contents()}, not {contents}"
+    assert members[0].run("etcdctl get a --rev=2") == "a\nold\n", "the history is kept"
+    until(lambda: members[0].run("etcdctl member list").count(", false\n") == len(members), "all members vote")
+    assert len({it.status()["header"]["cluster_id"] for it in members}) == 1
+
+
+@contextlib.contextmanager
+def moving(members: Members, server: str) -> Iterator[list[str]]:
+    """Yields a list for the blocks' outputs, which must show the same hash before and after."""
+    contents = members[0].contents()
+    expect(members, members[0].server(), contents)
+    before = members[0].hash()
+    outputs: list[str] = []
+    yield outputs
+    expect(members, server, contents)
+    assert hashes("".join(outputs)) == [before] * 2 * len(members), f"the hash was {before}: {outputs}"
+
+
+def move_in(members: Members) -> None:
+    with moving(members, OWN_UNITS) as outputs:
+        outputs += together(members, steps.MOVE_IN_PREPARE)
+        ordered = leader_last(members)
+        for member in ordered:
+            member.follow(steps.MOVE_IN_STOP)
+        ordered[-1].follow(steps.MOVE_IN_CONVERT)
+        outputs += together(members, steps.MOVE_IN_START)
+    assert all(it.unit("metastore-sidecar") == "active" for it in members)
+
+
+def replace_in_place(members: Members) -> None:
+    for member in members:
+        member.host.put(DROP_IN_FILE, steps.DROP_IN_TEXT.text())
+    with moving(members, IN_PLACE) as outputs:
+        if len(members) == 1:
+            outputs.append(members[0].follow(steps.REPLACE_ONE))
+            return
+        outputs += together(members, steps.REPLACE_CHECK)
+        ordered = leader_last(members)
+        for member in ordered:
+            member.follow(steps.REPLACE_STOP)
+        ordered[-1].follow(steps.REPLACE_CONVERT)
+        outputs += together(members, steps.REPLACE_START)
+
+
+def _return_to_etcd(members: Members, check: Step, stop: Step, export: Step, restore: Step) -> None:
+    names = {steps.MEMBERS: listed(members)}
+    with moving(members, ETCD) as outputs:
+        outputs += together(members, check, names)
+        *followers, leader = leader_last(members)
+        for member in [*followers, leader]:
+            member.follow(stop, names)
+        leader.follow(export)
+        for member in followers:
+            leader.host.send("/var/lib/metastore.db", member.host)
+        outputs += together(members, restore, names)
+
+
+def move_out(members: Members) -> None:
+    _return_to_etcd(members, steps.MOVE_OUT_CHECK, steps.MOVE_OUT_STOP, steps.MOVE_OUT_EXPORT, steps.MOVE_OUT_RESTORE)
+
+
+def go_back(members: Members) -> None:
+    _return_to_etcd(members, steps.GO_BACK_CHECK, steps.GO_BACK_STOP, steps.GO_BACK_EXPORT, steps.GO_BACK_RESTORE)
+
+
+def leave_drop_in(members: Members) -> None:
+    """One host at a time, while the others serve."""
+    before = members[0].status()["header"]["cluster_id"]
+    for member in members:
+        member.follow(steps.LEAVE_DROP_IN)
+        write([member], f"after-{member.host.name}")
+    expect(members, OWN_UNITS, members[0].contents())
+    assert members[0].status()["header"]["cluster_id"] == before
+
+
+def purge(members: Members) -> None:
+    contents = members[0].contents()
+    processes = [it.unit("metastore-core", "MainPID") for it in members]
+    together(members, steps.PURGE)
+    for member in members:
+        member.run("test ! -e /var/lib/etcd; test ! -e /usr/bin/etcd")
+    expect(members, OWN_UNITS, contents)
+    assert [it.unit("metastore-core", "MainPID") for it in members] == processes
+
+
+def reboot(members: Members) -> None:
+    """The same unit must serve the same data afterwards."""
+    server = members[0].server()
+    contents = members[0].contents()
+    for member in members:
+        member.host.reboot()
+    expect(members, server, contents)
+
+
+def paste_again(members: Members, *blocks: Step) -> None:
+    """A reader repeats a completed procedure after later writes, and ignores its errors."""
+    write(members, "later")
+    server = members[0].server()
+    contents = members[0].contents()
+    for step in blocks:
+        for member in members:
+            member.paste(step, {steps.MEMBERS: listed(members)} if steps.MEMBERS in step.text() else {})
+    expect(members, server, contents)

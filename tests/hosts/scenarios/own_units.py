@@ -1,0 +1,153 @@
+"""From Debian's etcd to metastore's own units, and out again (migrate.md and debian.md)."""
+
+from lib.commands import command
+
+from hosts.manual import procedures, steps
+from hosts.manual.member import Member
+from hosts.manual.procedures import ETCD, OWN_UNITS, configure_etcd, debian_etcd, expect, together, write
+from hosts.registry import scenario
+from hosts.stage import Stage
+
+MOVE_IN = (steps.MOVE_IN_PREPARE, steps.MOVE_IN_STOP, steps.MOVE_IN_CONVERT, steps.MOVE_IN_START)
+MOVE_OUT = (steps.MOVE_OUT_CHECK, steps.MOVE_OUT_STOP, steps.MOVE_OUT_EXPORT, steps.MOVE_OUT_RESTORE)
+TLS = """
+ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379
+ETCD_ADVERTISE_CLIENT_URLS=https://127.0.0.1:2379
+ETCD_CERT_FILE=/var/lib/etcd/tls/server.crt
+ETCD_KEY_FILE=/etc/etcd/server.key
+"""
+
+
+def serve_tls(stage: Stage, member: Member) -> None:
+    """A purge deletes the certificate, and only the user etcd can read the key."""
+    keys = stage.network.directory / "keys"
+    if not keys.exists():
+        keys.mkdir()
+        request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=etcd -addext subjectAltName=IP:127.0.0.1".split()
+        command("openssl", *request, "-keyout", keys / "server.key", "-out", keys / "server.crt")
+    member.host.copy(keys, "/root")
+    member.run("install -D -o etcd -m 644 -t /var/lib/etcd/tls keys/server.crt")
+    member.run("install -D -o etcd -m 600 -t /etc/etcd keys/server.key")
+    configure_etcd(member, TLS)
+    member.exports |= {"ETCDCTL_ENDPOINTS": "https://127.0.0.1:2379", "ETCDCTL_CACERT": "/root/keys/server.crt"}
+
+
+@scenario("always")
+def debian_moves_in_purges_and_moves_out(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage)
+    serve_tls(stage, member)
+    member.run("systemctl restart etcd")
+    assert "retired.conf" in member.is_refused(steps.PURGE)
+    member.follow(steps.REHEARSE)
+    assert member.server() == ETCD
+    procedures.move_in(members)
+    write(members, "b")
+
+    member.run("apt-get install --reinstall etcd-server; systemctl start etcd")
+    assert member.unit("etcd") == "inactive", "neither an upgrade nor a dependency starts etcd"
+    procedures.purge(members)
+    procedures.reboot(members)
+
+    member.follow(steps.INSTALL_ETCD)
+    assert member.unit("etcd") == "inactive"
+    serve_tls(stage, member)
+    procedures.move_out(members)
+    procedures.reboot(members)
+    assert member.unit("metastore-core") == "inactive"
+
+
+@scenario()
+def own_units_survive_a_careless_reader(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage, is_careless=True)
+    member.follow(steps.REHEARSE)
+    for step in MOVE_IN[1:]:
+        member.is_refused(step)
+    before = member.contents()
+    procedures.move_in(members)
+    procedures.paste_again(members, *MOVE_IN, *MOVE_OUT[2:], steps.UNDO_REPLACE, steps.LEAVE_DROP_IN)
+    member.follow(steps.UNDO_MOVE)
+    expect(members, ETCD, before)
+    assert "later" in member.run("metastore-core inspect /var/lib/metastore/left.*/old --key later")
+
+    procedures.move_in(members)
+    procedures.reboot(members)
+    write(members, "b")
+    procedures.move_out(members)
+    procedures.paste_again(members, *MOVE_OUT, steps.UNDO_MOVE, steps.PURGE, *MOVE_IN[2:])
+
+    procedures.move_in(members)
+    procedures.purge(members)
+    member.is_refused(steps.UNDO_MOVE)
+
+
+@scenario()
+def three_members_move_in_and_out(stage: Stage) -> None:
+    members = debian_etcd(stage, 3)
+    assert all(it.count(": ok\n") == 3 for it in together(members, steps.CHECK_PORTS))
+    before = members[0].contents()
+    procedures.move_in(members)
+    write(members, "undone")
+    together(members, steps.UNDO_MOVE)
+    expect(members, ETCD, before)
+
+    procedures.move_in(members)
+    procedures.paste_again(members, *MOVE_IN)
+    procedures.purge(members)
+    procedures.reboot(members)
+    together(members, steps.INSTALL_ETCD)
+    everyone = {steps.MEMBERS: procedures.listed(members)}
+    assert "only on localhost" in members[0].is_refused(steps.MOVE_OUT_STOP, everyone)
+    alone = {steps.MEMBERS: procedures.listed(members[:1])}
+    assert "has 3 members" in members[0].is_refused(steps.MOVE_OUT_STOP, alone)
+    for member in members:
+        configure_etcd(member, procedures.cluster_settings(member, members))
+    procedures.move_out(members)
+    procedures.paste_again(members, *MOVE_OUT)
+
+
+@scenario()
+def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
+    first, *others = debian_etcd(stage, 3)
+    # As with kubeadm: etcd ignores the list once it has data.
+    configure_etcd(first, "ETCD_INITIAL_CLUSTER=host-a=http://host-a:2380\n")
+    assert "has 3 members" in first.paste(steps.MOVE_IN_PREPARE).errors
+    assert "has 3 members" in first.is_refused(steps.MOVE_IN_STOP)
+
+    # The reader stops etcd by hand, so that the script cannot count the members.
+    before = first.contents()
+    first.run("systemctl stop etcd")
+    first.follow(steps.MOVE_IN_STOP)
+    first.follow(steps.MOVE_IN_CONVERT)
+    assert first.paste(steps.MOVE_IN_START).status
+    assert first.unit("metastore-core", "ExecMainStatus") == "64"
+    assert "one of 3 members" in first.paste(steps.VALIDATE).output
+    assert others[0].contents() == before
+
+    first.run("echo METASTORE_FORCE_NEW_CLUSTER=true >>/etc/default/metastore")
+    first.follow(steps.MOVE_IN_START)
+    expect([first], OWN_UNITS, before)
+
+
+@scenario()
+def flags_and_yaml_files_name_the_data_directory(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage, plain=["/srv/by-flag", "/var/lib/metastore"])
+    # A stale copy remains in the default directory.
+    member.run("chown metastore: /var/lib/metastore; systemctl stop etcd; cp -a /var/lib/etcd/default/. /srv/by-flag")
+    member.run("sed -i /ETCD_DATA_DIR/d /usr/lib/systemd/system/etcd.service; systemctl daemon-reload")
+    configure_etcd(member, 'DAEMON_ARGS="--data-dir /srv/by-flag --max-txn-ops=500"\n')
+    member.run("systemctl start etcd")
+    write(members, "b")
+    procedures.move_in(members)
+    assert "METASTORE_MAX_TXN_OPS='500'" in member.run("cat /etc/default/metastore")
+    write(members, "c")
+
+    member.host.put("/etc/etcd.yaml", "name: host-a\ndata-dir: /var/lib/etcd/by-yaml\n")
+    configure_etcd(member, 'DAEMON_ARGS="--config-file /etc/etcd.yaml"\nETCD_DATA_DIR=/var/lib/etcd/default\n')
+    procedures.move_out(members)
+    member.run("test -d /var/lib/etcd/by-yaml/member")
+    write(members, "d")
+
+    configure_etcd(member, "DAEMON_ARGS=\n")
+    assert "uses another directory" in member.is_refused(steps.MOVE_IN_PREPARE)
+    member.run("sed -i '$d' /etc/default/etcd")
+    procedures.move_in(members)

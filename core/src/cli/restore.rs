@@ -188,6 +188,14 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
         "The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \
          directory, and all others on empty ones."
     ));
+    if restored.etcd_members > 1 {
+        lines.push(format!(
+            "etcd had {} members. Stop all of them first, and list them in --initial-cluster \
+             (METASTORE_INITIAL_CLUSTER) on every member. To start this member alone, add \
+             --force-new-cluster (METASTORE_FORCE_NEW_CLUSTER=true) to its first start.",
+            restored.etcd_members
+        ));
+    }
     lines.join("\n")
 }
 

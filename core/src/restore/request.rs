@@ -61,6 +61,8 @@ pub struct Restored {
     pub users: usize,
     /// The role of the source, if that was a standby. The new cluster accepts writes.
     pub promoted: Option<Standby>,
+    /// The number of members, if the data comes from the data directory of etcd; otherwise 1.
+    pub etcd_members: u32,
     /// Sentences for the operator, about data that may be missing.
     pub warnings: Vec<String>,
 }

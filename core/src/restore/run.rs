@@ -59,7 +59,7 @@ pub fn run_in(
     let (cluster_id, member_id) = (random_id(), random_id());
     let identity = Identity { format: FORMAT, cluster_id, member_id, name: String::new() };
     match write_rows(request, &identity, scratch) {
-        Ok(restored) => target.finish(&identity).map(|()| restored),
+        Ok(restored) => target.finish(&identity, restored.etcd_members).map(|()| restored),
         Err(fault) => {
             target.abandon();
             Err(fault)
@@ -80,7 +80,7 @@ fn write_rows(
     };
     let Loaded {
         store,
-        origin: Origin { unix_ms, cluster_id, bump: source_bump, .. },
+        origin: Origin { unix_ms, cluster_id, bump: source_bump, etcd_members, .. },
         mut warnings,
     } = sources::load(&request.source, purpose, scratch)?;
     let Machine { revision: source_revision, standby: promoted, .. } = store.recover()?.machine;
@@ -129,6 +129,7 @@ fn write_rows(
         leases: machine.leases.iter().count(),
         users: machine.auth.tables.users().count(),
         promoted,
+        etcd_members: etcd_members.max(1),
         warnings,
     })
 }

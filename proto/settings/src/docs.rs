@@ -106,8 +106,13 @@ When a member bootstraps a cluster, its entry in the list must match `METASTORE_
 the same scheme and port, and their hosts resolve to a common address. Core waits up to 30 s for the names to resolve. A member
 that was added under a host name can also join with that name's address, and the reverse.
 
-`METASTORE_FORCE_NEW_CLUSTER` has no effect on an empty or a restored data directory, or at that member's later starts. With an
-empty directory, core refuses to start (exit code 65) in a StatefulSet, or if other members are listed and
+If the data was restored from the data directory of an etcd member that had peers, those may still be serving. The first start
+therefore exits with code 64 unless `METASTORE_INITIAL_CLUSTER` lists at least two members, and at least half as many as etcd had.
+To start with fewer, set `METASTORE_FORCE_NEW_CLUSTER=true` for that start. The check also applies to the file `member/snap/db`, and
+to a restore of such restored data before its first start. It does not apply to snapshots, backups, or pods that manage their members.
+
+Otherwise, `METASTORE_FORCE_NEW_CLUSTER` has no effect on an empty or a restored data directory, or at that member's later starts.
+With an empty directory, core refuses to start (exit code 65) in a StatefulSet, or if other members are listed and
 it is set under this name in the process environment.
 "#;
 

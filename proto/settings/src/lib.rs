@@ -32,7 +32,9 @@ mod value;
 mod variable;
 
 pub use change::Change;
-pub use check::first_start::{forces_without_data, other_address, refused_by_directory};
+pub use check::first_start::{
+    forces_without_data, omitted_peers, other_address, refused_by_directory,
+};
 pub use check::rules::sidecar_conflict;
 pub use check::stores::wrong_store;
 pub use completions::completions;

@@ -11,12 +11,11 @@ use metastore_domain::Fault;
 
 use super::etcd_requests::{always_changes, would_change};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::snapshot;
+use super::snapshot::{self, DATABASE};
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::etcd::read::wal::{Entry, Tail};
 use crate::store::etcd::read::{Bolt, Contents, Description};
 
-const DATABASE: &str = "snap/db";
 const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
     back first, or etcd starts empty), and then either save a snapshot with \
     `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
@@ -68,11 +67,8 @@ pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Res
             contents.revision
         )
     });
-    Ok(Loaded {
-        store,
-        origin: OriginKind::EtcdDirectory.into(),
-        warnings: Vec::from_iter(warning),
-    })
+    let origin = Origin { etcd_members: contents.members, ..OriginKind::EtcdDirectory.into() };
+    Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
 }
 
 /// An inspection shows the database also if the log is ahead of it, or cannot be read.

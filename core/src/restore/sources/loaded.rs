@@ -34,6 +34,8 @@ pub struct Origin {
     pub bump: Option<i64>,
     /// Of etcd's database, if it is inspected.
     pub etcd: Option<Description>,
+    /// The number of members, if the data comes from the data directory of etcd; otherwise 1.
+    pub etcd_members: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,14 @@ pub enum OriginKind {
 
 impl From<OriginKind> for Origin {
     fn from(kind: OriginKind) -> Self {
-        Self { kind, cluster_id: None, member_id: None, unix_ms: None, bump: None, etcd: None }
+        Self {
+            kind,
+            cluster_id: None,
+            member_id: None,
+            unix_ms: None,
+            bump: None,
+            etcd: None,
+            etcd_members: 1,
+        }
     }
 }

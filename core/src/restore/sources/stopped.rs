@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use metastore_domain::Fault;
+use metastore_messages::data_dir::etcd_members;
 
 use super::loaded::{Loaded, Origin, OriginKind};
 use crate::disk::ballast::Ballast;
@@ -52,6 +53,7 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let origin = Origin {
         cluster_id: Some(cluster),
         member_id: Some(member),
+        etcd_members: etcd_members(path),
         ..OriginKind::Directory.into()
     };
     Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })

@@ -4,7 +4,7 @@ use metastore_domain::Fault;
 use metastore_domain::cluster::siblings::{Replicas, Siblings};
 use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, Step, Wait};
 use metastore_messages::data_dir::{foreign, unconverted};
-use metastore_settings::{Finding, Settings, harmless};
+use metastore_settings::{Finding, Settings, harmless, omitted_peers};
 
 use super::facts;
 use crate::server::cluster::bootstrap::Responses;
@@ -13,6 +13,7 @@ use crate::server::pod::discovery::{described, with_replicas};
 use crate::store::directory::{Name, cluster_id};
 use crate::store::snapshot::flushed_revision;
 
+const CHANGED: &str = "its files have changed while core read them; start core again";
 const NOTHING_TO_PROMOTE: &str = "no pod has data, and METASTORE_FOLLOW_PROMOTE allows no empty \
     cluster; give pod 0 the standby's volume, or remove that setting";
 
@@ -74,7 +75,11 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
     let why = match refusal {
         Refusal::Unusable => match facts::data(settings) {
             Err(fault) => return fault,
-            Ok(_) => "its files have changed while core read them; start core again",
+            Ok(_) => CHANGED,
+        },
+        Refusal::OmitsPeers => match omitted_peers(settings) {
+            Some(error) => return Fault::setting(error.to_string()),
+            None => CHANGED,
         },
         Refusal::Duplicate => {
             return duplicate::refusal(path, "another process has run as this member");

@@ -3,7 +3,7 @@
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::{Data, Disk, Pod, Rejoin, ToPromote, Wishes};
 use metastore_messages::data_dir::unconverted;
-use metastore_settings::{ClusterState, Settings, forces_without_data};
+use metastore_settings::{ClusterState, Settings, forces_without_data, omitted_peers};
 
 use crate::format1;
 use crate::server::cluster::force;
@@ -22,6 +22,7 @@ pub(super) fn disk(settings: &Settings) -> Disk {
         agreed: incarnation.agreed,
         is_restoring: has(Name::Restoring),
         is_restored: path.join(Name::State).join(Name::Restored).exists(),
+        omits_peers: omitted_peers(settings).is_some(),
         has_guard: has(Name::EtcdMember),
         has_etcd_data: data == Data::None && unconverted(path).is_some(),
         is_duplicate: has(Name::Duplicate),

@@ -249,8 +249,12 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
             stage.refuse_foreign().and_then(|()| stage.remove())
         }
         Step::RecordForce => {
-            if !facts.known.has_forced {
-                let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
+            let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
+            if facts.disk.omits_peers {
+                tracing::warn!(
+                    "{name} lets the restored data start without etcd's other members: remove it after this start"
+                );
+            } else if !facts.known.has_forced {
                 tracing::warn!(
                     "{name} has no effect on an empty or a restored data directory, or at later starts: remove it"
                 );

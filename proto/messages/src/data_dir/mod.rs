@@ -6,6 +6,8 @@
 mod foreign;
 pub mod guard;
 mod names;
+mod restored;
 
 pub use foreign::{Foreign, foreign, renamed_member, unconverted};
 pub use names::{Name, Scope};
+pub use restored::etcd_members;

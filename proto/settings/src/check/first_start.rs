@@ -162,10 +162,43 @@ pub fn forces_without_data(settings: &Settings) -> bool {
     settings.member.force_new_cluster > 0 && (settings.pod.is_some() || is_own && has_others)
 }
 
-/// For `validate`: why core would refuse an empty data directory after it has taken it. A pod
-/// decides that together with the other pods.
+/// The error for data that was restored from the directory of an etcd member, if the settings list
+/// so few members that the others may still serve. METASTORE_FORCE_NEW_CLUSTER overrides it.
+pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
+    let (variable, listed) = match &settings.pod {
+        Some(pod) if pod.manage_members => return None,
+        Some(pod) => ("METASTORE_REPLICAS", pod.replicas),
+        None => (CLUSTER, u32::try_from(settings.member.cluster.len()).unwrap_or(u32::MAX)),
+    };
+    let members = data_dir::etcd_members(&settings.member.data_dir);
+    if !is_too_few(listed, members) {
+        return None;
+    }
+    let named = if listed < 2 { "no other member".to_owned() } else { format!("only {listed}") };
+    let reason = format!(
+        "the data was restored from one of {members} members of etcd, and this setting names \
+         {named}, so core would accept writes beside the members that still run etcd"
+    );
+    let remedy = format!(
+        "stop etcd on all members, and name all of them in this setting: \
+         docs/deploy/migrate.md#replace-etcd-in-a-cluster. If the other members are gone, or a \
+         separate cluster is intended, start once with {FORCE}=true"
+    );
+    Some(settings.finding(variable, reason, remedy))
+}
+
+/// Whether a single member is listed, or the omitted members are a quorum.
+fn is_too_few(listed: u32, members: u32) -> bool {
+    members > 1 && listed < members.div_ceil(2).max(2)
+}
+
+/// For `validate`: why core would refuse an empty or a restored data directory after it has taken
+/// it. A pod without data decides that together with the other pods.
 pub fn refused_by_directory(settings: &Settings) -> Option<ConfigError> {
     let member = &settings.member;
+    if contents(settings) == Contents::Restored && member.force_new_cluster == 0 {
+        return omitted_peers(settings);
+    }
     if contents(settings) != Contents::Empty || settings.pod.is_some() {
         return None;
     }
@@ -185,5 +218,16 @@ pub fn refused_by_directory(settings: &Settings) -> Option<ConfigError> {
         Some(settings.finding("METASTORE_INITIAL_CLUSTER_STATE", reason, remedy))
     } else {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_omitted_members_of_etcd_never_have_a_quorum() {
+        let fewest = |members| (1..).find(|listed| !is_too_few(*listed, members)).unwrap();
+        assert_eq!([1, 2, 3, 4, 5, 6, 7].map(fewest), [1, 2, 2, 2, 3, 3, 4]);
     }
 }

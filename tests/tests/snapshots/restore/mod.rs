@@ -5,6 +5,7 @@ mod directories;
 mod export;
 mod files;
 mod manual;
+mod peers;
 mod scripts;
 mod starts;
 mod targets;

@@ -58,7 +58,11 @@ impl Facts {
             Step::DiscardRestore => disk.is_restoring = false,
             Step::RecordForce => disk.forced = self.wishes.force,
             Step::RecordRecovery | Step::DropRequest => disk.request = Request::None,
-            Step::NameMembers => (disk.is_restored, disk.is_restoring) = (false, false),
+            Step::NameMembers => {
+                disk.is_restored = false;
+                disk.is_restoring = false;
+                disk.omits_peers = false;
+            }
             Step::Agree(list) => (disk.agreed, disk.has_agreed_names) = (list.clone(), true),
             Step::MarkJoining => disk.is_joining = true,
             Step::BeginPromotion => disk.rejoin = Some(Rejoin::Promoted),

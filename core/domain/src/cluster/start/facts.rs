@@ -32,6 +32,8 @@ pub struct Disk {
     pub is_restoring: bool,
     /// `state/RESTORED` exists: the members of the restored data have no names yet.
     pub is_restored: bool,
+    /// The restored data is that of one etcd member, and the settings list too few of its peers.
+    pub omits_peers: bool,
     /// The file `member` exists, so etcd refuses to start.
     pub has_guard: bool,
     /// A subdirectory contains data of etcd, as `member.old` does.

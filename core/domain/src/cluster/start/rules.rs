@@ -94,6 +94,10 @@ fn restored(Facts { disk, wishes, known }: &Facts) -> Option<Step> {
     if disk.data != Data::Member || !disk.is_restored {
         return None;
     }
+    // Not compared with `forced`, which an earlier rule has already raised.
+    if disk.omits_peers && wishes.force == 0 {
+        return Some(Step::Refuse(Refusal::OmitsPeers));
+    }
     let wait = match (wishes.pod, &known.siblings) {
         (None, _) if !wishes.lists_others => None,
         (_, None) => return Some(Step::AskSiblings),

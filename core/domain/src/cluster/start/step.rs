@@ -81,6 +81,7 @@ pub enum Refusal {
     Duplicate,
     BesideEtcd,
     BesideSnapshot,
+    OmitsPeers,
     OnlyJoins,
 }
 

@@ -79,6 +79,7 @@ fn check(run: &Run, step: &Step) -> Result<(), &'static str> {
             require(!is_beside && !is_hiding, "a new cluster beside data")
         }
         Step::NameMembers => {
+            require(!disk.omits_peers || wishes.force > 0, "a new cluster beside etcd")?;
             require(!has_others || run.other_has_data == Some(false), "a new cluster beside data")
         }
         Step::DiscardUnfinished | Step::Join(_) => require(!world.is_precious, "data is deleted"),
@@ -248,6 +249,7 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
         // The operator deletes `IDENTITY`, `state/` and `log/`.
         changes.push(|it| {
             (it.disk.data, it.disk.is_restored) = (Data::None, false);
+            it.disk.omits_peers = false;
             if it.disk.to_promote == ToPromote::InUse {
                 it.disk.to_promote = ToPromote::Nowhere;
             }
@@ -261,6 +263,7 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
     if !is_pod && is_empty(disk.data) {
         // `metastore-core restore`.
         let done = after(&begin(world, Wishes::default()), &Step::Restore).world;
+        worlds.extend(changed(&done, &[|it| it.disk.omits_peers = true]));
         worlds.extend(interrupted(world, &Step::Restore, &done).into_iter().chain([done]));
     }
     worlds

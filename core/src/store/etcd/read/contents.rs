@@ -28,7 +28,7 @@ pub struct Contents {
     /// The newest entry of etcd's log that the database includes.
     pub applied_index: u64,
     /// The number of members of its cluster.
-    pub members: usize,
+    pub members: u32,
     pub leases: Leases,
     /// Users and roles.
     pub auth: Vec<auth::Row>,
@@ -44,9 +44,9 @@ impl Contents {
         let mut contents = Self { compacted: -1, ..Self::default() };
         bolt.rows(BUCKET_META, &mut |row| contents.add_meta(bolt, &row))?;
         contents.leases = leases(bolt)?;
-        // A restore drops the members, so a file need not have them.
+        // A restore only counts the members, so a file need not have them.
         drop(bolt.rows(BUCKET_MEMBERS, &mut |_member| {
-            contents.members += 1;
+            contents.members = contents.members.saturating_add(1);
             Ok(())
         }));
         contents.auth = users::read(bolt)?;

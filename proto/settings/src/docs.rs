@@ -190,6 +190,11 @@ never starts with invalid settings.
 directory, and that the listen addresses and the directories of sockets and log files exist. It does not report ports that are in
 use, so you can run it while etcd is still serving. Neither command looks up SRV records or checks resource limits.
 
+Both commands read only the settings that they are given. On a host with [the package](../deploy/hosts.md#change-settings), they
+warn if the systemd units would use other settings, credentials or permissions, and print the command that checks those. If the
+sidecar's command is given no setting at all there, it does not check the machine. Both also warn of paths that the units' sandbox
+hides, discards or makes read-only, such as a backup directory below `/home` or `/var/tmp`; they do not see drop-ins that change it.
+
 * `--explain` also prints every variable with its value and its source (`default`, `etcd's default`, `installation`,
   `environment`, `file`, `flag` or `config file`), the meaning of each size and duration, and the effective quota if it is set to 0.
   Values of unknown variables are omitted, and secrets are printed as `<hidden>`. Core's command then prints

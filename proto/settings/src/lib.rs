@@ -1,9 +1,9 @@
 //! The environment of core and the sidecar: which variables exist, and the one way to read them.
 //!
 //! [`read()`] takes variables as values; only a `main` asks the process for them. It reports every
-//! error at once. Only [`read_file`], [`wrong_store`] and the checks of a first start look at the
-//! machine: whether a directory can be written or a port is free is checked by the process that
-//! needs it.
+//! error at once. Only [`read_file`], [`wrong_store`], [`unit_warnings`] and the checks of a first
+//! start look at the machine: whether a directory can be written or a port is free is checked by
+//! the process that needs it.
 //!
 //! `read.rs` takes the variables of `table/` from the process and from the settings file (`file/`),
 //! adds etcd's flags, variables and YAML file (`etcd/`),
@@ -37,6 +37,7 @@ pub use check::first_start::{
 };
 pub use check::rules::sidecar_conflict;
 pub use check::stores::wrong_store;
+pub use check::units::{Validator, lacks_unit_file, unit_warnings};
 pub use completions::completions;
 pub use docs::markdown;
 pub use effective::{Effective, Source};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_settings::{Finding, Process, Review, Settings, Variable, Warning};
+use metastore_settings::{Finding, Process, Review, Settings, Variable, Warning, lacks_unit_file};
 use tokio::time::{Instant, sleep};
 
 use super::core::{self, CoreState};
@@ -24,8 +24,14 @@ pub struct Report {
 
 /// Looks at settings, machine and core.
 pub async fn report(review: Review) -> Report {
-    let machine = machine::check(&review.settings).await;
-    let core = core::ask(&review.settings.admin.socket).await;
+    let settings = &review.settings;
+    let mut machine = machine::check(settings).await;
+    if lacks_unit_file(settings) && !settings.effective.iter().any(|it| it.source.is_given()) {
+        // They are about defaults that the units do not use, such as a port that their core has.
+        machine.errors.clear();
+        machine.warnings.clear();
+    }
+    let core = core::ask(&settings.admin.socket).await;
     combine(review, machine, core)
 }
 

@@ -20,4 +20,5 @@ mod logs;
 mod spellings;
 mod swap;
 mod systemd;
+mod units;
 mod unread_log;

@@ -7,3 +7,4 @@ pub(super) mod rules;
 pub(super) mod stores;
 pub(super) mod suspects;
 mod tls;
+pub(super) mod units;

@@ -79,7 +79,7 @@ fn has_store(directory: &Path) -> bool {
 }
 
 /// One of the two may be a link to the other.
-fn is_same(one: &Path, other: &Path) -> bool {
+pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 

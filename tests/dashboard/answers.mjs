@@ -1,7 +1,8 @@
 // Asks a Prometheus everything that a dashboard asks, and says what is wrong with the answers.
 import { faults, forgotten } from './faults.mjs';
 import { SCRAPE } from './prometheus.mjs';
-import { called, chosen, intervals, onGrid, panels, substitute, variables } from './questions.mjs';
+import { called, chosen, extracted, intervals, isInstantQuery, onGrid, panels, substitute, variables } from './questions.mjs';
+import { tiles } from './tiles.mjs';
 
 // Pixels of a row of panels.
 const WIDTH = 1280;
@@ -9,39 +10,53 @@ const WIDTH = 1280;
 // `span` is {from, to} in seconds since 1970. Returns the faults found.
 export async function askAll(dashboard, prometheus, span) {
   const found = forgotten(panels(dashboard)).map((title) => `${title}: may be empty, but there is no such panel`);
-  const words = await choose(dashboard, prometheus, { start: span.from, end: span.to });
+  const { words } = await choose(dashboard, prometheus, span);
   for (const panel of panels(dashboard)) {
-    const range = intervals({ ...span, width: (WIDTH * panel.gridPos.w) / 24, scrape: SCRAPE });
-    const answers = await ask(prometheus, panel, range, { ...words, ...range.words });
-    found.push(...faults(panel, answers));
+    found.push(...faults(panel, await ask(prometheus, panel, span, words)));
   }
   return found;
 }
 
-// What stands for the variables when the dashboard is opened.
-async function choose(dashboard, prometheus, range) {
-  const words = {};
-  for (const variable of variables(dashboard)) {
-    const selector = substitute(variable.selector, words);
-    const values = await prometheus.labelValues({ selector, label: variable.label }, range);
-    if (values.length === 0) throw new Error(`the variable ${variable.name} has no value: label_values(${selector}, ${variable.label})`);
-    words[variable.name] = chosen(variable, values);
-  }
-  return words;
+// What a reader sees: `offered` contains the values of each variable, and `shown` the tiles of each stat panel by its title.
+// `selected` contains the values that the reader has selected for some variables.
+export async function look(dashboard, prometheus, span, selected = {}) {
+  const { offered, words } = await choose(dashboard, prometheus, span, selected);
+  const stats = panels(dashboard).filter(({ type }) => type === 'stat');
+  const shown = await Promise.all(stats.map(async (panel) => [panel.title, tiles(panel, await ask(prometheus, panel, span, words))]));
+  return { offered, shown: Object.fromEntries(shown) };
 }
 
-function ask(prometheus, panel, range, words) {
-  return Promise.all(panel.targets.map(async ({ expr, legendFormat }) => {
-    const query = substitute(expr, words);
+// The values that each variable offers, and what stands for it in a query.
+async function choose(dashboard, prometheus, span, selected = {}) {
+  const [offered, words] = [{}, {}];
+  const { __range } = intervals({ ...span, width: WIDTH, scrape: SCRAPE }).words;
+  for (const variable of variables(dashboard)) {
+    const { name, selector, label, query, pattern } = variable;
+    offered[name] = query
+      ? extracted(pattern, await prometheus.instant(substitute(query, { ...words, __range }), span.to))
+      : await prometheus.labelValues({ selector: substitute(selector, words), label }, { start: span.from, end: span.to });
+    const values = selected[name] ?? offered[name];
+    words[name] = chosen(variable, values.length > 0 ? values : ['']);
+  }
+  return { offered, words };
+}
+
+// An instant query is evaluated at the end of the span, which Grafana does not round to a step.
+function ask(prometheus, panel, span, words) {
+  const range = intervals({ ...span, width: (WIDTH * panel.gridPos.w) / 24, scrape: SCRAPE });
+  return Promise.all(panel.targets.map(async (target) => {
+    const query = substitute(target.expr, { ...words, ...range.words });
+    const isInstant = isInstantQuery(target);
+    const grid = isInstant ? { start: span.to, end: span.to, step: range.step } : range;
     try {
-      const series = await prometheus.range(query, range);
-      return { query, series: series.map(({ labels, samples }) => line(called(legendFormat, labels), samples, range)) };
+      const series = await (isInstant ? prometheus.instant(query, span.to) : prometheus.range(query, range));
+      return { query, series: series.map(({ labels, samples }) => line(called(target.legendFormat, labels), samples, grid)) };
     } catch (error) {
       return { query, error: error.message };
     }
   }));
 }
 
-function line(name, samples, range) {
-  return { name, values: onGrid(samples, range) };
+function line(name, samples, grid) {
+  return { name, values: onGrid(samples, grid), last: Number(samples.at(-1)[1]) };
 }

@@ -1,15 +1,19 @@
 // The chart's dashboard against a real Prometheus: every query of every panel, about real programs under a load.
+// Then the programs fail, and the tiles must show it.
 //   node check.mjs TOOLS CORE SIDECAR SECONDS
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { execFile, spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
 
 import { freePort, Pod } from '../page/pod.mjs';
 import { askAll } from './answers.mjs';
+import { dashboard } from './dashboard.mjs';
 import { Load } from './load.mjs';
+import { breakMembers } from './outages.mjs';
 import { Prometheus, SCRAPE } from './prometheus.mjs';
 import { panels } from './questions.mjs';
 
@@ -37,7 +41,6 @@ const SETTINGS = {
   METASTORE_USAGE_INTERVAL: '5s',
 };
 
-const dashboard = JSON.parse(readFileSync(new URL('../../helm/metastore/files/dashboard.json', import.meta.url)));
 const [tools, core, sidecar, seconds] = process.argv.slice(2);
 
 // However and whenever this ends, what was started is stopped, also what is only starting, and the directory goes.
@@ -88,6 +91,15 @@ async function verifyBackup({ url }) {
   throw new Error(isVerified ? 'the sidecar does not show the proof' : 'no backup could be verified');
 }
 
+// Runs beside the load, which mostly waits, so that it adds no time. Returns the faults found.
+function testRecorded() {
+  const arguments_ = ['--test', '--test-reporter=spec', fileURLToPath(new URL('recorded.test.mjs', import.meta.url))];
+  const env = { ...process.env, PROMETHEUS: join(tools, 'prometheus'), TMPDIR: place };
+  return new Promise((resolve) => {
+    execFile(process.execPath, arguments_, { env }, (error, output) => resolve(error ? [`recorded.test.mjs\n${output}`] : []));
+  });
+}
+
 try {
   const etcd3 = createRequire(join(tools, 'package.json'))('etcd3');
   const pods = await startMembers(etcd3, 3);
@@ -95,8 +107,11 @@ try {
   const targets = new Map([...pods].map(([name, { url }]) => [name, new URL(url).host]));
   const prometheus = await start(Prometheus.start(join(tools, 'prometheus'), place, targets));
   const from = Date.now() / 1000 + WARM_UP;
+  const recorded = testRecorded();
+  start(recorded.then(() => undefined));
   await new Load(etcd3, pods.get('store-metastore-0').client, WARM_UP + Number(seconds)).run();
   const found = await askAll(dashboard, prometheus, { from, to: Date.now() / 1000 });
+  found.push(...await recorded, ...await breakMembers(dashboard, prometheus, pods));
   for (const fault of found) console.error(`FAIL ${fault}`);
   console.log(`dashboard: ${panels(dashboard).length} panels, ${found.length} faults`);
   if (found.length > 0) process.exitCode = 1;

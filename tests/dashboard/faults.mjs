@@ -2,9 +2,10 @@
 //
 // Pure. `answers` has one entry for each target: an error, or series of labels, samples and values on the grid.
 
+import { isInstantQuery } from './questions.mjs';
+
 // These panels may have no values, each with the reason.
 export const MAY_BE_EMPTY = {
-  'Disk is full in': 'there is no series while free space does not fall',
   'Lag behind the source': 'only a standby has the series',
   'Hashes agree': 'only a standby has the series',
 };
@@ -35,6 +36,16 @@ function unreadable(panel, answers) {
   const { thresholds, mappings = [] } = panel.fieldConfig.defaults;
   if (panel.type === 'stat' && !thresholds && mappings.length === 0) found.push('without thresholds Grafana shows whatever is above 80 in red');
   return found;
+}
+
+// How a panel could show a value of the past as that of the present.
+//
+// Only a time series panel pads a series that has ended with nulls, so only there does `last` of a range mean the present.
+export function outdated({ title, type, targets, options = {} }) {
+  const found = [];
+  if (type !== 'timeseries' && !targets.every(isInstantQuery)) found.push('a range query keeps the last value of a dead member; use an instant query');
+  if (type === 'timeseries' && options.legend?.calcs?.includes('lastNotNull')) found.push('lastNotNull keeps the last value of a series that has ended; use last');
+  return found.map((what) => `${title}: ${what}`);
 }
 
 // Entries of the list above without a panel.

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 
 import { until } from '../page/browser.mjs';
 import { freePort } from '../page/pod.mjs';
+import { writeRequest } from './remote-write.mjs';
 
 // The sidecar fetches core's metrics every 5 seconds: more frequent scrapes would see them in stairs.
 export const SCRAPE = 5;
@@ -40,7 +41,8 @@ export class Prometheus {
       scrape_configs: [{ job_name: 'pods', static_configs: pods, relabel_configs: RELABELLED }],
     }));
     const output = openSync(prometheus.log, 'a');
-    const arguments_ = [`--config.file=${file}`, `--storage.tsdb.path=${join(place, 'series')}`, `--web.listen-address=${address}`];
+    const arguments_ = [`--config.file=${file}`, `--storage.tsdb.path=${join(place, 'series')}`, `--web.listen-address=${address}`,
+      '--web.enable-remote-write-receiver'];
     prometheus.process = spawn(program, arguments_, { stdio: ['ignore', output, output] });
     await until('prometheus has scraped each sidecar', () => prometheus.hasScraped(), 30_000).catch(async (error) => {
       await prometheus.stop();
@@ -51,8 +53,8 @@ export class Prometheus {
 
   async hasScraped() {
     if (this.process.exitCode !== null) throw new Error(`prometheus ended with ${this.process.exitCode}`);
-    const { result } = await this.ask('query', { query: 'up == 1' }).catch(() => ({ result: [] }));
-    return result.length === this.targets;
+    const { result } = await this.ask('query', { query: 'up == 1' }).catch(() => ({}));
+    return result?.length === this.targets;
   }
 
   // The answer's data; a refusal is an error with Prometheus' own words.
@@ -66,6 +68,18 @@ export class Prometheus {
 
   labelValues({ selector, label }, { start, end }) {
     return this.ask(`label/${label}/values`, { 'match[]': selector, start, end });
+  }
+
+  async instant(query, time) {
+    const { result } = await this.ask('query', { query, time });
+    return result.map(({ metric, value }) => ({ labels: metric, samples: [value] }));
+  }
+
+  // Prometheus refuses samples that are much older than the first one that it has received.
+  async write(series) {
+    const body = writeRequest(series.toSorted((one, other) => one.samples[0][0] - other.samples[0][0]));
+    const answer = await fetch(`${this.url}/api/v1/write`, { method: 'POST', body });
+    if (!answer.ok) throw new Error(await answer.text());
   }
 
   async range(query, { start, end, step }) {

@@ -15,9 +15,19 @@ export function panels(dashboard) {
 export function variables(dashboard) {
   return dashboard.templating.list.filter(({ type }) => type !== 'datasource').map((variable) => {
     const [, selector, label] = /^label_values\((.+), *([a-z_]+)\)$/.exec(variable.query.query) ?? [];
-    if (variable.type !== 'query' || !label) throw new Error(`variable ${variable.name}: only label_values(…) is known here`);
-    return { name: variable.name, selector, label, isAll: variable.includeAll && variable.multi };
+    const [, query] = /^query_result\((.+)\)$/.exec(variable.query.query) ?? [];
+    const [, pattern] = /^\/(.+)\/$/.exec(variable.regex ?? '') ?? [];
+    if (variable.type !== 'query' || !(label || (query && pattern))) {
+      throw new Error(`variable ${variable.name}: only label_values(…), and query_result(…) with a regex, are known here`);
+    }
+    return { name: variable.name, ...(label ? { selector, label } : { query, pattern }), isAll: variable.includeAll && variable.multi };
   });
+}
+
+// The values of a variable with query_result(…): what the first group of its regex finds in the text of each series.
+export function extracted(pattern, series) {
+  const values = series.map(({ labels }) => new RegExp(pattern).exec(called('', labels))?.[1]);
+  return [...new Set(values.filter(Boolean))].sort();
 }
 
 // What stands for a variable in a query: the first value, or for one that takes them all a regular
@@ -26,6 +36,11 @@ export function chosen({ isAll }, values) {
   if (!isAll) return values[0].replaceAll('\\', '\\\\').replaceAll("'", "\\\\'");
   const escaped = values.map((value) => value.replaceAll('\\', '\\\\\\\\').replace(/[$^*{}[\]'+?.()|]/g, '\\\\$&'));
   return escaped.length === 1 ? escaped[0] : `(${escaped.join('|')})`;
+}
+
+// With both flags Grafana sends both queries, and with neither a range query.
+export function isInstantQuery({ instant, range }) {
+  return Boolean(instant && !range);
 }
 
 // The range from `from` to `to` (seconds since 1970) with one point a pixel at most, but none between two scrapes.
@@ -38,8 +53,9 @@ export function intervals({ from, to, width, scrape }) {
   return { start: aligned(from), end: aligned(to), step, words };
 }
 
+// Grafana leaves the `$1` of label_replace alone, because no variable has that name.
 export function substitute(text, words) {
-  return text.replace(/\$(?:\{(\w+)\}|(\w+))/g, (whole, braced, bare) => {
+  return text.replace(/\$(?!\d)(?:\{(\w+)\}|(\w+))/g, (whole, braced, bare) => {
     const word = words[braced ?? bare];
     if (word === undefined) throw new Error(`nothing is known to stand for ${whole}`);
     return word;

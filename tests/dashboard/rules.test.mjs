@@ -2,8 +2,10 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 
-import { faults } from './faults.mjs';
-import { called, chosen, intervals, onGrid, panels, substitute, variables } from './questions.mjs';
+import { dashboard } from './dashboard.mjs';
+import { faults, outdated } from './faults.mjs';
+import { called, chosen, extracted, intervals, onGrid, panels, substitute, variables } from './questions.mjs';
+import { tiles } from './tiles.mjs';
 
 const label = (name, query, more = {}) => ({ name, type: 'query', query: { query }, ...more });
 
@@ -19,6 +21,12 @@ test('a variable of labels is asked for with the variables before it', () => {
 test('a variable of another kind is not guessed at', () => {
   assert.throws(() => variables({ templating: { list: [label('x', 'query_result(up)')] } }), /variable x/);
   assert.throws(() => variables({ templating: { list: [{ ...label('x', 'label_values(up, a)'), type: 'custom' }] } }), /variable x/);
+});
+
+test('the regex of a variable finds its values in the result of a query', () => {
+  const [{ query, pattern }] = variables({ templating: { list: [label('pod', 'query_result(up)', { regex: '/pod="([^"]+)"/' })] } });
+  assert.equal(query, 'up');
+  assert.deepEqual(extracted(pattern, [{ pod: 'b' }, { pod: 'a' }, { pod: 'b' }, {}].map((labels) => ({ labels }))), ['a', 'b']);
 });
 
 test('all values are one regular expression in a string', () => {
@@ -78,8 +86,8 @@ test('a panel without an answer, a series or a number is at fault, with its quer
 });
 
 test('only a panel with a reason may be empty, and never wrong', () => {
-  assert.deepEqual(faults(panel('Disk is full in'), [{ query: 'up', series: [line('a', null)] }]), []);
-  assert.equal(faults(panel('Disk is full in'), [{ query: 'up', error: 'parse error' }]).length, 1);
+  assert.deepEqual(faults(panel('Hashes agree'), [{ query: 'up', series: [line('a', null)] }]), []);
+  assert.equal(faults(panel('Hashes agree'), [{ query: 'up', error: 'parse error' }]).length, 1);
 });
 
 test('too many lines, or lines of the same name, are a fault', () => {
@@ -94,4 +102,23 @@ test('a stat has colours of its own', () => {
   assert.equal(stat({ mappings: [] }).length, 1);
   assert.equal(stat({ thresholds: { steps: [] } }).length, 0);
   assert.equal(stat({ mappings: [{ type: 'value' }] }).length, 0);
+});
+
+test('no panel of the dashboard reduces a range to a value of the past', () => {
+  assert.deepEqual(panels(dashboard).flatMap(outdated), []);
+});
+
+test('a tile of a range, or a legend that skips nulls, is a fault', () => {
+  const count = (type, target, calcs) => outdated({ type, targets: [target], options: { legend: { calcs } } }).length;
+  for (const type of ['stat', 'gauge', 'bargauge', 'table']) {
+    assert.deepEqual([{}, { instant: true, range: true }, { instant: true }].map((target) => count(type, target)), [1, 1, 0]);
+  }
+  assert.deepEqual([count('timeseries', {}, ['lastNotNull']), count('timeseries', {}, ['last', 'max'])], [1, 0]);
+});
+
+test('a tile takes its colour from a mapping, or else from the thresholds', () => {
+  const stat = (defaults, ...series) => tiles({ options: { reduceOptions: { calcs: ['last'] } }, fieldConfig: { defaults } }, [{ series }]);
+  const mappings = [{ type: 'value', options: { 0: { text: 'no', color: 'red' } } }];
+  assert.deepEqual(stat({ mappings }, { name: 'a', last: 0 }, { name: 'b', last: 1 }), ['a: red no', 'b: green 1']);
+  assert.deepEqual(stat({ mappings }), ['green No data']);
 });

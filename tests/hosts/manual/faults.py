@@ -34,6 +34,7 @@ def without_image(name: str) -> Fault:
 
 DROP_IN_FILE = "/etc/systemd/system/etcd.service.d/metastore.conf"
 
+CHECKSUMS = Fault("mv /root/*.sha256 /tmp", "mv /tmp/*.sha256 /root")
 CORE = without("/usr/bin/metastore-core")
 SCRIPT = without("/usr/bin/metastore-migrate")
 ETCDCTL = without("/usr/bin/etcdctl")

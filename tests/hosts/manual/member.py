@@ -15,7 +15,7 @@ from hosts.stage import Stage
 STATE = """
 systemctl show --property=Id,MainPID,UnitFileState etcd metastore-core metastore-sidecar
 find /var/lib /srv /usr/local/bin -maxdepth 1
-find /var/lib/etcd /var/lib/etcd/default /var/lib/metastore -maxdepth 1
+find /var/lib/etcd /var/lib/etcd/default /srv/etcd /var/lib/metastore -maxdepth 1
 find /etc/systemd/system /etc/metastore
 md5sum /etc/default/etcd* /etc/default/metastore*
 docker ps --all --format '{{.ID}} {{.State}}'

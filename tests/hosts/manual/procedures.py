@@ -17,6 +17,11 @@ IN_PLACE = "etcd.service runs metastore-core"
 OWN_UNITS = "metastore-core.service runs metastore-core"
 Members = Sequence[Member]
 
+MOVE_IN = (steps.MOVE_IN_PREPARE, steps.MOVE_IN_STOP, steps.MOVE_IN_CONVERT, steps.MOVE_IN_START)
+MOVE_OUT = (steps.MOVE_OUT_CHECK, steps.MOVE_OUT_STOP, steps.MOVE_OUT_EXPORT, steps.MOVE_OUT_RESTORE)
+REPLACE_SEVERAL = (steps.REPLACE_CHECK, steps.REPLACE_STOP, steps.REPLACE_CONVERT, steps.REPLACE_START)
+GO_BACK = (steps.GO_BACK_CHECK, steps.GO_BACK_STOP, steps.GO_BACK_EXPORT, steps.GO_BACK_RESTORE)
+
 
 def listed(members: Members) -> str:
     """Debian names a member after its host."""
@@ -48,10 +53,19 @@ def debian_etcd(stage: Stage, count: int = 1, is_careless: bool = False, **optio
     together(members, steps.INSTALL_ETCD)
     together(members, steps.INSTALL_DEB)
     if count > 1:
-        for member in members:
-            member.run("systemctl stop etcd; rm -r /var/lib/etcd/default")
-            configure_etcd(member, cluster_settings(member, members))
-            member.run("systemctl start --no-block etcd")
+        bootstrap_etcd(members)
+    return with_history(members)
+
+
+def bootstrap_etcd(members: Members) -> None:
+    for member in members:
+        member.run("systemctl stop etcd; rm -r /var/lib/etcd/default")
+    for member in members:
+        configure_etcd(member, cluster_settings(member, members))
+        member.run("systemctl start --no-block etcd")
+
+
+def with_history(members: list[Member]) -> list[Member]:
     for member in members:
         member.wait_until_healthy()
     members[0].run("etcdctl put a old; etcdctl put a 'written in etcd'; etcdctl put gone 1; etcdctl del gone")
@@ -94,30 +108,29 @@ def moving(members: Members, server: str) -> Iterator[list[str]]:
     assert hashes("".join(outputs)) == [before] * 2 * len(members), f"the hash was {before}: {outputs}"
 
 
-def move_in(members: Members) -> None:
-    with moving(members, OWN_UNITS) as outputs:
-        outputs += together(members, steps.MOVE_IN_PREPARE)
+def leave_etcd(members: Members, server: str, check: Step, stop: Step, convert: Step, start: Step) -> None:
+    with moving(members, server) as outputs:
+        outputs += together(members, check)
         ordered = leader_last(members)
         for member in ordered:
-            member.follow(steps.MOVE_IN_STOP)
-        ordered[-1].follow(steps.MOVE_IN_CONVERT)
-        outputs += together(members, steps.MOVE_IN_START)
+            member.follow(stop)
+        ordered[-1].follow(convert)
+        outputs += together(members, start)
+
+
+def move_in(members: Members) -> None:
+    leave_etcd(members, OWN_UNITS, *MOVE_IN)
     assert all(it.unit("metastore-sidecar") == "active" for it in members)
 
 
 def replace_in_place(members: Members) -> None:
     for member in members:
         member.host.put(DROP_IN_FILE, steps.DROP_IN_TEXT.text())
+    if len(members) > 1:
+        leave_etcd(members, IN_PLACE, *REPLACE_SEVERAL)
+        return
     with moving(members, IN_PLACE) as outputs:
-        if len(members) == 1:
-            outputs.append(members[0].follow(steps.REPLACE_ONE))
-            return
-        outputs += together(members, steps.REPLACE_CHECK)
-        ordered = leader_last(members)
-        for member in ordered:
-            member.follow(steps.REPLACE_STOP)
-        ordered[-1].follow(steps.REPLACE_CONVERT)
-        outputs += together(members, steps.REPLACE_START)
+        outputs.append(members[0].follow(steps.REPLACE_ONE))
 
 
 def _return_to_etcd(members: Members, check: Step, stop: Step, export: Step, restore: Step) -> None:
@@ -134,11 +147,11 @@ def _return_to_etcd(members: Members, check: Step, stop: Step, export: Step, res
 
 
 def move_out(members: Members) -> None:
-    _return_to_etcd(members, steps.MOVE_OUT_CHECK, steps.MOVE_OUT_STOP, steps.MOVE_OUT_EXPORT, steps.MOVE_OUT_RESTORE)
+    _return_to_etcd(members, *MOVE_OUT)
 
 
 def go_back(members: Members) -> None:
-    _return_to_etcd(members, steps.GO_BACK_CHECK, steps.GO_BACK_STOP, steps.GO_BACK_EXPORT, steps.GO_BACK_RESTORE)
+    _return_to_etcd(members, *GO_BACK)
 
 
 def leave_drop_in(members: Members) -> None:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from lib.pages import Page
 
 from hosts.manual.faults import (
+    CHECKSUMS,
     CORE,
     DROP_IN,
     ETCD_DATA,
@@ -48,8 +49,8 @@ class Step:
         return Page(self.page).blocks(self.heading, self.language)[self.number]
 
 
-INSTALL_DEB = Step(INSTALL, "Install the .deb", 0, (without("/root/metastore-*.sha256"),))
-INSTALL_ARCHIVE = Step(INSTALL, "Install the archive", 0, (without("/usr/bin/systemd-sysusers"),))
+INSTALL_DEB = Step(INSTALL, "Install the .deb", 0, (CHECKSUMS,))
+INSTALL_ARCHIVE = Step(INSTALL, "Install the archive", 0, (CHECKSUMS, without("/usr/bin/systemd-sysusers")))
 
 START_ONE = Step(HOSTS, "Start one member", 0, (*OWN_UNITS, ETCDCTL))
 BOOTSTRAP = Step(HOSTS, "Bootstrap a cluster", 0, OWN_UNITS)

@@ -2,11 +2,10 @@
 
 from hosts.manual import procedures, steps
 from hosts.manual.faults import DROP_IN_FILE
-from hosts.manual.procedures import ETCD, IN_PLACE, debian_etcd, expect, together, write
+from hosts.manual.procedures import ETCD, GO_BACK, IN_PLACE, debian_etcd, expect, together, write
 from hosts.registry import scenario
 from hosts.stage import Stage
 
-GO_BACK = (steps.GO_BACK_CHECK, steps.GO_BACK_STOP, steps.GO_BACK_EXPORT, steps.GO_BACK_RESTORE)
 # As the manual of 0.2.0 has them, with Debian's directory. Hosts still run with this drop-in.
 RELEASED_DROP_IN = """[Service]
 ExecStart=
@@ -38,10 +37,10 @@ def there_and_back_twice(members: procedures.Members) -> None:
 
 @scenario()
 def one_member_is_replaced_by_a_careless_reader(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage, is_careless=True, plain=["/var/lib/etcd"])
-    # A mount point cannot be moved.
-    member.run("systemctl stop etcd; cd /var/lib/etcd; chown etcd: .; mv default/member .; rmdir default")
-    procedures.configure_etcd(member, "ETCD_DATA_DIR=/var/lib/etcd\n")
+    [member] = members = debian_etcd(stage, is_careless=True, plain=["/srv/etcd"])
+    # A mount point cannot be moved. A stale copy remains in the default directory.
+    member.run("systemctl stop etcd; cp -a /var/lib/etcd/default/. /srv/etcd")
+    procedures.configure_etcd(member, "ETCD_DATA_DIR=/srv/etcd\n")
     member.run("systemctl start etcd")
     there_and_back_twice(members)
     procedures.replace_in_place(members)
@@ -66,9 +65,7 @@ def three_members_are_replaced(stage: Stage) -> None:
 def the_steps_for_several_members_survive_a_careless_reader(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, is_careless=True)
     member.host.put(DROP_IN_FILE, steps.DROP_IN_TEXT.text())
-    with procedures.moving(members, IN_PLACE) as outputs:
-        for step in (steps.REPLACE_CHECK, steps.REPLACE_STOP, steps.REPLACE_CONVERT, steps.REPLACE_START):
-            outputs.append(member.follow(step))
+    procedures.leave_etcd(members, IN_PLACE, *procedures.REPLACE_SEVERAL)
 
 
 @scenario()

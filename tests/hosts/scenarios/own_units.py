@@ -1,15 +1,35 @@
 """From Debian's etcd to metastore's own units, and out again (migrate.md and debian.md)."""
 
 from lib.commands import command
+from lib.waiting import throughout, until
 
 from hosts.manual import procedures, steps
 from hosts.manual.member import Member
-from hosts.manual.procedures import ETCD, OWN_UNITS, configure_etcd, debian_etcd, expect, together, write
+from hosts.manual.procedures import (
+    ETCD,
+    MOVE_IN,
+    MOVE_OUT,
+    OWN_UNITS,
+    configure_etcd,
+    debian_etcd,
+    expect,
+    together,
+    write,
+)
 from hosts.registry import scenario
 from hosts.stage import Stage
 
-MOVE_IN = (steps.MOVE_IN_PREPARE, steps.MOVE_IN_STOP, steps.MOVE_IN_CONVERT, steps.MOVE_IN_START)
-MOVE_OUT = (steps.MOVE_OUT_CHECK, steps.MOVE_OUT_STOP, steps.MOVE_OUT_EXPORT, steps.MOVE_OUT_RESTORE)
+# One certificate serves as the authority, and for all servers, peers and clients.
+MUTUAL_TLS = """
+ETCD_CERT_FILE=/var/lib/etcd/tls/server.crt
+ETCD_KEY_FILE=/etc/etcd/server.key
+ETCD_TRUSTED_CA_FILE=/var/lib/etcd/tls/server.crt
+ETCD_PEER_CERT_FILE=/var/lib/etcd/tls/server.crt
+ETCD_PEER_KEY_FILE=/etc/etcd/server.key
+ETCD_PEER_TRUSTED_CA_FILE=/var/lib/etcd/tls/server.crt
+ETCD_PEER_CLIENT_CERT_AUTH=true
+ETCD_AUTH_TOKEN=jwt,pub-key=/var/lib/etcd/tls/server.crt,priv-key=/etc/etcd/server.key,sign-method=RS256
+"""
 TLS = """
 ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379
 ETCD_ADVERTISE_CLIENT_URLS=https://127.0.0.1:2379
@@ -18,17 +38,18 @@ ETCD_KEY_FILE=/etc/etcd/server.key
 """
 
 
-def serve_tls(stage: Stage, member: Member) -> None:
+def serve_tls(stage: Stage, member: Member, settings: str = TLS) -> None:
     """A purge deletes the certificate, and only the user etcd can read the key."""
     keys = stage.network.directory / "keys"
     if not keys.exists():
         keys.mkdir()
-        request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=etcd -addext subjectAltName=IP:127.0.0.1".split()
+        names = "IP:127.0.0.1,DNS:host-a,DNS:host-b,DNS:host-c"
+        request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=etcd -addext subjectAltName={names}".split()
         command("openssl", *request, "-keyout", keys / "server.key", "-out", keys / "server.crt")
     member.host.copy(keys, "/root")
     member.run("install -D -o etcd -m 644 -t /var/lib/etcd/tls keys/server.crt")
     member.run("install -D -o etcd -m 600 -t /etc/etcd keys/server.key")
-    configure_etcd(member, TLS)
+    configure_etcd(member, settings)
     member.exports |= {"ETCDCTL_ENDPOINTS": "https://127.0.0.1:2379", "ETCDCTL_CACERT": "/root/keys/server.crt"}
 
 
@@ -106,6 +127,53 @@ def three_members_move_in_and_out(stage: Stage) -> None:
 
 
 @scenario()
+def three_members_keep_their_keys_users_and_leases(stage: Stage) -> None:
+    members = debian_etcd(stage, 3)
+    for member in members:
+        member.scheme = "https"
+        serve_tls(stage, member, MUTUAL_TLS)
+        member.exports |= {"ETCDCTL_CERT": "/root/keys/server.crt", "ETCDCTL_KEY": "/root/keys/server.key"}
+    procedures.bootstrap_etcd(members)
+    procedures.with_history(members)
+    lease = members[0].run("etcdctl lease grant 9000").split()[1]
+    members[0].run(f"etcdctl put leased value --lease={lease}; etcdctl compact --physical 2")
+    members[0].run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
+    for member in members:
+        member.exports |= {"ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": "secret"}
+
+    procedures.move_in(members)
+    procedures.purge(members)
+    procedures.reboot(members)
+    write(members, "b")
+    together(members, steps.INSTALL_ETCD)
+    for member in members:
+        serve_tls(stage, member, MUTUAL_TLS + procedures.cluster_settings(member, members))
+    procedures.move_out(members)
+    assert "leased" in members[0].run(f"etcdctl lease timetolive {lease} --keys")
+    assert "invalid user ID or password" in members[0].run("! ETCDCTL_PASSWORD=wrong etcdctl get a 2>&1")
+
+
+@scenario()
+def a_conversion_on_two_hosts_creates_no_second_store(stage: Stage) -> None:
+    members = debian_etcd(stage, 3)
+    before = members[0].contents()
+    together(members, steps.MOVE_IN_PREPARE)
+    for member in procedures.leader_last(members):
+        member.follow(steps.MOVE_IN_STOP)
+    together(members[:2], steps.MOVE_IN_CONVERT)
+    for member in members:
+        member.run("systemctl start --no-block metastore-core")
+    until(lambda: all(it.run("ss -Hltn 'sport = 2380'") for it in members), "all members listen for peers")
+
+    def is_writable(member: Member) -> bool:
+        return member.host.attempt("etcdctl put split brain").status == 0
+
+    throughout(30, lambda: not all(map(is_writable, members[:2])), "at most one of the two stores accepts writes")
+    together(members, steps.UNDO_MOVE)
+    expect(members, ETCD, before)
+
+
+@scenario()
 def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
     first, *others = debian_etcd(stage, 3)
     # As with kubeadm: etcd ignores the list once it has data.
@@ -117,6 +185,7 @@ def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
     before = first.contents()
     first.run("systemctl stop etcd")
     first.follow(steps.MOVE_IN_STOP)
+    assert first.paste(steps.MOVE_IN_START).status, "without the conversion, metastore does not start empty"
     first.follow(steps.MOVE_IN_CONVERT)
     assert first.paste(steps.MOVE_IN_START).status
     assert first.unit("metastore-core", "ExecMainStatus") == "64"

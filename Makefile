@@ -25,7 +25,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
-.PHONY: test-hosts
+.PHONY: test-hosts test-kubeadm
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -77,6 +77,10 @@ test-dist: build-static ## Pack the debug programs, test the archive and the .de
 
 test-hosts: build-static ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
 	@. .ci/env; tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --all $(if $(ONLY),--only "$(ONLY)") $(if $(DEBIAN),--release "$(DEBIAN)") || (($$? == 3))
+
+test-kubeadm: build-static ## Follow the manual on three control plane nodes of kubeadm; ONLY=a,b selects scenarios (needs root, Go and micromamba).
+	@. .ci/env; only=$(or $(ONLY),$$(tests/hosts/run --list | awk '/^kubeadm_/ { print $$1 }' | paste -sd,)); \
+	tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --only "$$only" || (($$? == 3))
 
 test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
 	@tests/pod/run --jobs 4

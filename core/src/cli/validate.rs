@@ -12,7 +12,7 @@ use metastore_core::api::auth::Secrets;
 use metastore_core::{server, tls};
 use metastore_messages::data_dir;
 use metastore_settings::listen;
-use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings, Validator};
+use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::getuid;
@@ -47,12 +47,7 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     if let Ok(Some(foreign)) = data_dir::foreign(&settings.member.data_dir) {
         errors.push(settings.finding("METASTORE_DATA_DIR", foreign.reason, foreign.remedy));
     }
-    let validator = Validator {
-        program: Process::Core,
-        is_root: getuid().is_root(),
-        is_unit: std::env::var_os("INVOCATION_ID").is_some(),
-    };
-    warnings.extend(metastore_settings::unit_warnings(&settings, validator));
+    warnings.extend(metastore_settings::unit_warnings(&settings, Process::Core));
     warnings.retain(|warning| !warning.is_among(&errors));
     if explain {
         for effective in &settings.effective {

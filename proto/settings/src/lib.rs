@@ -1,6 +1,6 @@
 //! The environment of core and the sidecar: which variables exist, and the one way to read them.
 //!
-//! [`read()`] takes variables as values; only a `main` asks the process for them. It reports every
+//! [`read()`] takes variables as values, which a `main` gets from the process. It reports every
 //! error at once. Only [`read_file`], [`wrong_store`], [`unit_warnings`] and the checks of a first
 //! start look at the machine: whether a directory can be written or a port is free is checked by
 //! the process that needs it.
@@ -37,7 +37,7 @@ pub use check::first_start::{
 };
 pub use check::rules::sidecar_conflict;
 pub use check::stores::wrong_store;
-pub use check::units::{Validator, lacks_unit_file, unit_warnings};
+pub use check::units::{misses_unit_settings, unit_warnings};
 pub use completions::completions;
 pub use docs::markdown;
 pub use effective::{Effective, Source};

@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use metastore_settings::{Process, Review, Validator};
-use rustix::process::getuid;
+use metastore_settings::{Process, Review};
 
 use crate::cli::arguments::Format;
 use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, output, runtime};
@@ -21,12 +20,7 @@ pub fn execute(explain: bool, format: Format) -> ExitCode {
     errors.extend(metastore_settings::sidecar_conflict(settings));
     errors.extend(metastore_settings::other_address(settings, Duration::ZERO));
     warnings.extend(endpoint::warnings(settings));
-    let validator = Validator {
-        program: Process::Sidecar,
-        is_root: getuid().is_root(),
-        is_unit: std::env::var_os("INVOCATION_ID").is_some(),
-    };
-    warnings.extend(metastore_settings::unit_warnings(settings, validator));
+    warnings.extend(metastore_settings::unit_warnings(settings, Process::Sidecar));
     let report = runtime.block_on(report::report(review));
     runtime.shutdown_background();
     let printed = output(&match format {

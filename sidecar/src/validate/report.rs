@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use metastore_settings::{Finding, Process, Review, Settings, Variable, Warning, lacks_unit_file};
+use metastore_settings::{
+    Finding, Process, Review, Settings, Variable, Warning, misses_unit_settings,
+};
 use tokio::time::{Instant, sleep};
 
 use super::core::{self, CoreState};
@@ -25,12 +27,12 @@ pub struct Report {
 /// Looks at settings, machine and core.
 pub async fn report(review: Review) -> Report {
     let settings = &review.settings;
-    let mut machine = machine::check(settings).await;
-    if lacks_unit_file(settings) && !settings.effective.iter().any(|it| it.source.is_given()) {
-        // They are about defaults that the units do not use, such as a port that their core has.
-        machine.errors.clear();
-        machine.warnings.clear();
-    }
+    // The units do not use the defaults, so findings about those would mislead. For example, their
+    // core has the default port.
+    let machine = match misses_unit_settings(settings) {
+        true => Machine::default(),
+        false => machine::check(settings).await,
+    };
     let core = core::ask(&settings.admin.socket).await;
     combine(review, machine, core)
 }

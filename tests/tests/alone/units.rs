@@ -49,20 +49,23 @@ async fn other_differences_from_the_units_are_named() {
     if !may_mount() {
         return;
     }
-    let bucket = "METASTORE_BACKUP_URL=s3://bucket";
-    // With an unusable endpoint, no request is sent.
-    let no_endpoint = "AWS_ENDPOINT=http://";
-    for (settings, before, given, expected) in [
-        ("", "", "METASTORE_NAME=a", "was given METASTORE_NAME, which the systemd units are not"),
-        (bucket, "touch metastore-backup", no_endpoint, "metastore-backup, which was not checked"),
-        ("METASTORE_BACKUP_URL=/srv/b", "", "", "access of the user metastore to /srv/b"),
+    let command = format!("{WITH_FILE} $SIDECAR validate");
+    for (before, given, expected) in [
+        ("", "METASTORE_NAME=a", "was given METASTORE_NAME, which the systemd units are not"),
+        ("touch metastore-backup", "", "metastore-backup, which was not checked"),
     ] {
-        let command = format!("{WITH_FILE} {given} $SIDECAR validate");
-        let (_, output) = on_host(settings, before, &command).await;
+        let (_, output) = on_host("", before, &format!("{given} {command}")).await;
         assert!(output.contains(expected) && output.contains("systemd-run"), "{output}");
-        let (_, output) = on_host(settings, before, &format!("INVOCATION_ID=1 {command}")).await;
+        let (_, output) = on_host("", before, &format!("INVOCATION_ID=1 {given} {command}")).await;
         assert!(!output.contains("systemd-run"), "{output}");
     }
+    let (_, output) = on_host("METASTORE_BACKUP_URL=/srv/b", "", &command).await;
+    assert!(output.contains("access of the user metastore to /srv/b"), "{output}");
+
+    let drop_in = "mount -t tmpfs none /etc; mkdir /etc/default; cp metastore /etc/default
+        install -D /dev/null /etc/systemd/system/metastore-core.service.d/override.conf";
+    let (_, output) = on_host("", drop_in, &command).await;
+    assert!(output.contains("override.conf was not checked"), "{output}");
 }
 
 #[tokio::test]
@@ -72,7 +75,7 @@ async fn paths_that_the_sandbox_takes_away_are_warnings() {
     }
     let links = "ln -s /var/tmp /srv/scratch; ln -s /srv /etc/default/volume";
     let command = format!("{WITH_FILE} $SIDECAR validate");
-    for (settings, directive) in [
+    for (settings, reason) in [
         ("METASTORE_BACKUP_URL=file:///tmp/backups", Some("/tmp (PrivateTmp")),
         ("METASTORE_BACKUP_URL=/var/tmp", Some("/var/tmp (PrivateTmp")),
         ("METASTORE_BACKUP_URL=file:///srv/scratch/new", Some("/var/tmp (PrivateTmp")),
@@ -81,14 +84,19 @@ async fn paths_that_the_sandbox_takes_away_are_warnings() {
         ("METASTORE_BACKUP_URL=file:///usr/local/backups", Some("/usr (ProtectSystem")),
         ("METASTORE_BACKUP_IDENTITY_FILE=/root/identity.txt", Some("/root (ProtectHome")),
         ("METASTORE_LOG_OUTPUTS=/etc/core.log", Some("/etc (ProtectSystem")),
+        ("METASTORE_BACKUP_URL=file:///dev/shm/backups", Some("discards the files in /dev")),
+        ("METASTORE_BACKUP_IDENTITY_FILE=/run/identity.txt", None),
         ("METASTORE_BACKUP_IDENTITY_FILE=/etc/identity.txt", None),
         ("METASTORE_BACKUP_URL=file:///etc/default/volume/backups", None),
         ("METASTORE_BACKUP_URL=file:///homes/backups", None),
     ] {
         let (_, output) = on_host(settings, links, &command).await;
-        let found = output.lines().find(|it| it.contains("(Protect") || it.contains("(Private"));
-        assert_eq!(found.is_some(), directive.is_some(), "{settings}: {output}");
-        assert!(output.contains(directive.unwrap_or_default()), "{settings}: {output}");
+        assert_eq!(
+            output.contains("use a path elsewhere"),
+            reason.is_some(),
+            "{settings}: {output}"
+        );
+        assert!(output.contains(reason.unwrap_or_default()), "{settings}: {output}");
     }
 }
 

@@ -2,7 +2,10 @@
 //! would use, and which paths their sandbox takes away. It looks for the units' files, and reads
 //! none of them.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+use rustix::process::getuid;
 
 use super::stores::is_same;
 use crate::effective::{Effective, Source};
@@ -16,44 +19,54 @@ const SETTINGS_FILE: &str = "/etc/default/metastore";
 const CREDENTIALS_FILE: &str = "/etc/default/metastore-backup";
 const STATE_DIRECTORY: &str = "/var/lib/metastore";
 /// Makes etcd's unit run core (docs/deploy/replace.md).
-const DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
-const BACKUP_URL: &str = "METASTORE_BACKUP_URL";
+const ETCD_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
+/// The variables of Debian's unit for etcd.
+const ETCD_SETTINGS_FILE: &str = "/etc/default/etcd";
+const RUN: &str = "sudo systemd-run --pipe --wait --collect";
 
-/// The process that runs `validate`.
-#[derive(Clone, Copy, Debug)]
-pub struct Validator {
-    pub program: Process,
-    pub is_root: bool,
-    /// systemd has started it, as the command in the warnings does.
-    pub is_unit: bool,
+/// What a program does with a path. Each use includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Use {
+    Read,
+    Write,
+    /// The files must outlive a reboot.
+    Keep,
 }
 
-/// What the sandbox of the units does to the paths below some directories.
+/// What happens to the paths below some directories when the units run.
 struct Restriction {
-    directive: &'static str,
+    /// The line of the units that causes it, if one does.
+    directive: Option<&'static str>,
     directories: &'static [&'static str],
-    allows_reading: bool,
+    prevents: Use,
     effect: &'static str,
 }
 
-const SANDBOX: [Restriction; 3] = [
+const RESTRICTIONS: [Restriction; 4] = [
     Restriction {
-        directive: "ProtectHome=true",
+        directive: Some("ProtectHome=true"),
         directories: &["/home", "/root", "/run/user"],
-        allows_reading: false,
-        effect: "cannot access",
+        prevents: Use::Read,
+        effect: "the systemd units cannot access",
     },
     Restriction {
-        directive: "PrivateTmp=true",
+        directive: Some("PrivateTmp=true"),
         directories: &["/tmp", "/var/tmp"],
-        allows_reading: false,
-        effect: "discard their files when they stop, and do not see the host's files in",
+        prevents: Use::Read,
+        effect: "each systemd unit gets an empty directory, which is discarded when the unit \
+                 stops, in place of",
     },
     Restriction {
-        directive: "ProtectSystem=full",
+        directive: Some("ProtectSystem=full"),
         directories: &["/usr", "/etc", "/boot", "/efi"],
-        allows_reading: true,
-        effect: "cannot write to",
+        prevents: Use::Write,
+        effect: "the systemd units cannot write to",
+    },
+    Restriction {
+        directive: None,
+        directories: &["/run", "/dev"],
+        prevents: Use::Keep,
+        effect: "a reboot discards the files in",
     },
 ];
 
@@ -61,119 +74,162 @@ const SANDBOX: [Restriction; 3] = [
 struct Named {
     variable: &'static str,
     path: PathBuf,
-    is_written: bool,
+    used_for: Use,
 }
 
-/// Whether this host has the settings file of the units, and these settings do not come from it.
-pub fn lacks_unit_file(settings: &Settings) -> bool {
-    let unit_file = Path::new(SETTINGS_FILE);
-    let is_read =
-        |it: &Effective| it.variable.name == ENV_FILE && is_same(it.text().as_ref(), unit_file);
-    unit_file.exists() && !settings.effective.iter().any(is_read)
+/// Whether this host has the settings file of the units, and this process was given no setting.
+pub fn misses_unit_settings(settings: &Settings) -> bool {
+    Path::new(SETTINGS_FILE).exists() && !settings.effective.iter().any(|it| it.source.is_given())
 }
 
-/// There are none on a host without the package or the drop-in.
-pub fn unit_warnings(settings: &Settings, validator: Validator) -> Vec<Warning> {
-    let mut warnings = Vec::new();
-    if Path::new(DROP_IN).exists() && !settings.is_like_etcd() {
-        let reason = "it runs core with etcd's arguments and variables, which were not checked";
-        let remedy =
-            "give this command the arguments and variables that `systemctl cat etcd` shows";
-        warnings.push(Warning::of_name("etcd.service", reason, remedy));
-    }
-    if !Path::new(SETTINGS_FILE).exists() {
+/// The warnings for this process, which runs `validate` of `program`. There are none on a host
+/// without the package or the drop-in.
+pub fn unit_warnings(settings: &Settings, program: Process) -> Vec<Warning> {
+    let has_drop_in = Path::new(ETCD_DROP_IN).exists();
+    let mut warnings = Vec::from_iter(has_drop_in.then(|| of_etcd_unit(settings)).flatten());
+    // etcd's arguments without the units' file are for etcd's unit, which has no sandbox.
+    let is_for_etcd = settings.is_like_etcd() && !reads_unit_file(settings);
+    if !Path::new(SETTINGS_FILE).exists() || is_for_etcd && has_drop_in {
         return warnings;
     }
     let paths = named_paths(settings);
-    if let Some(reason) = unchecked(settings, &paths, validator) {
-        let remedy = format!("to check what the units use, run `{}`", command(validator.program));
+    if let Some(reason) = unchecked(settings, program).or_else(|| of_other_user(&paths)) {
+        let remedy = format!("to check what the units use, run `{}`", command(program));
         warnings.push(Warning::of_name(ENV_FILE, reason, remedy));
     }
-    // etcd's arguments without the units' file are for etcd's unit, which has no sandbox.
-    if !(settings.is_like_etcd() && lacks_unit_file(settings)) {
+    if !is_for_etcd {
+        warnings.extend(["metastore-core", "metastore-sidecar"].into_iter().filter_map(of_drop_in));
         warnings.extend(paths.iter().filter_map(|named| restricted(settings, named)));
     }
     warnings
 }
 
-/// Why the result of this command may differ from a start of the units.
-fn unchecked(settings: &Settings, paths: &[Named], validator: Validator) -> Option<String> {
-    if lacks_unit_file(settings) {
-        return Some(format!("the systemd units read {SETTINGS_FILE}, which was not checked"));
-    }
-    if validator.is_unit {
-        return None;
-    }
+fn reads_unit_file(settings: &Settings) -> bool {
+    let file = settings.effective.iter().find(|it| it.variable.name == ENV_FILE);
+    file.is_some_and(|it| is_same(it.text().as_ref(), SETTINGS_FILE.as_ref()))
+}
+
+/// systemd sets this variable, also for the commands in the warnings.
+fn is_run_by_systemd() -> bool {
+    std::env::var_os("INVOCATION_ID").is_some()
+}
+
+fn of_etcd_unit(settings: &Settings) -> Option<Warning> {
+    let is_debian = Path::new(ETCD_SETTINGS_FILE).exists();
+    let is_checked = settings.is_like_etcd() && (!is_debian || is_run_by_systemd());
+    let remedy = match is_debian {
+        true => format!(
+            "to check them, run `{RUN} --uid=etcd \
+             --property=\"Environment=$(systemctl show --value --property=Environment etcd)\" \
+             --property=EnvironmentFile={ETCD_SETTINGS_FILE} metastore-core validate '$DAEMON_ARGS'`"
+        ),
+        false => "give this command the arguments and variables that `systemctl cat etcd` shows"
+            .to_owned(),
+    };
+    let reason = "it runs core with its own arguments and variables, which were not checked";
+    (!is_checked).then(|| Warning::of_name("etcd.service", reason, remedy))
+}
+
+fn of_drop_in(unit: &str) -> Option<Warning> {
+    let directory = PathBuf::from(format!("/etc/systemd/system/{unit}.service.d"));
+    let mut files = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
+    let file = files.find(|it| it.extension().is_some_and(|end| end == "conf"))?;
+    let reason = format!("its drop-in {} was not checked", file.display());
+    let remedy = format!("give this command any settings that `systemctl cat {unit}` adds");
+    Some(Warning::of_name(format!("{unit}.service"), reason, remedy))
+}
+
+/// Why the settings of this command may differ from those of the units.
+fn unchecked(settings: &Settings, program: Process) -> Option<String> {
     let overrides = |it: &&Effective| {
         matches!(it.source, Source::Process | Source::Flag) && it.variable.name != ENV_FILE
     };
-    let is_remote = settings.backup.url.as_ref().is_some_and(|it| it.directory().is_none());
-    let uses_credentials = validator.program == Process::Sidecar && is_remote;
-    if let Some(given) = settings.effective.iter().find(overrides) {
+    if misses_unit_settings(settings) {
+        Some(format!(
+            "the systemd units read {SETTINGS_FILE}, which was not checked, so this result says \
+             nothing about them"
+        ))
+    } else if !reads_unit_file(settings) {
+        Some(format!("the systemd units read {SETTINGS_FILE}, which was not checked"))
+    } else if is_run_by_systemd() {
+        None
+    } else if let Some(given) = settings.effective.iter().find(overrides) {
         Some(format!("this command was given {}, which the systemd units are not", given.name()))
-    } else if uses_credentials && Path::new(CREDENTIALS_FILE).exists() {
+    } else if program == Process::Sidecar && Path::new(CREDENTIALS_FILE).exists() {
         Some(format!("the sidecar's unit also reads {CREDENTIALS_FILE}, which was not checked"))
     } else {
-        // systemd gives the state directory to the units' user.
-        let other = paths.iter().find(|it| it.path != Path::new(STATE_DIRECTORY));
-        other.filter(|_| validator.is_root).map(|Named { path, .. }| {
-            format!(
-                "this command ran as root, so the access of the user metastore to {} was not checked",
-                path.display()
-            )
-        })
+        None
+    }
+}
+
+/// Why the permissions of this command may differ from those of the units.
+fn of_other_user(paths: &[Named]) -> Option<String> {
+    // systemd gives this directory to the units' user.
+    let state = Path::new(STATE_DIRECTORY);
+    if getuid().is_root() {
+        let other = paths.iter().find(|it| it.path != state)?.path.display();
+        Some(format!(
+            "this command ran as root, so the access of the user metastore to {other} was not checked"
+        ))
+    } else {
+        let is_other = state.metadata().ok()?.uid() != getuid().as_raw();
+        is_other.then(|| "this command did not run with the permissions of the units' user".into())
     }
 }
 
 fn command(program: Process) -> String {
-    let name = if program == Process::Core { "core" } else { "sidecar" };
+    let (name, credentials) = match program {
+        Process::Core => ("core", String::new()),
+        _ => ("sidecar", format!(" --property=EnvironmentFile=-{CREDENTIALS_FILE}")),
+    };
     format!(
-        "sudo systemd-run --pipe --wait --collect --uid=metastore \
-         --property=EnvironmentFile=-{CREDENTIALS_FILE} --setenv={ENV_FILE}={SETTINGS_FILE} \
+        "{RUN} --uid=metastore{credentials} --setenv={ENV_FILE}={SETTINGS_FILE} \
          metastore-{name} validate"
     )
 }
 
 fn named_paths(settings: &Settings) -> Vec<Named> {
-    let named =
-        |variable, path: &Path, is_written| Named { variable, path: path.to_owned(), is_written };
+    let named = |variable, path: &Path, used_for| Named { variable, path: path.into(), used_for };
     let mut paths = Vec::new();
     for given in settings.effective.iter().filter(|it| it.source.is_given()) {
-        let name = given.variable.name;
-        if given.variable.kind == Kind::Path && name != ENV_FILE {
-            let is_written = [DATA_DIR, "METASTORE_ADMIN_SOCKET"].contains(&name);
-            paths.push(named(name, given.text().as_ref(), is_written));
-        }
+        let used_for = match given.variable.name {
+            ENV_FILE => continue,
+            DATA_DIR => Use::Keep,
+            "METASTORE_ADMIN_SOCKET" => Use::Write,
+            _ if given.variable.kind == Kind::Path => Use::Read,
+            _ => continue,
+        };
+        paths.push(named(given.variable.name, given.text().as_ref(), used_for));
     }
     let backups = settings.backup.url.as_ref().and_then(|it| it.directory());
-    paths.extend(backups.map(|path| named(BACKUP_URL, &path, true)));
+    paths.extend(backups.map(|path| named("METASTORE_BACKUP_URL", &path, Use::Keep)));
     for (variable, url) in settings.listened() {
-        paths.extend(url.socket_path().map(|path| named(variable, path, true)));
+        paths.extend(url.socket_path().map(|path| named(variable, path, Use::Write)));
     }
     for output in &settings.log.outputs {
         if let LogOutput::File(path) = output {
-            paths.push(named("METASTORE_LOG_OUTPUTS", path, true));
+            paths.push(named("METASTORE_LOG_OUTPUTS", path, Use::Write));
         }
     }
     let keys = settings.auth.jwt.iter().flat_map(|it| it.pub_key.iter().chain(&it.priv_key));
-    paths.extend(keys.map(|path| named("METASTORE_AUTH_TOKEN", path, false)));
+    paths.extend(keys.map(|path| named("METASTORE_AUTH_TOKEN", path, Use::Read)));
     paths
 }
 
 fn restricted(settings: &Settings, named: &Named) -> Option<Warning> {
     // The working directory of the units is the root.
-    let written = Path::new("/").join(&named.path);
-    let target = without_links(&written);
-    SANDBOX.iter().find_map(|Restriction { directive, directories, allows_reading, effect }| {
-        // A link in a read-only directory can be followed, but a hidden one cannot.
-        let applies = |directory: &&&str| match allows_reading {
-            true => named.is_written && target.starts_with(directory),
-            false => written.starts_with(directory) || target.starts_with(directory),
+    let path = Path::new("/").join(&named.path);
+    let target = without_links(&path);
+    let mut restrictions = RESTRICTIONS.iter().filter(|it| named.used_for >= it.prevents);
+    restrictions.find_map(|Restriction { directive, directories, prevents, effect }| {
+        // A link cannot be followed if its directory cannot be read.
+        let contains = |directory: &&&str| {
+            target.starts_with(directory) || *prevents == Use::Read && path.starts_with(directory)
         };
-        let directory = directories.iter().find(applies)?;
-        let reason = format!("the systemd units {effect} {directory} ({directive})");
+        let directory = directories.iter().find(contains)?;
+        let cause = directive.map(|it| format!(" ({it})")).unwrap_or_default();
         let remedy = "use a path elsewhere, such as below /srv or /var/lib";
-        Some(settings.finding(named.variable, reason, remedy))
+        Some(settings.finding(named.variable, format!("{effect} {directory}{cause}"), remedy))
     })
 }
 
@@ -193,7 +249,7 @@ mod tests {
         let sidecar = include_str!("../../../../.ci/dist/metastore-sidecar.service");
         let has = |unit: &str, line: &str| unit.lines().any(|it| it == line);
         for unit in [core, sidecar] {
-            assert!(SANDBOX.iter().all(|it| has(unit, it.directive)));
+            assert!(RESTRICTIONS.iter().filter_map(|it| it.directive).all(|it| has(unit, it)));
             assert!(has(unit, &format!("Environment={ENV_FILE}={SETTINGS_FILE}")));
             assert!(has(unit, "User=metastore") && has(unit, "StateDirectory=metastore"));
         }

@@ -184,18 +184,18 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
         let hint = if restored.promoted.is_some() { "" } else { "; --bump-revision 0 keeps it" };
         lines.push(format!("The history was dropped, so that clients list again{hint}."));
     }
+    if restored.etcd_members > 1 {
+        lines.push(format!(
+            "etcd had {} members. Stop all of them first, and list them in --initial-cluster \
+             (METASTORE_INITIAL_CLUSTER) on every member. To start this member alone, list no \
+             other, and add --force-new-cluster (METASTORE_FORCE_NEW_CLUSTER=true) to its first start.",
+            restored.etcd_members
+        ));
+    }
     lines.push(format!(
         "The new cluster {cluster_id:x} is at revision {revision}. Start one member on this \
          directory, and all others on empty ones."
     ));
-    if restored.etcd_members > 1 {
-        lines.push(format!(
-            "etcd had {} members. Stop all of them first, and list them in --initial-cluster \
-             (METASTORE_INITIAL_CLUSTER) on every member. To start this member alone, add \
-             --force-new-cluster (METASTORE_FORCE_NEW_CLUSTER=true) to its first start.",
-            restored.etcd_members
-        ));
-    }
     lines.join("\n")
 }
 

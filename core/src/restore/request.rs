@@ -62,7 +62,7 @@ pub struct Restored {
     /// The role of the source, if that was a standby. The new cluster accepts writes.
     pub promoted: Option<Standby>,
     /// The number of members, if the data comes from the data directory of etcd; otherwise 1.
-    pub etcd_members: u32,
+    pub etcd_members: usize,
     /// Sentences for the operator, about data that may be missing.
     pub warnings: Vec<String>,
 }

@@ -65,10 +65,10 @@ impl<'d> Target<'d> {
     }
 
     /// Makes the closed store in `restoring/state` the data of the member `identity`.
-    pub(super) fn finish(self, identity: &Identity, etcd_members: u32) -> Result<(), Fault> {
+    pub(super) fn finish(self, identity: &Identity, etcd_members: usize) -> Result<(), Fault> {
         let (directory, path) = (self.directory, self.directory.path());
         Record::of(&self.stage.path().join(Name::State), Name::Restored)
-            .write_number(etcd_members)?;
+            .write_number(u32::try_from(etcd_members).unwrap_or(u32::MAX))?;
         // What this directory has agreed on, or has learnt, was about another cluster.
         directory.record(Name::Volume).remove()?;
         directory.record(Name::Joining).remove()?;

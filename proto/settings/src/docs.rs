@@ -108,8 +108,10 @@ that was added under a host name can also join with that name's address, and the
 
 If the data was restored from the data directory of an etcd member that had peers, those may still be serving. The first start
 therefore exits with code 64 unless `METASTORE_INITIAL_CLUSTER` lists at least two members, and at least half as many as etcd had.
-To start with fewer, set `METASTORE_FORCE_NEW_CLUSTER=true` for that start. The check also applies to the file `member/snap/db`, and
-to a restore of such restored data before its first start. It does not apply to snapshots, backups, or pods that manage their members.
+Only the numbers are compared, and SRV records do not count. To start with fewer, list only the members that will run, and set
+`METASTORE_FORCE_NEW_CLUSTER=true` for that start. The check also applies to a copy of the file `member/snap/db`, and to a restore of
+such restored data before its first start. It does not apply to snapshots, including those of `export`, to backups, or to pods that
+manage their members.
 
 Otherwise, `METASTORE_FORCE_NEW_CLUSTER` has no effect on an empty or a restored data directory, or at that member's later starts.
 With an empty directory, core refuses to start (exit code 65) in a StatefulSet, or if other members are listed and
@@ -193,7 +195,8 @@ use, so you can run it while etcd is still serving. Neither command looks up SRV
 Both commands read only the settings that they are given. On a host with [the package](../deploy/hosts.md#change-settings), they
 warn if the systemd units would use other settings, credentials or permissions, and print the command that checks those. If the
 sidecar's command is given no setting at all there, it does not check the machine. Both also warn of paths that the units' sandbox
-hides, discards or makes read-only, such as a backup directory below `/home` or `/var/tmp`; they do not see drop-ins that change it.
+hides, discards or makes read-only, such as a backup directory below `/home` or `/var/tmp`. They name the units' drop-ins, but do not
+read them.
 
 * `--explain` also prints every variable with its value and its source (`default`, `etcd's default`, `installation`,
   `environment`, `file`, `flag` or `config file`), the meaning of each size and duration, and the effective quota if it is set to 0.

@@ -9,11 +9,12 @@ use libfuzzer_sys::fuzz_target;
 use metastore_core::store::Store;
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::etcd::read::wal::Tail;
-use metastore_core::store::etcd::read::{Bolt, Contents, Description, import};
+use metastore_core::store::etcd::read::{Bolt, Contents, Description, import, members};
 use metastore_core::store::read::hash::hash_kv;
 
 fuzz_target!(|data: &[u8]| {
     log(data);
+    drop(members::in_snap_file(data.to_vec().into()));
     database(&data.to_vec());
 });
 

@@ -3,19 +3,23 @@
 //! etcd writes its database every 100 ms, and after a crash applies its log again. This program
 //! reads only the database, so it refuses one that lacks a change which etcd may have acknowledged.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
 
 use super::etcd_requests::{always_changes, would_change};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::snapshot::{self, DATABASE};
+use super::snapshot;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::etcd::read::wal::{Entry, Tail};
-use crate::store::etcd::read::{Bolt, Contents, Description};
+use crate::store::etcd::read::{Bolt, Contents, Description, members};
 
+const DATABASE: &str = "snap/db";
+/// A larger file `*.snap` is not read. It contains little besides the keys of the v2 API.
+const SNAP_BYTES_MAX: u64 = 64 << 20;
 const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
     back first, or etcd starts empty), and then either save a snapshot with \
     `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
@@ -57,18 +61,47 @@ pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Res
     if would_change(entries, &store, contents.compacted)? {
         return Err(lacks());
     }
-    let warning = (contents.members > 1).then(|| {
+    let etcd_members = count_members(member, &contents, &tail);
+    let warning = (etcd_members > 1).then(|| {
         format!(
             "{} is one of {} members, and has revision {}; a member that stopped before the others \
              lacks their last writes. Unless this one stopped last, restore the others into \
              temporary directories, and use the member with the highest revision",
             member.display(),
-            contents.members,
+            etcd_members,
             contents.revision
         )
     });
-    let origin = Origin { etcd_members: contents.members, ..OriginKind::EtcdDirectory.into() };
+    let origin = Origin { etcd_members, ..OriginKind::EtcdDirectory.into() };
     Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
+}
+
+/// The size of the member's cluster, with the member itself even if it was removed.
+fn count_members(member: &Path, contents: &Contents, tail: &Tail) -> usize {
+    let mut ids = contents.members.clone();
+    // etcd 3.6 removes the stale rows itself.
+    if ids.len() > 1
+        && !contents.has_storage_version
+        && let Some(known) = known_to_raft(member)
+    {
+        ids.retain(|id| known.contains(id));
+    }
+    ids.extend(tail.added.difference(&tail.removed));
+    ids.extend(tail.ids.map(|it| it.member));
+    ids.len()
+}
+
+/// The members of the newest Raft snapshot, and those that the log adds to them. `None` if the
+/// files do not tell.
+fn known_to_raft(member: &Path) -> Option<BTreeSet<u64>> {
+    let files = numbered(&member.join("snap"), ".snap").ok()?;
+    let mut bytes = Vec::new();
+    File::open(&files.last()?.0).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    let (index, mut ids) = members::in_snap_file(bytes.into())?;
+    let log = read_log(member, index).ok()?;
+    let continues = log.last <= index || !log.entries.is_empty();
+    ids.extend(log.added);
+    continues.then_some(ids)
 }
 
 /// An inspection shows the database also if the log is ahead of it, or cannot be read.

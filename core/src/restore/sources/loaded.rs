@@ -35,7 +35,7 @@ pub struct Origin {
     /// Of etcd's database, if it is inspected.
     pub etcd: Option<Description>,
     /// The number of members, if the data comes from the data directory of etcd; otherwise 1.
-    pub etcd_members: u32,
+    pub etcd_members: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

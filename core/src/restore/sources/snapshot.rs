@@ -10,10 +10,7 @@ use crate::disk::volume::check_space;
 use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
-use crate::store::etcd::read::{Bolt, Contents, Description, check_hash, import};
-
-/// etcd's database, below its directory `member`.
-pub(super) const DATABASE: &str = "snap/db";
+use crate::store::etcd::read::{Bolt, Contents, Description, check_hash, has_hash, import};
 
 /// How a snapshot is read.
 #[derive(Debug, Clone, Copy)]
@@ -44,13 +41,10 @@ pub(super) fn load(
     hashed?;
     // Only an inspection is worth another pass over the file.
     let etcd = (reading.purpose == Purpose::Inspection).then(|| Description::read(&bolt));
-    // Unlike a snapshot, the database in a member's directory has no hash.
-    let is_of_member =
-        reading.skip_hash_check && path.canonicalize().is_ok_and(|it| it.ends_with(DATABASE));
     let origin = Origin {
         etcd: etcd.transpose()?,
         bump: contents.bump,
-        etcd_members: if is_of_member { contents.members } else { 1 },
+        etcd_members: if has_hash(len) { 1 } else { contents.members.len() },
         ..OriginKind::EtcdSnapshot.into()
     };
     let store = write(&bolt, &contents, reading.purpose, scratch)?;

@@ -67,7 +67,8 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
         let reason = "this value was used at an earlier start, and has no effect now";
         settings.finding("METASTORE_FORCE_NEW_CLUSTER", reason, remedy)
     });
-    Vec::from_iter(of_force)
+    // For such restored data, every value has an effect.
+    Vec::from_iter(of_force.filter(|_| omitted_peers(settings).is_none()))
 }
 
 pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {

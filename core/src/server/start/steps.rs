@@ -249,12 +249,8 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
             stage.refuse_foreign().and_then(|()| stage.remove())
         }
         Step::RecordForce => {
-            let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
-            if facts.disk.omits_peers {
-                tracing::warn!(
-                    "{name} lets the restored data start without etcd's other members: remove it after this start"
-                );
-            } else if !facts.known.has_forced {
+            if !facts.known.has_forced && !facts.disk.omits_peers {
+                let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
                 tracing::warn!(
                     "{name} has no effect on an empty or a restored data directory, or at later starts: remove it"
                 );
@@ -266,7 +262,15 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
         }
         Step::DropRequest => directory.record(Name::Recover).remove(),
         Step::MarkJoining => directory.record(Name::Joining).mark(),
-        Step::NameMembers => restored::name_members(opening),
+        Step::NameMembers => {
+            if facts.disk.omits_peers {
+                let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
+                tracing::warn!(
+                    "{name} lets the restored data start without etcd's other members: remove it after this start"
+                );
+            }
+            restored::name_members(opening)
+        }
         Step::Prepare => {
             if !facts.known.has_tried_guard {
                 directory.guard();

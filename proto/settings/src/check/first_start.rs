@@ -165,12 +165,19 @@ pub fn forces_without_data(settings: &Settings) -> bool {
 /// The error for data that was restored from the directory of an etcd member, if the settings list
 /// so few members that the others may still serve. METASTORE_FORCE_NEW_CLUSTER overrides it.
 pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
-    let (variable, listed) = match &settings.pod {
+    let member = &settings.member;
+    let (variable, listed, correction) = match &settings.pod {
         Some(pod) if pod.manage_members => return None,
-        Some(pod) => ("METASTORE_REPLICAS", pod.replicas),
-        None => (CLUSTER, u32::try_from(settings.member.cluster.len()).unwrap_or(u32::MAX)),
+        Some(pod) => ("METASTORE_REPLICAS", pod.replicas as usize, "run as many pods"),
+        // Only a member without data looks the others up.
+        None if member.discovery.is_some() => (
+            "METASTORE_DISCOVERY_SRV",
+            1,
+            "replace this setting with METASTORE_INITIAL_CLUSTER for this start",
+        ),
+        None => (CLUSTER, member.cluster.len(), "list all of them in this setting"),
     };
-    let members = data_dir::etcd_members(&settings.member.data_dir);
+    let members = data_dir::etcd_members(&member.data_dir);
     if !is_too_few(listed, members) {
         return None;
     }
@@ -180,15 +187,16 @@ pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
          {named}, so core would accept writes beside the members that still run etcd"
     );
     let remedy = format!(
-        "stop etcd on all members, and name all of them in this setting: \
+        "stop etcd on all members, and {correction}: \
          docs/deploy/migrate.md#replace-etcd-in-a-cluster. If the other members are gone, or a \
-         separate cluster is intended, start once with {FORCE}=true"
+         separate cluster is intended, set {FORCE} to true for one start"
     );
     Some(settings.finding(variable, reason, remedy))
 }
 
-/// Whether a single member is listed, or the omitted members are a quorum.
-fn is_too_few(listed: u32, members: u32) -> bool {
+/// Whether a single member is listed, or fewer than half. Only the numbers are compared, because the
+/// members may move to other hosts.
+fn is_too_few(listed: usize, members: usize) -> bool {
     members > 1 && listed < members.div_ceil(2).max(2)
 }
 
@@ -226,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_omitted_members_of_etcd_never_have_a_quorum() {
+    fn two_members_and_half_of_etcds_must_be_listed() {
         let fewest = |members| (1..).find(|listed| !is_too_few(*listed, members)).unwrap();
         assert_eq!([1, 2, 3, 4, 5, 6, 7].map(fewest), [1, 2, 2, 2, 3, 3, 4]);
     }

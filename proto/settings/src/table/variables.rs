@@ -161,7 +161,8 @@ variables! {
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "Makes this member the only member of its cluster, keeping its data, after a majority is permanently lost. Read \
     docs/operations/recovery.md#when-a-majority-is-lost first. `true` takes effect once for each data \
-    directory; a further recovery requires the number that the log gives, beginning with 2."
+    directory; a further recovery requires the number that the log gives, beginning with 2. It also lets data that \
+    was restored from one member of etcd start without the others."
 
     cert_file "METASTORE_CERT_FILE" Core Path = ""
     "The PEM certificate for `https://` client URLs, followed by its intermediate CAs. Core reloads all TLS files \

@@ -10,9 +10,14 @@ use crate::store::etcd::layout::HASH_LEN;
 const SECTOR_BYTES: u64 = 512;
 const READ_BYTES: u64 = 1 << 20;
 
+/// Whether a file of this size ends with a hash, as a snapshot does. A member's database does not.
+pub fn has_hash(len: u64) -> bool {
+    len % SECTOR_BYTES == HASH_LEN as u64
+}
+
 /// Checks that the last 32 of the file's `len` bytes are the hash of all bytes before them.
 pub fn check_hash(input: &dyn Input, len: u64, name: &str) -> Result<(), Fault> {
-    if len % SECTOR_BYTES != HASH_LEN as u64 {
+    if !has_hash(len) {
         return Err(Fault::corrupt(format!(
             "{name}: it ends at byte {len} without a hash, so it is cut short, or is a copy of a \
              member's db; save a new snapshot, or add --skip-hash-check for the db of a stopped etcd"

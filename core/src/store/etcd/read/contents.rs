@@ -1,16 +1,18 @@
 //! What a database of etcd holds. Reading this checks every row, and writes nothing.
 
+use std::collections::BTreeSet;
+
 use metastore_domain::lease::Leases;
 use metastore_domain::{Fault, Revision, auth};
 use prost::Message;
 
 use super::bolt::{Bolt, Row};
 use super::changes::{Visited, decode_position, visit_changes};
-use super::users;
+use super::{members, users};
 use crate::store::codec::decode_number;
 use crate::store::etcd::layout::{
-    BUCKET_LEASE, BUCKET_MEMBERS, BUCKET_META, CONSISTENT_INDEX, FINISHED_COMPACTION, Lease,
-    SCHEDULED_COMPACTION, STORAGE_VERSION,
+    BUCKET_LEASE, BUCKET_META, CONSISTENT_INDEX, FINISHED_COMPACTION, Lease, SCHEDULED_COMPACTION,
+    STORAGE_VERSION,
 };
 
 /// The newest minor version of etcd 3 whose files are known.
@@ -27,8 +29,10 @@ pub struct Contents {
     pub bump: Option<i64>,
     /// The newest entry of etcd's log that the database includes.
     pub applied_index: u64,
-    /// The number of members of its cluster.
-    pub members: u32,
+    /// The ids in the bucket `members`, which [is not exact](members).
+    pub members: BTreeSet<u64>,
+    /// etcd 3.6 or later has written it.
+    pub has_storage_version: bool,
     pub leases: Leases,
     /// Users and roles.
     pub auth: Vec<auth::Row>,
@@ -44,11 +48,7 @@ impl Contents {
         let mut contents = Self { compacted: -1, ..Self::default() };
         bolt.rows(BUCKET_META, &mut |row| contents.add_meta(bolt, &row))?;
         contents.leases = leases(bolt)?;
-        // A restore only counts the members, so a file need not have them.
-        drop(bolt.rows(BUCKET_MEMBERS, &mut |_member| {
-            contents.members = contents.members.saturating_add(1);
-            Ok(())
-        }));
+        contents.members = members::in_database(bolt);
         contents.auth = users::read(bolt)?;
         let (compacted, mut reported) = (contents.compacted, 0);
         let Visited { last, bump } = visit_changes(bolt, compacted, &mut |change| {
@@ -79,6 +79,7 @@ impl Contents {
                 self.compacted = self.compacted.max(at.main);
             }
             STORAGE_VERSION => {
+                self.has_storage_version = true;
                 let mut numbers = row.value.split(|it| *it == b'.');
                 let mut next = || str::from_utf8(numbers.next()?).ok()?.parse::<u64>().ok();
                 let (major, minor) = next().zip(next()).ok_or_else(damaged)?;

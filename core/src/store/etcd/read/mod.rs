@@ -12,13 +12,14 @@ mod checksum;
 mod contents;
 mod description;
 mod import;
+pub mod members;
 mod page;
 mod users;
 pub mod wal;
 
 pub use bolt::{Bolt, Input};
 pub use changes::REVISION_MAX;
-pub use checksum::check_hash;
+pub use checksum::{check_hash, has_hash};
 pub use contents::{Contents, leases};
 pub use description::Description;
 pub use import::import;

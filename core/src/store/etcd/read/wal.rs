@@ -4,10 +4,13 @@
 //! highest byte also has the padding), a [`Record`], and the padding. Each record has the CRC-32C
 //! of the data of all records up to it. Zeros follow the last frame.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message;
+
+use super::members::IDS_MAX;
 
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
@@ -15,6 +18,12 @@ const HARD_STATE: i64 = 3;
 /// The first record of a file. It has the checksum of the file before.
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
+/// The kind of an entry that changes the members.
+const CONF_CHANGE: i32 = 1;
+// Kinds of such a change.
+const ADD_VOTER: i32 = 0;
+const REMOVE: i32 = 1;
+const ADD_LEARNER: i32 = 3;
 const RECORD_BYTES_MAX: u64 = 128 << 20;
 /// The most bytes of entries that are kept. A database that lacks more is far behind its log.
 const KEPT_BYTES_MAX: usize = 64 << 20;
@@ -40,6 +49,20 @@ pub struct Entry {
     pub index: u64,
     #[prost(bytes = "bytes", tag = "4")]
     pub data: Bytes,
+}
+
+impl Entry {
+    fn conf_change(&self) -> Option<ConfChange> {
+        (self.kind == CONF_CHANGE).then(|| ConfChange::decode(self.data.clone()).ok())?
+    }
+}
+
+#[derive(Message)]
+struct ConfChange {
+    #[prost(int32, tag = "2")]
+    kind: i32,
+    #[prost(uint64, tag = "3")]
+    member: u64,
 }
 
 /// Each file begins with the ids of its member.
@@ -74,6 +97,9 @@ pub struct Tail {
     pub commit: u64,
     /// The newest entry that the member had.
     pub last: u64,
+    /// The members that any entry after `applied` adds, and those of them that a later one removes.
+    pub added: BTreeSet<u64>,
+    pub removed: BTreeSet<u64>,
     bytes: usize,
     crc: u32,
 }
@@ -123,10 +149,24 @@ impl Tail {
         Some(())
     }
 
+    fn note_members(&mut self, entry: &Entry) {
+        let is_new = entry.index > self.applied && self.added.len() < IDS_MAX;
+        match entry.conf_change().filter(|_| is_new) {
+            Some(ConfChange { kind: ADD_VOTER | ADD_LEARNER, member }) => {
+                self.added.insert(member);
+            }
+            Some(ConfChange { kind: REMOVE, member }) if self.added.contains(&member) => {
+                self.removed.insert(member);
+            }
+            _ => {}
+        }
+    }
+
     /// An entry replaces the one with its index, and all after it.
     fn add_entry(&mut self, entry: Entry) {
         let weight = |entry: &Entry| entry.data.len() + 128;
         self.last = entry.index;
+        self.note_members(&entry);
         while let Some(replaced) = self.entries.pop_if(|it| it.index >= entry.index) {
             self.bytes -= weight(&replaced);
         }

@@ -1,0 +1,67 @@
+//! Which members the cluster of a data directory has.
+//!
+//! The bucket `members` is not exact. It lacks a member that was added just before a crash, and the
+//! directory's own member after its removal. etcdctl 3.4 also leaves the members of a snapshot in
+//! it, beside those of the restored cluster.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::bolt::Bolt;
+use crate::store::etcd::layout::BUCKET_MEMBERS;
+
+/// More ids than this are not kept.
+pub(super) const IDS_MAX: usize = 1000;
+
+/// A file `snap/*.snap`.
+#[derive(Message)]
+struct SnapFile {
+    #[prost(uint32, tag = "1")]
+    crc: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    snapshot: Bytes,
+}
+
+#[derive(Message)]
+struct RaftSnapshot {
+    #[prost(message, tag = "2")]
+    metadata: Option<Metadata>,
+}
+
+#[derive(Message)]
+struct Metadata {
+    #[prost(message, tag = "1")]
+    conf_state: Option<ConfState>,
+    #[prost(uint64, tag = "2")]
+    index: u64,
+}
+
+#[derive(Message)]
+struct ConfState {
+    #[prost(uint64, repeated, tag = "1")]
+    voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    learners: Vec<u64>,
+}
+
+/// The ids in the bucket. A restore only counts them, so a file need not have the bucket.
+pub(super) fn in_database(bolt: &Bolt<'_>) -> BTreeSet<u64> {
+    let mut ids = BTreeSet::new();
+    drop(bolt.rows(BUCKET_MEMBERS, &mut |row| {
+        let id = str::from_utf8(&row.key).ok().and_then(|it| u64::from_str_radix(it, 16).ok());
+        ids.extend(id.filter(|_| ids.len() < IDS_MAX));
+        Ok(())
+    }));
+    ids
+}
+
+/// The index of the Raft snapshot in a file `snap/*.snap`, and its members. `None`: it is damaged.
+pub fn in_snap_file(file: Bytes) -> Option<(u64, BTreeSet<u64>)> {
+    let SnapFile { crc, snapshot } = SnapFile::decode(file).ok()?;
+    (crc32c::crc32c(&snapshot) == crc).then_some(())?;
+    let Metadata { conf_state, index } = RaftSnapshot::decode(snapshot).ok()?.metadata?;
+    let ConfState { voters, learners } = conf_state?;
+    Some((index, voters.into_iter().chain(learners).collect()))
+}

@@ -4,7 +4,6 @@ mod damage;
 mod directories;
 mod export;
 mod files;
-mod manual;
 mod peers;
 mod scripts;
 mod starts;

@@ -111,7 +111,7 @@ therefore exits with code 64 unless `METASTORE_INITIAL_CLUSTER` lists at least t
 Only the numbers are compared, and SRV records do not count. To start with fewer, list only the members that will run, and set
 `METASTORE_FORCE_NEW_CLUSTER=true` for that start. The check also applies to a copy of the file `member/snap/db`, and to a restore of
 such restored data before its first start. It does not apply to snapshots, including those of `export`, to backups, or to pods that
-manage their members.
+manage their members. Without etcd's log, the count of a copied `db` omits that member if it had been removed.
 
 Otherwise, `METASTORE_FORCE_NEW_CLUSTER` has no effect on an empty or a restored data directory, or at that member's later starts.
 With an empty directory, core refuses to start (exit code 65) in a StatefulSet, or if other members are listed and

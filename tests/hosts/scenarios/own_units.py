@@ -198,6 +198,54 @@ def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
 
 
 @scenario()
+def one_slip_in_moving_out_loses_nothing(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage)
+    names = {steps.MEMBERS: procedures.listed(members)}
+    procedures.move_in(members)
+    # As on a host that began with metastore, and installed etcd later.
+    member.run("rm -r /etc/systemd/system/etcd.service.d; systemctl daemon-reload; systemctl enable etcd")
+
+    member.follow(steps.MOVE_OUT_STOP, names)
+    member.follow(steps.MOVE_OUT_EXPORT)
+    member.host.reboot()
+    assert member.unit("etcd") == "inactive", "the old etcd does not serve between the steps"
+    assert "list differs" in member.is_refused(steps.MOVE_OUT_RESTORE, {steps.MEMBERS: "host-a=http://host-a:2380"})
+
+    # The reader abandons the move, and resumes it later without a new export.
+    member.run("systemctl enable --now metastore-core metastore-sidecar")
+    write(members, "later")
+    assert "already exists" in member.is_refused(steps.MOVE_OUT_STOP, names)
+    member.run("systemctl stop metastore-sidecar metastore-core")
+    assert "after a reboot" in member.is_refused(steps.MOVE_OUT_RESTORE, names)
+    member.run("systemctl disable metastore-sidecar metastore-core")
+    assert "has run on this host" in member.is_refused(steps.MOVE_OUT_RESTORE, names)
+
+    member.run("rm /var/lib/metastore.db; systemctl start metastore-core metastore-sidecar")
+    member.run("etcdctl member add added --learner --peer-urls=http://host-b:2380")
+    assert "more members" in member.is_refused(steps.UNDO_MOVE)
+    member.run("etcdctl member remove $(etcdctl member list | grep true$ | cut -d, -f1)")
+    procedures.move_out(members)
+
+
+@scenario()
+def members_that_restore_different_exports_form_no_cluster(stage: Stage) -> None:
+    first, second = members = debian_etcd(stage, 2)
+    names = {steps.MEMBERS: procedures.listed(members)}
+    procedures.move_in(members)
+    first.run("etcdctl snapshot save /root/old.db")
+    write(members, "later")
+    for member in procedures.leader_last(members):
+        member.follow(steps.MOVE_OUT_STOP, names)
+    first.run("cp /root/old.db /var/lib/metastore.db")
+    second.follow(steps.MOVE_OUT_EXPORT)
+    for member in members:
+        member.run(f"metastore-migrate restore {procedures.listed(members)} /var/lib/metastore.db")
+        member.run("rm /etc/systemd/system/etcd.service.d/retired.conf; systemctl daemon-reload")
+        member.run("systemctl start --no-block etcd")
+    until(lambda: "cluster ID mismatch" in first.run("journalctl --unit=etcd"), "the members refuse each other")
+
+
+@scenario()
 def flags_and_yaml_files_name_the_data_directory(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, plain=["/srv/by-flag", "/var/lib/metastore"])
     # A stale copy remains in the default directory.

@@ -194,8 +194,8 @@ pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
     Some(settings.finding(variable, reason, remedy))
 }
 
-/// Whether a single member is listed, or fewer than half. Only the numbers are compared, because the
-/// members may move to other hosts.
+/// Whether a single member is listed, or fewer than half. Only the numbers are compared, because
+/// the members may move to other hosts.
 fn is_too_few(listed: usize, members: usize) -> bool {
     members > 1 && listed < members.div_ceil(2).max(2)
 }

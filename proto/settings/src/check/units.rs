@@ -121,7 +121,8 @@ fn of_etcd_unit(settings: &Settings) -> Option<Warning> {
         true => format!(
             "to check them, run `{RUN} --uid=etcd \
              --property=\"Environment=$(systemctl show --value --property=Environment etcd)\" \
-             --property=EnvironmentFile={ETCD_SETTINGS_FILE} metastore-core validate '$DAEMON_ARGS'`"
+             --property=EnvironmentFile={ETCD_SETTINGS_FILE} metastore-core validate '$DAEMON_ARGS'`, \
+             with any other arguments that `systemctl cat etcd` shows"
         ),
         false => "give this command the arguments and variables that `systemctl cat etcd` shows"
             .to_owned(),

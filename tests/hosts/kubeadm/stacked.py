@@ -94,6 +94,8 @@ def convert_only_the_first(cluster: Cluster) -> None:
         return int(json.loads(first.run(f"crictl inspect {latest}"))["status"]["exitCode"]) if latest else 0
 
     until(lambda: exit_code() == 64, "core refuses to start without its peers")
+    reader.is_refused("Undo the switch", first, "core may have newer writes")
+    reader.enter(first, "stop_pod kube-apiserver")
     reader.follow("Undo the switch", [first, first])
     reader.follow("Start the API servers", [first])
 

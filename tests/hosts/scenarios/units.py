@@ -154,7 +154,7 @@ def validate_agrees_with_the_sandbox(stage: Stage) -> None:
         directory = f"{parent}/backups"
         member.run(f"sed -i /BACKUP_URL/d {SETTINGS}; systemctl reset-failed; systemctl restart metastore-sidecar")
         member.paste(steps.BACK_UP_TO_DIRECTORY, {"/srv/backups": directory})
-        is_warned = "the systemd units" in member.paste(steps.VALIDATE).output
+        is_warned = "use a path elsewhere" in member.paste(steps.VALIDATE).output
         # The unit's own view decides, whatever the sidecar does about it.
         view = f"nsenter --mount --target={member.unit('metastore-core', 'MainPID')} --setuid=$(id -u metastore)"
         is_usable = not member.host.attempt(f"{view} touch {directory}/probe && rm {directory}/probe").status

@@ -28,7 +28,8 @@ def write(file: Path, names: Sequence[str], files: Mapping[str, Path | str], ent
                 _add(contents, name, source.read_bytes())
             else:
                 link = tarfile.TarInfo(name)
-                link.type, link.linkname = tarfile.SYMTYPE, source
+                link.type = tarfile.SYMTYPE
+                link.linkname = source
                 contents.addfile(link)
     image = {
         "os": "linux",
@@ -45,5 +46,6 @@ def write(file: Path, names: Sequence[str], files: Mapping[str, Path | str], ent
 
 def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
     entry = tarfile.TarInfo(name)
-    entry.size, entry.mode = len(content), 0o755
+    entry.size = len(content)
+    entry.mode = 0o755
     archive.addfile(entry, io.BytesIO(content))

@@ -57,7 +57,8 @@ def kubeadm_replaces_etcd(stage: Stage) -> None:
 @scenario("named")
 def kubeadm_grows_from_one_node(stage: Stage) -> None:
     cluster = Cluster(stage, supplies.OLD)
-    reader, first = Reader(), cluster.first
+    reader = Reader()
+    first = cluster.first
     with Writer(cluster) as writer:
         writer.check("kubeadm init", is_core=False)
         provide(first)
@@ -86,7 +87,8 @@ def provide(host: Host) -> None:
 
 def convert_only_the_first(cluster: Cluster) -> None:
     """Core refuses to become a second store, and the page's undo brings etcd's member back."""
-    reader, first = Reader(), cluster.first
+    reader = Reader()
+    first = cluster.first
     reader.enter(first, RELEASED.format(image=supplies.image_names()[0]))
 
     def exit_code() -> int:
@@ -102,7 +104,8 @@ def convert_only_the_first(cluster: Cluster) -> None:
 
 def check_requirements(host: Host) -> None:
     """The blocks stop if something is missing, or if they are run too early."""
-    reader, prepare = Reader(), "Prepare the manifest"
+    reader = Reader()
+    prepare = "Prepare the manifest"
     for program in ("crictl", "etcdctl", "metastore-core"):
         with missing(host, program):
             reader.is_refused(prepare, host, f"install {program}")
@@ -115,7 +118,9 @@ def check_requirements(host: Host) -> None:
 
 
 def replace(cluster: Cluster) -> None:
-    reader, nodes, switch = Reader(), cluster.nodes, "Switch to core"
+    reader = Reader()
+    nodes = cluster.nodes
+    switch = "Switch to core"
     reader.follow("Prepare the manifest", [*nodes, cluster.first])
     reader.is_refused(switch, cluster.first, "stop the API server first")
     reader.follow("Stop the API servers", [*nodes, cluster.first])
@@ -148,7 +153,8 @@ def renew(cluster: Cluster) -> None:
 
 
 def go_back(cluster: Cluster) -> None:
-    reader, (first, *others) = Reader(), cluster.nodes
+    reader = Reader()
+    first, *others = cluster.nodes
     reader.is_refused("Prepare the nodes", first, "install etcdutl")
     first.run("ln -s /opt/etcd/etcdutl /usr/local/bin/")
     reader.is_refused("Prepare the nodes", first, "install the etcdutl of")

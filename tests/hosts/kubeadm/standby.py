@@ -10,7 +10,8 @@ from hosts.registry import scenario
 from hosts.stage import Stage
 
 PAGE = Page("deploy/kubeadm-standby.md")
-CLIENT_PORT, PEER_PORT = 2479, 2480
+CLIENT_PORT = 2479
+PEER_PORT = 2480
 # An election and a take-over fit into it on a busy machine. The restart of all API servers or members does not.
 PAUSE_SECONDS = 20
 
@@ -48,7 +49,8 @@ def _processes(cluster: Cluster) -> list[str]:
 
 
 def start(cluster: Cluster) -> None:
-    reader, first = Reader(PAGE), cluster.first
+    reader = Reader(PAGE)
+    first = cluster.first
     with missing(first, "metastore-core"):
         reader.is_refused("Start the standby", first, "install metastore-core")
     reader.is_refused("Switch the API servers", first, "every member of the standby")
@@ -67,7 +69,8 @@ def switch(cluster: Cluster) -> None:
 
 
 def take_over(cluster: Cluster) -> None:
-    reader, first = Reader(PAGE), cluster.first
+    reader = Reader(PAGE)
+    first = cluster.first
     reader.follow("Take over", [first])
     reader.follow("Remove etcd", [*cluster.nodes, first])
     reader.is_refused("Take over", cluster.nodes[-1], "the take-over has already finished")

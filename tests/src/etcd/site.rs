@@ -58,6 +58,19 @@ impl Site {
         self.programs.start(&self.path("etcd")).await
     }
 
+    /// Starts etcd as the member at `index` of the `name=url` pairs, in a directory of that name.
+    /// Does not wait until it serves at `url`. Spaces separate the flags in `more`.
+    pub fn launch_member(&self, peers: &[String], index: usize, url: &str, more: &str) -> Process {
+        let (name, peer) = peers[index].split_once('=').unwrap();
+        let flags = format!(
+            "--name={name} --initial-cluster={} --listen-peer-urls={peer} \
+             --initial-advertise-peer-urls={peer} --listen-client-urls={url} \
+             --advertise-client-urls={url} {more}",
+            peers.join(",")
+        );
+        self.programs.launch_with(&self.path(name), flags.split_whitespace().map(str::to_owned))
+    }
+
     pub async fn save(&self, etcd: &Etcd) -> PathBuf {
         let file = self.path("saved.db");
         self.programs.save(&etcd.url, "", &file).await;

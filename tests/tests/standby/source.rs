@@ -64,16 +64,8 @@ impl<'s> Source<'s> {
     }
 
     fn launch(&self, index: usize, more: &str) -> Process {
-        let ((name, peer), url) = (self.peers[index].split_once('=').unwrap(), &self.urls[index]);
-        let flags = format!(
-            "--name={name} --initial-cluster={} --listen-peer-urls={peer} \
-             --initial-advertise-peer-urls={peer} --listen-client-urls={url} \
-             --advertise-client-urls={url} {} {more}",
-            self.peers.join(","),
-            self.flags
-        );
-        let flags = flags.split_whitespace().map(str::to_owned);
-        self.site.programs.launch_with(&self.site.path(name), flags)
+        let flags = format!("{} {more}", self.flags);
+        self.site.launch_member(&self.peers, index, &self.urls[index], &flags)
     }
 
     pub(crate) fn launch_again(&mut self, index: usize) {

@@ -17,21 +17,9 @@ const ALONE: &str = "one of 3 members of etcd, and this setting names no other m
 /// A real cluster that has the key `a`, and the client URLs of its members.
 async fn etcd_cluster(site: &Site, count: usize) -> (Vec<Process>, Vec<String>) {
     let peers = list(count);
-    let mut processes = Vec::new();
     let urls: Vec<_> = peers.iter().map(|_| format!("http://127.0.0.1:{}", free_port())).collect();
-    for (pair, url) in peers.iter().zip(&urls) {
-        let (name, peer_url) = pair.split_once('=').unwrap();
-        let flags = [
-            format!("--name={name}"),
-            format!("--initial-cluster={}", peers.join(",")),
-            format!("--listen-peer-urls={peer_url}"),
-            format!("--initial-advertise-peer-urls={peer_url}"),
-            format!("--listen-client-urls={url}"),
-            format!("--advertise-client-urls={url}"),
-            "--strict-reconfig-check=false".to_owned(),
-        ];
-        processes.push(site.programs.launch_with(&site.path(name), flags));
-    }
+    let flags = "--strict-reconfig-check=false";
+    let processes = (0..count).map(|at| site.launch_member(&peers, at, &urls[at], flags)).collect();
     let client = Client::new(&urls[0]);
     eventually("etcd accepts a write", LIMIT, async || client.put(put("a", "1")).await.ok()).await;
     (processes, urls)

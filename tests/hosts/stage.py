@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from lib.commands import command
-from lib.machine import ROOT
+from lib.commands import Failed, command
+from lib.machine import ROOT, Unavailable
 
 from hosts.machine import roots
 from hosts.machine.host import Host
@@ -15,6 +15,18 @@ from hosts.machine.network import Network
 
 OFFERED = ("etcd-server", "etcd-client")
 BUILD_SECONDS = 1800
+# The exit status of tests/tools/build and .ci/conda without Go, or without micromamba and conda.
+NO_INSTALLER = 3
+
+
+def installed_by(script: str, *words: str) -> Path:
+    """The directory that one of these two scripts prints."""
+    try:
+        return Path(command(ROOT / script, *words, timeout=BUILD_SECONDS).strip())
+    except Failed as error:
+        if error.status == NO_INSTALLER:
+            raise Unavailable("this scenario requires Go, and micromamba or conda") from error
+        raise
 
 
 class Programs:
@@ -37,7 +49,7 @@ class Programs:
     @functools.cached_property
     def etcd_tools(self) -> Path:
         """The directory with etcd, etcdctl and etcdutl of the release that the tests compare with."""
-        return Path(command(ROOT / "tests/tools/build", timeout=BUILD_SECONDS).strip())
+        return installed_by("tests/tools/build")
 
 
 @dataclass(frozen=True)

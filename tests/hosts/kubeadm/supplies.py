@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lib import archives
-from lib.commands import Failed, command
-from lib.machine import ROOT, Unavailable
+from lib.commands import command
+from lib.machine import ROOT
 
-from hosts.stage import BUILD_SECONDS, Programs
+from hosts.stage import BUILD_SECONDS, Programs, installed_by
 
 # A pull of a missing image fails at once, on the node's own loopback.
 KUBERNETES_REGISTRY = "localhost/kubernetes"
@@ -21,18 +21,8 @@ BUILT = "localhost/metastore-etcd:test"
 LOADER = Path("/lib64/ld-linux-x86-64.so.2")
 
 
-def _directory(script: str, *words: str) -> Path:
-    try:
-        return Path(command(ROOT / script, *words, timeout=BUILD_SECONDS).strip())
-    except Failed as error:
-        # Both scripts exit with 3 if their installer is missing.
-        if str(error).endswith(": 3") or "no 'go' in PATH" in str(error):
-            raise Unavailable("kubeadm's nodes require Go, and micromamba or conda") from error
-        raise
-
-
 def tool(name: str) -> Path:
-    return _directory("tests/tools/build", name)
+    return installed_by("tests/tools/build", name)
 
 
 @dataclass(frozen=True)
@@ -44,7 +34,7 @@ class Kubernetes:
     @functools.cached_property
     def programs(self) -> Path:
         packages = [f"kubernetes-{it}={self.version}" for it in ("server", "node", "client")]
-        return _directory(".ci/conda", "--no-deps", *packages) / "bin"
+        return installed_by(".ci/conda", "--no-deps", *packages) / "bin"
 
     def write_images(self, directory: Path) -> None:
         """Under the names that kubeadm expects. Those of the addons, which never run, are given to the sandbox's."""

@@ -1,7 +1,6 @@
 """The image in place of etcd's under Docker Compose, and back (replace.md)."""
 
 import os
-from pathlib import Path
 
 from lib.commands import Failed, command
 from lib.machine import ROOT, Unavailable
@@ -10,7 +9,7 @@ from lib.waiting import until
 from hosts.manual import steps
 from hosts.manual.member import Member, hashes
 from hosts.registry import scenario
-from hosts.stage import BUILD_SECONDS, Stage
+from hosts.stage import BUILD_SECONDS, Stage, installed_by
 
 COMPOSE = "docker-compose=5.5.1"
 ETCD_IMAGE = "etcd:test"
@@ -38,7 +37,7 @@ docker tag localhost/metastore-etcd:test {steps.IMAGE}
 
 def with_docker(stage: Stage) -> Member:
     try:
-        compose = Path(command(ROOT / ".ci/conda", COMPOSE, timeout=BUILD_SECONDS).strip())
+        compose = installed_by(".ci/conda", COMPOSE)
     except Failed as error:
         raise Unavailable(f"Compose comes from conda-forge: {error}") from error
     archives = stage.network.directory / "images"

@@ -1,7 +1,7 @@
 //! What the threads of backups share, and how they report.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use metastore_backups::{Id, Result};
 use metastore_settings::BackupSettings;
@@ -20,12 +20,43 @@ pub struct Context {
     /// Random. It is the lower half of the id of each timeline that this process starts.
     pub tag: u32,
     pub report: Reporter,
+    pub retention: RetentionGate,
 }
 
 impl Context {
     /// Names this process's locks. Two sidecars may run beside one core.
     pub(super) fn holder(&self) -> Id {
         Id(self.tag.into())
+    }
+}
+
+/// Keeps the sidecar from exiting while retention holds its lock in the object store. That lock
+/// would block all backups until it expires.
+#[derive(Default)]
+pub struct RetentionGate {
+    is_closed: AtomicBool,
+    running: Mutex<()>,
+}
+
+impl RetentionGate {
+    /// Runs `retention`, which must return soon after [`Self::is_closed`] has become true. `None`:
+    /// the gate was closed before or meanwhile.
+    pub(super) fn pass<T>(&self, retention: impl FnOnce() -> T) -> Option<T> {
+        let _running = self.running.lock();
+        (!self.is_closed()).then(retention).filter(|_| !self.is_closed())
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
+    /// Waits until retention no longer runs.
+    pub(super) fn wait(&self) {
+        drop(self.running.lock());
     }
 }
 

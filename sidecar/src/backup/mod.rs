@@ -25,7 +25,7 @@ mod task;
 mod threads;
 mod timelines;
 
-pub use context::{Context, Reporter};
+pub use context::{Context, Reporter, RetentionGate};
 pub use metrics::BackupMetrics;
 pub use scheduled::Backup;
 pub use state::BackupState;

@@ -26,7 +26,7 @@ pub struct Backup {
 impl Backup {
     /// Returns whether the backup is stored.
     pub fn run(self) -> bool {
-        let Context { settings, member, report, tag, .. } = &*self.context;
+        let Context { settings, member, report, tag, retention, .. } = &*self.context;
         let (started, holder) = (self.archive.clocks().monotonic(), self.context.holder());
         let job = Job {
             member: &**member,
@@ -49,8 +49,8 @@ impl Backup {
             info!(revision, bytes, uploaded_bytes, %timeline, ?took, "a backup is stored");
         }
         if self.prunes && (stored.is_some() || self.prunes_after_failure) {
-            let pruned = self.archive.prune(&settings.keep, holder);
-            let pruned = report.record(Step::Retention, pruned);
+            let prune = || self.archive.prune(&settings.keep, holder, || retention.is_closed());
+            let pruned = retention.pass(prune).and_then(|it| report.record(Step::Retention, it));
             debug!(?pruned, "retention has run");
         }
         stored.is_some()

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use super::context::{Context, Reporter};
+use super::context::{Context, Reporter, RetentionGate};
 use super::metrics::BackupMetrics;
 use super::policy::Own;
 use super::socket::SocketMember;
@@ -66,7 +66,8 @@ impl Backups {
         self.phase.send_replace(Phase::Stopping);
     }
 
-    /// Stores the rest of the log. A backup that is under way is abandoned.
+    /// Stores the rest of the log. A backup that is under way is abandoned, and retention is
+    /// cancelled.
     pub async fn stop(self) {
         self.phase.send_replace(Phase::Exiting(Duration::ZERO));
         if timeout(FLUSH_DEADLINE, self.flushed).await.is_err() {
@@ -124,6 +125,7 @@ impl Main {
             keep_from: AtomicU64::new(0),
             tag: rand::random(),
             report: self.report.clone(),
+            retention: RetentionGate::default(),
         });
         let repository = Repository::open(&self.location)?;
         let keeper = Keeper::start(member, &context, repository.clocks())?;
@@ -133,6 +135,7 @@ impl Main {
             let mut phase = *self.phases.borrow();
             if let Phase::Exiting(time) = &mut phase {
                 let since = exits_since.get_or_insert_with(|| {
+                    runner.context.retention.close();
                     // Core may have got its signal at the same time.
                     sleep(TICK);
                     keeper.report();
@@ -159,6 +162,7 @@ impl Main {
                 keeper.report();
             }
             if exits {
+                runner.context.retention.wait();
                 return Ok(());
             }
             sleep(TICK);

@@ -136,7 +136,9 @@ fn start_sidecar(pod: usize) {
     let state = watch::Sender::new(BackupState::new(&settings));
     let report = Reporter { state, metrics: BackupMetrics::default() };
     let member = Arc::new(Core { pod, process });
-    let context = Arc::new(Context { settings, member, keep_from: 0.into(), tag, report });
+    let retention = <_>::default();
+    let context =
+        Arc::new(Context { settings, member, keep_from: 0.into(), tag, report, retention });
     let repository = connect(process, Some(pod), "prefix");
     let task = Some(Task::new(Arc::clone(&context), repository.archive(CLUSTER_ID)));
     let sidecar = Sidecar { process, context, repository, task, backup: None, backup_ended: None };

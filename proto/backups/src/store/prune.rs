@@ -32,7 +32,13 @@ impl Archive {
     /// deleted either if a manifest that is kept cannot be read: it may name any piece.
     ///
     /// The earlier one of the two clocks counts: a clock that is ahead must not expire the log.
-    pub fn prune(&self, keep: &Retention, holder: Id) -> Result<Option<Pruned>> {
+    /// Once `is_cancelled` is true, the run fails at its next step, and releases its lock.
+    pub fn prune(
+        &self,
+        keep: &Retention,
+        holder: Id,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<Option<Pruned>> {
         let now_ms = self.clocks().now().earliest_ms();
         self.read_clock();
         if self.clocks().has_stepped_within(AFTER_STEP) {
@@ -52,14 +58,20 @@ impl Archive {
         });
         let Some(mut lock) = lock? else { return Ok(None) };
         let now_ms = now_ms.min(lock.taken_ms);
-        let (pruned, named) = self.delete_expired(keep, now_ms, &mut || lock.renew())?;
+        let mut renew = || {
+            if is_cancelled() {
+                return Err(Error::new(ErrorKind::Unavailable, "retention was cancelled"));
+            }
+            lock.renew()
+        };
+        let (pruned, named) = self.delete_expired(keep, now_ms, &mut renew)?;
         let mut unnamed = self.objects.list(FILES, None, |it| {
             let is_piece = it.name.rsplit('/').next().is_some_and(is_hash);
             (is_piece && !named.contains(&it.name)).then_some((it.modified_ms, it.name))
         })?;
         // A bucket with a retention period gives up its oldest objects first.
         unnamed.sort_unstable();
-        let pieces = self.delete(unnamed.into_iter().map(|(_, name)| name), &mut || lock.renew());
+        let pieces = self.delete(unnamed.into_iter().map(|(_, name)| name), &mut renew);
         let locks = self.delete(std::mem::take(&mut lock.expired).into_iter(), &mut || Ok(()));
         let pruned = Pruned { pieces: pieces?, ..pruned? };
         locks.map(|_| Some(pruned))

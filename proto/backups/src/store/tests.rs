@@ -169,7 +169,11 @@ fn after_a_week_of_backups_each_one_restores_and_no_piece_is_left_over() {
     for hour in 1..=168 {
         store_log(&archive, hour, hour, "a");
         back_up(&archive, &plain, hour, &["all", &format!("d{}", hour / 24), &format!("h{hour}")]);
-        at_time(&store, hour as i64 * HOUR).archive(0xa).prune(&keep, Id(1)).unwrap().unwrap();
+        at_time(&store, hour as i64 * HOUR)
+            .archive(0xa)
+            .prune(&keep, Id(1), || false)
+            .unwrap()
+            .unwrap();
     }
     // The epoch was a Thursday: hour 95 ends a week, and the log starts from hour 119.
     let kept: Vec<_> = archive.backups().unwrap().iter().map(|it| it.index).collect();
@@ -244,16 +248,16 @@ fn retention_and_an_upload_of_another_member_exclude_each_other() {
     back_up(&archive, &plain, 2, &["new"]);
     let mut upload = Upload::begin(&archive, &plain, Id(2)).unwrap();
     upload.add("old", 3, "old", &mut "old".as_bytes()).unwrap();
-    assert_eq!(archive.prune(&ONLY_NEWEST, Id(1)), Ok(None));
+    assert_eq!(archive.prune(&ONLY_NEWEST, Id(1), || false), Ok(None));
     assert!(archive.last_upload_activity(Id(1)).unwrap().is_some());
     upload.finish(manifest(3)).unwrap();
     drop(upload);
-    let pruned = archive.prune(&ONLY_NEWEST, Id(1)).unwrap().unwrap();
+    let pruned = archive.prune(&ONLY_NEWEST, Id(1), || false).unwrap().unwrap();
     assert_eq!((pruned.backups, pruned.pieces), (2, 1));
     assert_eq!(restore(&archive, &Identities::default(), Until::Newest), Ok(Vec::new()));
 
     let _restoring = ReadLock::new(&archive, Id(2));
-    assert_eq!(archive.prune(&ONLY_NEWEST, Id(1)), Ok(None));
+    assert_eq!(archive.prune(&ONLY_NEWEST, Id(1), || false), Ok(None));
 }
 
 #[test]
@@ -276,7 +280,7 @@ fn a_manifest_that_cannot_be_read_stops_retention() {
     let newest = back_up(&archive, &plain, 2, &["new"]).name.path();
     archive.objects.put(&newest, vec!["{}".into()]).wait().unwrap();
     let before = names(&archive, "");
-    let error = archive.prune(&ONLY_NEWEST, Id(1)).unwrap_err();
+    let error = archive.prune(&ONLY_NEWEST, Id(1), || false).unwrap_err();
     assert!(error.kind == ErrorKind::Damaged && error.message.contains(&newest), "{error}");
     assert_eq!(names(&archive, ""), before);
 }
@@ -313,7 +317,7 @@ fn a_clock_that_is_ahead_expires_no_log() {
         back_up(&archive, &plain, index, &[]);
     }
     let keep = Retention { log: Duration::from_secs(24 * 3600), ..ONLY_NEWEST };
-    let pruned = archive.prune(&keep, Id(1)).unwrap().unwrap();
+    let pruned = archive.prune(&keep, Id(1), || false).unwrap().unwrap();
     assert_eq!(pruned.segments, 0);
 }
 

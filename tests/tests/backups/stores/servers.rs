@@ -20,7 +20,7 @@ use metastore_tests::skip::skip;
 use tempfile::TempDir;
 
 use super::remote::{ACCESS_KEY, Remote, SECRET_KEY};
-use crate::harness::{Bucket, Contents, LIMIT, files_below, run, temporary, text};
+use crate::harness::{Bucket, Contents, LIMIT, back_up, files_below, run, temporary, text};
 
 const HOUR_MS: i64 = 3_600_000;
 /// Nine days, so that the log of the first one expires.
@@ -217,7 +217,7 @@ async fn after_nine_days_retention_has_left_what_it_says_and_each_backup_restore
     bucket.has(1).await;
     for hour in 1..=HOURS {
         core.client().set("hour", hour.to_string()).await;
-        bucket.back_up(&core, &sidecar, &[]).await;
+        back_up(&bucket, &core, &sidecar, &[]).await;
     }
     bucket.has(core.client().set("after", "the last backup").await).await;
     drop(sidecar);
@@ -343,7 +343,7 @@ fn upload_hourly(from: &Archive, to: &Archive, start_ms: i64) -> BTreeSet<String
         }
         upload.finish(Manifest { name: BackupName { unix_ms, ..*name }, ..manifest }).unwrap();
     }
-    to.prune(&DEFAULT, Id(1)).unwrap().unwrap();
+    to.prune(&DEFAULT, Id(1), || false).unwrap().unwrap();
     let files =
         to.backups().unwrap().into_iter().flat_map(|name| to.manifest(&name).unwrap().files);
     files.flat_map(|file| file.pieces).collect()

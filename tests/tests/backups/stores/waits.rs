@@ -104,3 +104,17 @@ async fn two_sidecars_of_one_core_have_their_own_locks() {
         sidecars.push(sidecar);
     }
 }
+
+#[tokio::test]
+async fn a_sidecar_that_stops_during_retention_leaves_no_lock_that_blocks_backups() {
+    let mock = Mock::start();
+    let core = Core::start().await;
+    let remote = Remote::s3(&mock.address, &[]);
+    mock.set(Fault::Slow);
+    let mut sidecar = remote.sidecar(&core, &[("METASTORE_BACKUP_INTERVAL", "1s")]).await;
+    eventually("retention runs", LIMIT, async || mock.names(".prune").pop()).await;
+    assert!(sidecar.process().stop().await.success());
+    assert_eq!(mock.names(".prune"), [""; 0], "{}", sidecar.output());
+    mock.set(Fault::None);
+    remote.command(&core, &["backup"]).await.succeeded();
+}

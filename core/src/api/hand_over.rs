@@ -7,6 +7,7 @@ use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
 use metastore_domain::machine::level::LEVEL_HAND_OVER;
 use metastore_domain::take_over::{Claim, HandOver, Phase, Standing, Successor};
+use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source as pb;
 use tonic::Status;
 
@@ -39,7 +40,9 @@ pub(super) async fn hand_over(
     let obstacles = obstacles(worker).await;
     call.linearize().await?;
     if obstacles.is_empty() && !replica.status.is_standby() {
+        Failpoint::BeforeHandOver.reach();
         propose(&call, claim).await?;
+        Failpoint::AfterHandOver.reach();
     }
     let description = description(worker, obstacles);
     let has_handed_over = standing(&description, claim.successor) == Standing::HandedOver;

@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use metastore_domain::Fault;
+use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_messages::peer::Message as WireMessage;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{Config, GetEntriesContext, RawNode, StateRole};
@@ -27,7 +28,7 @@ use crate::disk::faults::damaged;
 /// Ticks between heartbeats of a leader.
 const HEARTBEAT_TICKS: usize = 1;
 /// Bytes of entries in one message to another member. 0 would mean one entry in each message.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Messages with entries that may be on their way to one member.
 const MESSAGES_MAX: usize = 64;
 /// Bytes of committed entries that one iteration returns. The next iteration returns the others.
@@ -121,8 +122,8 @@ impl Driver {
             max_election_tick: 2 * config.election_ticks,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
-            max_inflight_msgs: MESSAGES_MAX,
+            max_size_per_msg: Limit::RaftMessageBytes.or(MESSAGE_BYTES_MAX) as u64,
+            max_inflight_msgs: Limit::RaftMessages.or(MESSAGES_MAX),
             max_committed_size_per_ready: READY_BYTES_MAX,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             check_quorum: true,
@@ -267,6 +268,7 @@ impl Driver {
         if must_sync {
             let before = log.hard_state;
             log.append(entries, ready.hs())?;
+            Failpoint::AfterAppend.reach();
             let is_vote_new =
                 (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
             self.unsynced.appended(number, is_vote_new);

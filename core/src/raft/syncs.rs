@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::Failpoint;
 
 use super::driver::Driver;
 
@@ -67,6 +68,7 @@ impl Driver {
         };
         let took_us = store.last_sync_us();
         let Some(number) = self.unsynced.synced(under_way) else { return Ok(None) };
+        Failpoint::AfterSync.reach();
         self.node.on_persist_ready(number);
         Ok(Some(took_us))
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use metastore_domain::Command;
+use metastore_messages::failpoints::Limit;
 use metastore_messages::peer::Packet;
 use parking_lot::{Condvar, Mutex};
 
@@ -129,7 +131,12 @@ impl Inbox {
                 // A proposal that is larger than the whole queue may wait alone.
                 let bytes_max = BYTES_MAX * self.scale as u64;
                 let is_too_large = queue.bytes > 0 && queue.bytes + bytes > bytes_max;
-                if is_too_large || queue.inputs.len() >= INPUTS_MAX * self.scale {
+                let inputs_max = match proposal.command {
+                    // A standby relies on the usual bound for its window of revisions.
+                    Command::Follow(_) => INPUTS_MAX * self.scale,
+                    _ => Limit::InboxInputs.or(INPUTS_MAX * self.scale),
+                };
+                if is_too_large || queue.inputs.len() >= inputs_max {
                     return Err(Unavailable::Overloaded);
                 }
                 queue.bytes += bytes;

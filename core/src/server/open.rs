@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use metastore_domain::cluster::member::Member;
 use metastore_domain::{Command, Fault};
+use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_settings::{ListedMember, RaftLogCompression, Settings};
 use rand::Rng;
 use sha2::{Digest, Sha256};
@@ -129,6 +130,7 @@ impl Roster {
 
 /// Opens the data that is there.
 pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
+    Failpoint::BeforeOpen.reach();
     let (settings, identity) = (&opening.settings, opening.identity()?);
     // RocksDB needs some space to open: on a full disk the ballast is freed, and then the store's
     // unfinished files are removed.
@@ -195,6 +197,7 @@ fn assemble(
     let leases = Arc::new(LeaseKeeper::default());
     let tick = settings.raft.heartbeat_interval.as_millis().max(1);
     let election = settings.raft.election_timeout.as_millis();
+    let keys = Limit::DeletePartKeys.or(PartSizes::USUAL.keys);
     let config = ReplicaConfig {
         member: proposer.member,
         boot: proposer.boot,
@@ -206,7 +209,7 @@ fn assemble(
         compared_entries: COMPARED_ENTRIES,
         log_bytes_max: log_bytes_max(settings),
         backlog_bytes_max: BACKLOG_BYTES_MAX,
-        sizes: PartSizes::USUAL,
+        sizes: PartSizes { keys, ..PartSizes::USUAL },
         clock: crate::clock::monotonic_us,
     };
     let replica = Replica::open(
@@ -275,7 +278,7 @@ fn log_bytes_max(settings: &Settings) -> u64 {
         0 => volume_bytes(&settings.member.data_dir),
         share => share,
     };
-    (volume / 20).min(1 << 30)
+    (volume / 20).min(Limit::KeptLogBytes.or(1 << 30) as u64)
 }
 
 /// For a full disk. The next attempt to open the store needs space, and so do the deletes that free
@@ -376,6 +379,7 @@ pub(super) fn adopt(
     }
     FileLog::create(&directory.log(), LogPosition { index, term }, Arc::clone(ballast))?;
     directory.stage(Name::Incoming).swap_in([Name::State])?;
+    Failpoint::JoinBeforeIdentity.reach();
     directory.finish(identity)
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::Failpoint;
 use metastore_settings::{Finding, Settings};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -163,6 +164,7 @@ async fn prepare_and_serve(
     let worker = &running.workers.admin;
     let prepared = async {
         prepare_to_serve(running, directory).await?;
+        Failpoint::BeforeServing.reach();
         let member = Arc::clone(worker);
         let root_password = running.root_password.clone();
         let add_root = async move {

@@ -8,9 +8,11 @@
 //! - [`web`]: the conventions of both HTTP servers.
 //! - Text for people: numbers ([`words`]), the usage by prefix ([`usage`]), and the lines of a log
 //!   ([`lines`]).
+//! - [`failpoints`]: how a test crashes or pauses core, and shrinks its limits.
 
 pub mod cause;
 pub mod data_dir;
+pub mod failpoints;
 pub mod file_modes;
 pub mod free_space;
 pub mod http;

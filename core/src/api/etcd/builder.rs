@@ -11,6 +11,7 @@ use metastore_domain::RowRef;
 use metastore_domain::kv::version::{APART_BYTES, put_varint};
 use metastore_domain::mvcc::range::{framed_len, put_framed};
 use metastore_domain::view::Detail;
+use metastore_messages::failpoints::Limit;
 use prost::Message;
 
 use crate::api::limits::Share;
@@ -148,7 +149,7 @@ impl ResponseBuilder {
             rows.read(Detail::Heads, &mut |row| {
                 let row_len = framed_len(row);
                 (seen, len, longest) = (seen + 1, len + row_len, longest.max(row_len));
-                continue_if(seen < SLICE_ROWS)
+                continue_if(seen < Limit::ReadSliceRows.or(SLICE_ROWS))
             })?;
         }
         self.fields.close();

@@ -10,6 +10,7 @@ use metastore_domain::effects::{Response, TxnResponse};
 use metastore_domain::mvcc::range::put_framed;
 use metastore_domain::{KeyValue, Version};
 use metastore_messages::etcdserverpb as pb;
+use metastore_messages::failpoints::Limit;
 use prost::Message;
 use tonic::Status;
 
@@ -107,7 +108,8 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
     let mut rows = context.replica.reader.list(query);
     let mut builder = empty_builder(call);
     if rows.is_unfiltered_by_key() {
-        let is_enough = |rows, bytes| rows >= SHORT_ROWS || bytes >= SHORT_BYTES;
+        let rows_max = Limit::ReadSliceRows.or(SHORT_ROWS);
+        let is_enough = |rows, bytes| rows >= rows_max || bytes >= SHORT_BYTES;
         let read = builder.some_rows(RANGE_KVS_TAG, &mut rows, is_enough);
         read.map_err(|error| status::unreadable(&error))?;
     }

@@ -7,6 +7,7 @@ use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
 use metastore_domain::effects::Response;
 use metastore_domain::take_over::Phase;
+use metastore_messages::failpoints::Failpoint;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
@@ -105,6 +106,7 @@ async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Stat
     let Some(incoming) = send(worker, call.record.deadline, command).await? else {
         return Ok(None);
     };
+    Failpoint::AfterForwardedWrite.reach();
     call.record.pass(Stage::Committed);
     let revision = incoming.revision;
     let response = responses::receive(call, incoming).await?;

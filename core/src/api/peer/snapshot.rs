@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_messages::peer::{FilePart, Received};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -160,6 +161,7 @@ impl Transfer {
         // The checkpoint has at least what is applied now.
         let sending = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
         let checkpoint = reader.checkpoint(data_dir, self.number);
+        Failpoint::SnapshotCreated.reach();
         let is_complete = match &checkpoint {
             Ok(checkpoint) => self.serve_calls(call, checkpoint),
             Err(fault) => {
@@ -219,7 +221,7 @@ impl Transfer {
         }
         let names = checkpoint.names()?;
         let newest = names.iter().position(|name| *name == call.has.name);
-        let mut buffer = vec![0; PART_BYTES];
+        let mut buffer = vec![0; Limit::SnapshotPartBytes.or(PART_BYTES)];
         for name in names.iter().skip(newest.unwrap_or_default()) {
             let mut file = File::open(checkpoint.path().join(name))?;
             if *name == call.has.name {
@@ -240,6 +242,7 @@ impl Transfer {
                     break;
                 }
             }
+            Failpoint::SnapshotFileSent.reach();
         }
         Ok(self
             .send(call, Ok(FilePart { is_end: true, origin: self.origin, ..FilePart::default() })))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::Stream;
+use metastore_messages::failpoints::Limit;
 use metastore_messages::peer::{Frame, Hello, Packet};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
@@ -49,7 +50,7 @@ impl Outbox {
         if queue.connection == 0 {
             return;
         }
-        if queue.bytes > BYTES_MAX {
+        if queue.bytes > Limit::PeerOutboxBytes.or(BYTES_MAX as usize) as u64 {
             packet.messages.clear();
             queue.has_dropped = true;
         }

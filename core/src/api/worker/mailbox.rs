@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use metastore_domain::Event;
+use metastore_messages::failpoints::Limit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -46,7 +47,7 @@ impl Mailbox {
             mail.event_bytes += batch.events.iter().map(Event::weight).sum::<usize>();
             mail.batches.push(Arc::clone(batch));
         }
-        if mail.event_bytes > EVENT_BYTES_MAX {
+        if mail.event_bytes > Limit::MailboxBytes.or(EVENT_BYTES_MAX) {
             mail.gap = mail.batches.last().map_or(mail.gap, |batch| batch.revision);
             mail.batches.clear();
             mail.event_bytes = 0;

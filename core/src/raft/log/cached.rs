@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::Limit;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -168,7 +169,7 @@ impl CachedLog {
             self.cache_bytes += entry.data.len();
             self.cache.push_back(entry);
         }
-        while self.cache_bytes > CACHE_BYTES_MAX && self.cache.len() > 1 {
+        while self.cache_bytes > Limit::LogCacheBytes.or(CACHE_BYTES_MAX) && self.cache.len() > 1 {
             self.drop_oldest();
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use metastore_domain::command::LONG_WORK;
 use metastore_domain::{Fault, Machine, Mutation};
+use metastore_messages::failpoints::Failpoint;
 
 use crate::raft::{Lineage, Members};
 use crate::replica::cluster::checksums::Checksums;
@@ -61,6 +62,7 @@ impl Applier {
         // Before the write: a reader that sees these rows must see the rights that hold for them.
         self.status.set_auth(&self.machine.auth);
         self.writer.write(&self.machine, self.applied)?;
+        Failpoint::AfterStoreWrite.reach();
         self.status.set_apply(now_ms);
         self.publish();
         Ok(())
@@ -105,6 +107,7 @@ impl Job {
     /// Decides the entries, and writes their changes. To be called once.
     pub fn run(&mut self) -> Result<(), Fault> {
         if self.entries() > 0 {
+            Failpoint::BeforeApply.reach();
             let status = Arc::clone(&self.applier.status);
             let (_writing, changes) = status.quotas.begin_write();
             self.applier.writer.quota_changes = changes;

@@ -1,6 +1,7 @@
 //! Which entries leave the log when the store has flushed their changes.
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::Failpoint;
 
 use super::replica::Replica;
 use super::stored_log;
@@ -13,6 +14,7 @@ impl Replica {
     pub(super) fn truncate_log(&mut self) -> Result<(), Fault> {
         let applied = self.applied.index;
         let Some(index) = self.flushed.take_if(|index| *index <= applied) else { return Ok(()) };
+        Failpoint::BeforeTruncation.reach();
         self.status.enter(Operation::LogTruncate);
         let (index, member) = (self.not_needed(index), (&self.config, &*self.status));
         stored_log::truncate(&mut self.driver, index, member, self.now_ms)?;

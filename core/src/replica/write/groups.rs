@@ -11,6 +11,7 @@ use metastore_domain::kv::footprint::Footprint;
 use metastore_domain::kv::tally::Tally;
 use metastore_domain::machine::lookups;
 use metastore_domain::{Command, Effects, Event, Fault, Machine, Mutation, Overlay, Rejection};
+use metastore_messages::failpoints::Limit;
 
 use super::progress::Reported;
 use super::store_writer::{Parts, StoreWriter};
@@ -151,7 +152,7 @@ impl Backlog {
     pub(crate) fn next_group(&mut self, most: usize) -> Result<Vec<Decoded>, Fault> {
         let mut group = Vec::with_capacity(self.len().min(most));
         let (mut bytes, mut work) = (0, 0);
-        while group.len() < most
+        while group.len() < Limit::JobEntries.or(most)
             && bytes < GROUP_BYTES
             && work < GROUP_WORK
             && let Some(entry) = self.pop()?

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use metastore_domain::effects::Spill;
 use metastore_domain::kv::version::APART_BYTES;
 use metastore_domain::{Fault, Machine, Mutation};
+use metastore_messages::failpoints::Failpoint;
 
 use crate::raft::members::{self, Members};
 use crate::replica::cluster::checksums::Checksums;
@@ -160,6 +161,7 @@ impl StoreWriter {
             }
         }
         self.spill()?;
+        Failpoint::BetweenDeleteParts.reach();
         // Also if a replay has written nothing: the next part is a new disk call.
         self.status.enter_apply(Operation::StoreRead);
         self.status.advance_large_change();

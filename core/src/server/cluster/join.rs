@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::members_request::Kind;
 use metastore_messages::peer::{MembersRequest, MembersResponse};
 use metastore_settings::Settings;
@@ -81,6 +82,7 @@ fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
 async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Result<(), String> {
     let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
     let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
+    Failpoint::JoinAccepted.reach();
     directory.begin().and_then(|()| incoming.stage.create()).map_err(|fault| fault.to_string())?;
     let share = open::disk_share(settings);
     // Keeps enough free space to avoid the alarm NOSPACE, which stops the writes of the whole

@@ -16,6 +16,7 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_domain::cluster::links::FormerUrls;
 use metastore_domain::cluster::member::Member;
+use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::FilesRequest;
 use metastore_settings::Settings;
 use tokio::task::spawn_blocking;
@@ -107,6 +108,7 @@ async fn get(
 ) -> Result<(Applied, Vec<Member>), String> {
     let incoming = &Incoming::of(&settings.member.data_dir);
     let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
+    Failpoint::SnapshotReceived.reach();
     let (new, began) = (incoming.clone(), Instant::now());
     let verified = block_check::on_thread(move || new.verify()).await;
     let verified = verified.and_then(|()| incoming.sender().remove());

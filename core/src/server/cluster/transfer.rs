@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::{FilePart, FilesRequest, Received, Table};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
@@ -235,6 +236,7 @@ impl Files<'_> {
         let Some((name, syncing)) = self.syncing.take() else { return Ok(()) };
         let synced = syncing.await.map_err(|error| error.to_string())?;
         synced.map_err(|error| self.fault("sync", &error))?;
+        Failpoint::SnapshotFileReceived.reach();
         let (from, to) = (self.directory.join(unfinished(&name)), self.directory.join(&name));
         std::fs::rename(from, to).map_err(|error| self.fault("rename", &error))
     }

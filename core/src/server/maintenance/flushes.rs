@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use metastore_messages::failpoints::Limit;
+
 use crate::replica::{Level, MemberStatus};
 
 /// Entries that a restart may have to apply again. It applies about 100,000 a second.
@@ -70,8 +72,9 @@ impl Flushes {
             self.flushed_bytes = self.applied.1;
             self.applied = (applied, bytes);
         }
+        let entries_max = Limit::UnflushedEntries.or(REPLAY_MAX as usize) as u64;
         let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };
-        applied.saturating_sub(self.durable) > REPLAY_MAX
+        applied.saturating_sub(self.durable) > entries_max
             || self.deleted > REPLAY_MAX
             || self.replay_bytes() > bytes_max
     }

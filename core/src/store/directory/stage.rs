@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
 use metastore_messages::data_dir::Name;
+use metastore_messages::failpoints::Failpoint;
 
 use super::record::{Record, sync};
 use crate::disk::directories::{create_durably, remove_if_exists};
@@ -113,6 +114,7 @@ fn swap(from: &Path, to: &Path, names: impl IntoIterator<Item = Name>) -> Result
             found => found.map_err(|error| io_fault(&source, "read", &error))?,
         };
         remove(to, name)?;
+        Failpoint::SnapshotStateRemoved.reach();
         fs::rename(&source, to.join(name)).map_err(|error| io_fault(&source, "rename", &error))?;
         // A power cut must not keep a later rename without this one.
         sync(to)?;

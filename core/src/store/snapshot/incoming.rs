@@ -13,6 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::Failpoint;
 
 use crate::disk::faults::io_fault;
 use crate::disk::volume::free_bytes;
@@ -117,7 +118,9 @@ impl Incoming {
     pub fn install(&self, move_log: impl FnOnce() -> Result<bool, Fault>) -> Result<(), Fault> {
         if self.stage.has(Name::State) {
             if move_log()? {
+                Failpoint::SnapshotLogMoved.reach();
                 self.stage.swap_in([Name::State])?;
+                Failpoint::SnapshotInstalled.reach();
                 tracing::info!("this member has installed a snapshot");
             } else {
                 tracing::info!("this member has caught up without the snapshot");

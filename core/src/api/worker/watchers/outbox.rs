@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker, ready};
 use futures_util::Stream;
 use metastore_domain::watch::{OVERHEAD_BYTES, StreamId};
 use metastore_messages::etcdserverpb as pb;
+use metastore_messages::failpoints::Limit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::Status;
@@ -22,7 +23,9 @@ use crate::replica::read::watch_hub::PASS;
 
 /// An outbox with this many bytes takes no more events. An outbox with fewer takes as many again in
 /// one round, and the rest of a revision of any length.
-pub(super) const BYTES_MAX: usize = PASS.bytes;
+pub(super) fn bytes_max() -> usize {
+    Limit::WatchBufferBytes.or(PASS.bytes)
+}
 
 /// An empty queue keeps memory for this many entries.
 const IDLE_CAPACITY: usize = 16;
@@ -139,7 +142,7 @@ impl Outbox {
 
     /// Whether the outbox takes events.
     pub(crate) fn has_space(&self) -> bool {
-        self.inner.lock().bytes < BYTES_MAX
+        self.inner.lock().bytes < bytes_max()
     }
 
     /// Waits until the outbox has space. The stream's next request is read after that, so a client
@@ -217,10 +220,10 @@ impl Drain {
 
     fn poll_outbox(&self, cx: &Context<'_>) -> Poll<Option<Result<Next, Status>>> {
         let mut inner = self.outbox.inner.lock();
-        let was_full = inner.bytes >= BYTES_MAX;
+        let was_full = inner.bytes >= bytes_max();
         if let Some((next, events)) = inner.pop() {
             self.outbox.pending_events.fetch_sub(signed(events), Ordering::Relaxed);
-            let has_space = was_full && inner.bytes < BYTES_MAX;
+            let has_space = was_full && inner.bytes < bytes_max();
             drop(inner);
             if has_space {
                 self.outbox.drained.notify_one();

@@ -142,7 +142,7 @@ impl Owner {
                 continue;
             }
             let is_charged = self.gathered(until).add(&part);
-            let fits_outbox = is_alone && self.gathered_bytes() < outbox::BYTES_MAX;
+            let fits_outbox = is_alone && self.gathered_bytes() < outbox::bytes_max();
             if !(waits && (is_charged || fits_outbox)) {
                 self.send_gathered(now, until);
             }

@@ -105,7 +105,7 @@ impl Round<'_> {
             }
             stream.has_overflowed = until < self.now.newest;
         }
-        if stream.outbox.has_space() { outbox::BYTES_MAX } else { 0 }
+        if stream.outbox.has_space() { outbox::bytes_max() } else { 0 }
     }
 
     fn send_each(&mut self, stream: StreamId, recipients: &[Recipient<'_>], space: &mut usize) {

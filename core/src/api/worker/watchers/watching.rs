@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::encode;
 use super::long::{self, Fragments, Measured, Measuring};
-use super::outbox::Outbox;
+use super::outbox::{self, Outbox};
 use super::owner::{Holder, Moment, Owner};
 use super::pacing::{Pacing, in_turn};
 use super::round::{Origin, Round, Stream};
@@ -81,9 +81,11 @@ pub(crate) struct Request {
 
 impl Watching {
     pub fn new(context: &Arc<Context>) -> Self {
+        let mut pass = PASS;
+        pass.bytes = outbox::bytes_max();
         let inner = Inner {
             context: Arc::clone(context),
-            hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
+            hub: WatchHub::new(Arc::clone(&context.replica.status), pass),
             owners: BTreeMap::new(),
             streams: HashMap::new(),
             pacing: Pacing::default(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::{Failpoint, Limit};
 
 use super::compression::Compressor;
 use super::contents::Contents;
@@ -24,7 +25,7 @@ use crate::raft::log::interface::{HardState, LogEntry, LogStart, LogStore, LogWr
 use crate::raft::log::terms::LogPosition;
 
 /// A segment with this many bytes, counted without compression, is full.
-const SEGMENT_BYTES: u64 = 4 << 20;
+const SEGMENT_BYTES: usize = 4 << 20;
 /// While the disk hangs, a full segment keeps growing, up to 16 times its usual size.
 const GROWN: u64 = 16;
 /// A rollover waits this long for a sync. If that takes longer, the disk may hang.
@@ -55,12 +56,12 @@ pub struct FileLog {
 impl FileLog {
     /// Creates a log in a new directory. Its first entry will follow `base`.
     pub fn create(path: &Path, base: LogPosition, ballast: Arc<Ballast>) -> Result<Self, Fault> {
-        Self::create_with(path, base, ballast, SEGMENT_BYTES)
+        Self::create_with(path, base, ballast, Limit::SegmentBytes.or(SEGMENT_BYTES) as u64)
     }
 
     /// Opens an existing log, and reads all of it once.
     pub fn open(path: &Path, ballast: Arc<Ballast>) -> Result<Self, Fault> {
-        Self::open_with(path, ballast, SEGMENT_BYTES)
+        Self::open_with(path, ballast, Limit::SegmentBytes.or(SEGMENT_BYTES) as u64)
     }
 
     /// Compresses large entries from now on, also after the log is opened again.
@@ -152,6 +153,7 @@ impl FileLog {
         let number = self.active.header().number + 1;
         let next = Header { is_compressed, ..header(number, terms.last(), hard_state, false) };
         let next = self.directory.create(next)?;
+        Failpoint::BetweenSegments.reach();
         let last = Record { is_last: true, hard_state, entries: Cow::default() };
         self.active.append(&last, &mut self.compressor)?;
         self.sync()?;

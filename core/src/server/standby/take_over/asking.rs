@@ -6,6 +6,7 @@ use metastore_domain::lease;
 use metastore_domain::take_over::{
     Asking, AskingFacts, AskingStep, Change, Claim, Outcome, Phase, Standing, Successor,
 };
+use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source::{Description, HandOverResponse};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -129,7 +130,9 @@ async fn serve(heard: Heard<'_>, own: Successor, notes: Notes<'_>) -> Result<(),
     let leases = lease_ids.into_iter().zip(lease_ttls).map(|(id, ttl)| (id, ttl, 0));
     Leases::replace(&session, &lease::Leases::restore(leases)).await?;
     session.compact(compacted).await?;
+    Failpoint::TakeOverCopied.reach();
     notes.propose(Change::Serve { revision }).await?;
+    Failpoint::TakeOverServing.reach();
     notes.done(&format!("this cluster accepts writes after revision {revision}"));
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use metastore_domain::take_over::{Attempt, Change, SourceKind, TakeOver};
 use metastore_messages::admin::TakeOverPlan;
+use metastore_messages::failpoints::Failpoint;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::members::{Members, Survey};
@@ -68,6 +69,7 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
             let kind = kind(&plan);
             notes.done("the take-over has begun, and this cluster holds writes");
             drop(reply.send(Ok(plan)));
+            Failpoint::TakeOverBegun.reach();
             carry_out(members, notes, leases, kind, Some(survey)).await;
         }
         Err(why) => drop(reply.send(Err(why))),

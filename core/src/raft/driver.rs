@@ -174,6 +174,10 @@ impl Driver {
     /// context: otherwise the library would count late responses to the first request for the
     /// retry.
     pub fn read_index(&mut self, context: u64) {
+        debug_assert!(
+            self.raft_status().leads_with_commit,
+            "I4: a ReadIndex is requested from a member that may lack committed entries"
+        );
         self.node.read_index(context.to_be_bytes().to_vec());
     }
 
@@ -254,6 +258,10 @@ impl Driver {
         for entry in ready.take_committed_entries() {
             iteration.committed.push(committed(entry)?);
         }
+        debug_assert!(
+            !self.withholds_committed || iteration.committed.is_empty(),
+            "I7: a full backlog receives more entries"
+        );
         for read in ready.take_read_states() {
             if let Ok(context) = read.request_ctx.as_slice().try_into() {
                 iteration.reads.push((u64::from_be_bytes(context), read.index));
@@ -275,6 +283,7 @@ impl Driver {
         } else if let Some(state) = ready.hs() {
             // The next append writes the commit index. If a crash loses it, a quorum determines it
             // again.
+            log.assert_may_follow(state);
             log.hard_state.commit = state.commit;
         }
         for message in messages {
@@ -284,6 +293,7 @@ impl Driver {
             if self.unsynced.must_hold(leads, kind) {
                 self.unsynced.hold(message);
             } else {
+                self.assert_may_send(kind, &message.1);
                 iteration.messages.push(message);
             }
         }
@@ -291,10 +301,20 @@ impl Driver {
         if self.unsynced.is_empty() {
             // Nothing of this iteration has to be durable.
             self.node.on_persist_ready(number);
+            debug_assert_eq!(self.durable(), self.last_index(), "I4: an entry awaits no sync");
         }
         // The library has a `Ready` for as long as entries are withheld.
         let is_empty = !must_sync && iteration.messages.is_empty() && iteration.reads.is_empty();
         Ok((!(self.withholds_committed && is_empty)).then_some(iteration))
+    }
+
+    /// Checks a message that does not wait for a sync.
+    fn assert_may_send(&self, kind: MessageType, message: &WireMessage) {
+        let acknowledges = kind == MessageType::MsgAppendResponse && !message.reject;
+        debug_assert!(
+            !acknowledges || message.index <= self.durable(),
+            "I4: an entry is acknowledged before it is synced"
+        );
     }
 
     /// Makes it durable that the entries up to `index` are committed, and waits for the disk. To be
@@ -342,6 +362,7 @@ impl Driver {
     /// Removes entries up to `index` from the log; their changes must be durable in the store. The
     /// newest `keep` of them stay, as far as they are in memory, for followers that are behind.
     pub fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
+        debug_assert!(index <= self.raft_status().commit, "I4: an uncommitted entry is truncated");
         self.node.mut_store().truncate(index, keep)
     }
 

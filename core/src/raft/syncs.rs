@@ -6,6 +6,7 @@ use metastore_domain::Fault;
 use metastore_messages::failpoints::Failpoint;
 
 use super::driver::Driver;
+use super::log::interface::SYNCS_MAX;
 
 impl Driver {
     /// Starts to sync in the background what no sync covers yet, if the log takes another sync now.
@@ -66,6 +67,7 @@ impl Driver {
         } else {
             store.syncs_under_way()?
         };
+        debug_assert!(under_way <= SYNCS_MAX, "I7: too many syncs are under way");
         let took_us = store.last_sync_us();
         let Some(number) = self.unsynced.synced(under_way) else { return Ok(None) };
         Failpoint::AfterSync.reach();

@@ -113,6 +113,10 @@ impl StateRow {
 impl Batch {
     /// Adds the row `meta/state`.
     pub fn set_state(&mut self, machine: &Machine, applied: Applied) {
+        debug_assert!(
+            machine.compacted <= machine.revision,
+            "I6: the compacted revision exceeds the revision, which a restart would refuse"
+        );
         let row = StateRow {
             applied_index: applied.index,
             applied_term: applied.term,

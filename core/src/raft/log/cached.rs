@@ -105,9 +105,14 @@ impl CachedLog {
         entries: Vec<Entry>,
         changed: Option<&eraftpb::HardState>,
     ) -> Result<(), Fault> {
+        debug_assert!(
+            entries.first().is_none_or(|first| first.index > self.hard_state.commit),
+            "I4: a committed entry is replaced"
+        );
         // By the commit before this write: entries that it commits are about to be applied.
         self.drop_until(self.hard_state.commit.saturating_sub(self.committed_max));
         if let Some(state) = changed {
+            self.assert_may_follow(state);
             let &eraftpb::HardState { term, vote, commit, .. } = state;
             self.hard_state = HardState { term, vote, commit };
         }
@@ -117,11 +122,43 @@ impl CachedLog {
         };
         self.store.append(&write)?;
         self.cache(entries);
+        self.assert_consistent();
         Ok(())
+    }
+
+    /// Checks that `next` may replace the hard state.
+    pub(crate) fn assert_may_follow(&self, next: &eraftpb::HardState) {
+        let HardState { term, vote, commit } = self.hard_state;
+        debug_assert!(next.term >= term, "I4: the term decreases");
+        debug_assert!(next.commit >= commit, "I4: the commit index decreases");
+        debug_assert!(
+            next.term > term || vote == 0 || next.vote == vote,
+            "I4: the vote changes within a term"
+        );
+    }
+
+    /// Checks the state after an append.
+    fn assert_consistent(&self) {
+        let last = self.terms.last().index;
+        let cached = self.cache.len() as u64;
+        debug_assert!(self.hard_state.commit <= last, "I4: the log lacks a committed entry");
+        debug_assert!(
+            self.terms.step_back().is_none() && self.terms.last().term <= self.hard_state.term,
+            "I4: the log contains terms that a restart would refuse"
+        );
+        debug_assert!(
+            self.cache.front().is_none_or(|first| first.index + cached == last + 1),
+            "I4: the cached entries are not the end of the log"
+        );
+        debug_assert!(
+            self.cache_bytes <= CACHE_BYTES_MAX || cached == 1,
+            "I7: the cache of the log exceeds its bound"
+        );
     }
 
     /// Writes and syncs the hard state, unless a commit index of at least `index` is durable.
     pub(crate) fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
+        debug_assert!(index <= self.hard_state.commit, "I4: an uncommitted entry changes members");
         if self.synced_commit < index {
             self.append(Vec::new(), None)?;
             self.store.sync()?;
@@ -137,6 +174,10 @@ impl CachedLog {
         let index = index.saturating_sub(keep).max(not_cached.min(index));
         self.drop_until(index);
         let gone = self.store.truncate(index)?;
+        debug_assert!(
+            gone <= index.max(self.terms.base().index),
+            "I4: the log has removed entries that are still needed"
+        );
         self.terms.truncate(gone);
         Ok(())
     }

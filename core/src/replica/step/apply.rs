@@ -9,7 +9,7 @@ use std::sync::Arc;
 use metastore_domain::auth::Row;
 use metastore_domain::{Command, Fault, Machine, Mutation};
 
-use super::job::Job;
+use super::job::{Applier, Job};
 use super::replica::Replica;
 use crate::raft::ProposalId;
 use crate::replica::config::ReplicaConfig;
@@ -58,6 +58,11 @@ impl Replica {
         let most = prefetched.as_ref().map_or(GROUP_MAX, |group| group.entries);
         let group = self.backlog.next_group(most)?;
         let last = group.last().map_or(self.applied, |entry| entry.position).index;
+        debug_assert!(
+            last <= self.driver.raft_status().commit,
+            "I4: an entry is applied before it is committed"
+        );
+        debug_assert!(last <= self.driver.durable(), "I4: an entry is applied before it is synced");
         if group.iter().any(|entry| entry.has_command(Command::concerns_members)) {
             self.status.enter(Operation::LogSync);
             self.driver.sync_commit(last)?;
@@ -79,6 +84,7 @@ impl Replica {
     /// Takes a job that has run, and publishes its events and outcomes.
     pub fn finish_job(&mut self, job: Job, outputs: &mut Outputs) -> Result<(), Fault> {
         let Job { mut applier, left, decisions, members, counts, .. } = job;
+        self.assert_may_publish(&applier, &decisions);
         if let Some(members) = members {
             self.membership.clone_from(&applier.machine.membership);
             self.last_shared = self.driver.last_index();
@@ -100,6 +106,27 @@ impl Replica {
         self.is_expiry_due |= counts.is_wanted();
         self.revoke_expired(&counts);
         Ok(())
+    }
+
+    /// Checks the result of a job against the state from before it.
+    fn assert_may_publish(&self, applier: &Applier, decisions: &Decisions) {
+        let events = &decisions.events;
+        let revision = applier.machine.revision;
+        debug_assert!(
+            applier.applied.index >= self.applied.index,
+            "I3: the applied index decreases"
+        );
+        debug_assert_eq!(
+            self.status.visible_revision(),
+            revision,
+            "I3: outcomes and events are published before their revision is visible"
+        );
+        debug_assert!(events.is_sorted_by(|a, b| a.at < b.at), "I3: events are out of order");
+        let revisions = events.chunk_by(|a, b| a.at.main == b.at.main).filter_map(|it| it.first());
+        debug_assert!(
+            decisions.is_spilled || revisions.map(|it| it.at.main).eq(self.revision + 1..=revision),
+            "I3: the events of a group do not match its revisions"
+        );
     }
 
     /// The state machine. `None` while a job has it.

@@ -70,6 +70,11 @@ impl Applier {
 
     /// Before the outcomes: a client that has its response may request these numbers next.
     fn publish(&self) {
+        debug_assert_eq!(
+            self.status.writing_revision(),
+            self.machine.revision,
+            "I3: a revision becomes visible without its write"
+        );
         self.status.make_visible(self.machine.revision, self.machine.compacted);
         self.status.set_machine(&self.machine);
     }

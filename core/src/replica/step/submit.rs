@@ -160,6 +160,11 @@ impl Replica {
     }
 
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal, call: CallTimes) {
+        debug_assert_eq!(
+            (proposal.id.member, proposal.id.boot),
+            (self.config.member, self.config.boot),
+            "I8: a proposal of this process contains the id of another one"
+        );
         proposal.proposed_at = self.time.now_ms();
         let arrival = Arrival { call, stamped_in: self.leads_in() };
         let time_of_day = arrival.stamped_in.and(self.time_of_day);

@@ -16,8 +16,10 @@ impl Replica {
         let Some(index) = self.flushed.take_if(|index| *index <= applied) else { return Ok(()) };
         Failpoint::BeforeTruncation.reach();
         self.status.enter(Operation::LogTruncate);
-        let (index, member) = (self.not_needed(index), (&self.config, &*self.status));
-        stored_log::truncate(&mut self.driver, index, member, self.now_ms)?;
+        let not_needed = self.not_needed(index);
+        let member = (&self.config, &*self.status);
+        debug_assert!(not_needed <= index, "I4: the log is truncated beyond the store's flush");
+        stored_log::truncate(&mut self.driver, not_needed, member, self.now_ms)?;
         self.status.leave();
         Ok(())
     }

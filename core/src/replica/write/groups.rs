@@ -185,12 +185,33 @@ impl Backlog {
             decoded => decoded,
         };
         self.bytes -= entry.as_ref().map_or(0, |entry| entry.bytes);
+        debug_assert!(!self.is_empty() || self.bytes == 0, "I7: an empty backlog counts bytes");
         Ok(entry)
     }
 }
 
 fn memory(entry: &Committed) -> usize {
     size_of::<Committed>() + entry.payload.len()
+}
+
+/// Checks a group that is to follow the entry `applied`.
+fn assert_group(group: &[Decoded], applied: Applied) {
+    debug_assert!(group.len() <= GROUP_MAX, "I7: a group exceeds its bound");
+    debug_assert!(
+        group.iter().zip(applied.index + 1..).all(|(entry, due)| entry.position.index == due),
+        "I3: an entry is skipped, repeated or applied out of order"
+    );
+    debug_assert!(
+        group.len() == 1 || !group.iter().any(Decoded::needs_own_write),
+        "I3: an entry that requires its own write shares a group"
+    );
+}
+
+/// Checks the effects of an entry that was decided at the revision `before`.
+fn assert_effects(effects: &Effects, before: i64) {
+    let added = effects.revision - before;
+    debug_assert!(matches!(added, 0 | 1), "I3: an entry changes the revision by {added}");
+    debug_assert!(effects.outcome.is_ok() || added == 0, "I5: a rejected command changes keys");
 }
 
 /// Decides one entry after the other, each on the state that the entries before it leave, and gives
@@ -203,6 +224,7 @@ pub(crate) fn decide(
     left: &mut std::vec::IntoIter<Decoded>,
     fetched: &Prefetched,
 ) -> Result<Decisions, Fault> {
+    assert_group(left.as_slice(), *applied);
     let status = Arc::clone(&writer.status);
     let newest = &Reported { reads: store.engine().newest(), status: &status };
     fetched.complete(newest)?;
@@ -222,6 +244,7 @@ pub(crate) fn decide(
         if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
             let is_no_op = command.is_no_op();
             let effects = machine.apply(&mut pending, proposed_at, &caller, command)?;
+            assert_effects(&effects, revision);
             for mutation in &effects.mutations {
                 parts.0.borrow_mut().add(mutation)?;
                 bytes += mutation.weight();

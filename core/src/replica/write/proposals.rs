@@ -148,6 +148,7 @@ impl OwnProposals {
 
     /// Marks proposals as given to the leader of `term`. Numbers start at 1 per term, without gaps.
     pub(crate) fn given(&mut self, own: impl IntoIterator<Item = Own>, term: u64) {
+        debug_assert!(term >= self.term, "I8: a proposal is given to an earlier leader");
         if self.term != term {
             (self.term, self.issued) = (term, 0);
         }

@@ -19,7 +19,7 @@ use crate::replica::status::quotas::Changes;
 use crate::replica::status::{MemberStatus, Operation};
 use crate::store::read::counts::ChunkChanges;
 use crate::store::snapshot::entry_revisions::EntryRevisions;
-use crate::store::{Applied, Batch, Store};
+use crate::store::{Applied, Batch, Column, Store};
 
 /// How a change is divided, so that neither memory nor one write has to hold a large one.
 #[derive(Debug, Clone, Copy)]
@@ -116,6 +116,10 @@ impl StoreWriter {
     /// Writes all mutations that were added, with the new state of the machine. Readers see them on
     /// return.
     pub(crate) fn write(&mut self, machine: &Machine, applied: Applied) -> Result<(), Fault> {
+        debug_assert!(
+            self.to_spill.iter().next().is_none(),
+            "I3: a change becomes visible before all its parts are written"
+        );
         let Self { store, status, batch, births, revisions, .. } = self;
         store.counts().put_changes(births, batch);
         revisions.put(batch);
@@ -180,6 +184,10 @@ impl StoreWriter {
             self.to_spill.clear();
             return Ok(());
         }
+        debug_assert!(
+            self.to_spill.iter().all(|(it, _)| !matches!(it, Column::Latest | Column::Meta)),
+            "I3: a part of a change is visible before its last batch"
+        );
         self.to_spill.sort();
         self.status.enter_apply(Operation::StoreWrite);
         self.store.engine().write(&self.to_spill)?;

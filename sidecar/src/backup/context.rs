@@ -20,7 +20,7 @@ pub struct Context {
     /// Random. It is the lower half of the id of each timeline that this process starts.
     pub tag: u32,
     pub report: Reporter,
-    pub retention: RetentionGate,
+    pub retention: Arc<RetentionGate>,
 }
 
 impl Context {

@@ -35,6 +35,7 @@ pub struct Backups {
     pub state: watch::Receiver<BackupState>,
     pub metrics: BackupMetrics,
     phase: watch::Sender<Phase>,
+    retention: Arc<RetentionGate>,
     /// Closes when nothing is left to store.
     flushed: oneshot::Receiver<()>,
 }
@@ -48,17 +49,25 @@ impl Backups {
         report.update(|_| {});
         let ((phase, phases), (done, flushed)) =
             (watch::channel(Phase::Running), oneshot::channel());
+        let retention = Arc::<RetentionGate>::default();
         if let Some(location) = settings.backup.url.clone() {
             let (settings, socket) = (settings.backup.clone(), settings.admin.socket.clone());
-            let main =
-                Main { location, settings, socket, observed, phases, report: report.clone() };
+            let main = Main {
+                location,
+                settings,
+                socket,
+                observed,
+                phases,
+                retention: Arc::clone(&retention),
+                report: report.clone(),
+            };
             let started = spawn("backup", move || {
                 main.supervise();
                 drop(done);
             });
             report.record(Step::Backup, started.map(drop));
         }
-        Self { state, metrics, phase, flushed }
+        Self { state, metrics, phase, retention, flushed }
     }
 
     /// From now on, new entries are stored at once.
@@ -69,6 +78,7 @@ impl Backups {
     /// Stores the rest of the log. A backup that is under way is abandoned, and retention is
     /// cancelled.
     pub async fn stop(self) {
+        self.retention.close();
         self.phase.send_replace(Phase::Exiting(Duration::ZERO));
         if timeout(FLUSH_DEADLINE, self.flushed).await.is_err() {
             warn!("the sidecar stops although the end of the log may not be stored");
@@ -96,6 +106,7 @@ struct Main {
     socket: PathBuf,
     observed: watch::Receiver<Observation>,
     phases: watch::Receiver<Phase>,
+    retention: Arc<RetentionGate>,
     report: Reporter,
 }
 
@@ -125,7 +136,7 @@ impl Main {
             keep_from: AtomicU64::new(0),
             tag: rand::random(),
             report: self.report.clone(),
-            retention: RetentionGate::default(),
+            retention: Arc::clone(&self.retention),
         });
         let repository = Repository::open(&self.location)?;
         let keeper = Keeper::start(member, &context, repository.clocks())?;
@@ -135,7 +146,6 @@ impl Main {
             let mut phase = *self.phases.borrow();
             if let Phase::Exiting(time) = &mut phase {
                 let since = exits_since.get_or_insert_with(|| {
-                    runner.context.retention.close();
                     // Core may have got its signal at the same time.
                     sleep(TICK);
                     keeper.report();
@@ -162,7 +172,7 @@ impl Main {
                 keeper.report();
             }
             if exits {
-                runner.context.retention.wait();
+                self.retention.wait();
                 return Ok(());
             }
             sleep(TICK);

@@ -65,6 +65,8 @@ impl Archive {
             lock.renew()
         };
         let (pruned, named) = self.delete_expired(keep, now_ms, &mut renew)?;
+        // The next listing is the longest step.
+        renew()?;
         let mut unnamed = self.objects.list(FILES, None, |it| {
             let is_piece = it.name.rsplit('/').next().is_some_and(is_hash);
             (is_piece && !named.contains(&it.name)).then_some((it.modified_ms, it.name))

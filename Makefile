@@ -25,7 +25,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
-.PHONY: test-hosts test-kubeadm
+.PHONY: test-hosts test-kubeadm chaos
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -129,7 +129,7 @@ sim: ## Simulate SEEDS (10000) lives of a member, of a cluster, and of its backu
 	  first_seeds nothing_acknowledged a_cluster_keeps; \
 	METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test backup_simulation
 
-test-cluster: build ## Start clusters 100 times, kill all members 50 times, then random faults for SECONDS (1800) each.
+test-cluster: build ## Start clusters 100 times, kill all members 50 times, and repeat cuts, overload and stalls of all disks.
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
 	echo "step: 100 first starts"; \
@@ -149,11 +149,14 @@ test-cluster: build ## Start clusters 100 times, kill all members 50 times, then
 	.ci/optimised cargo test --workspace --locked --lib -- --ignored copies_lose_no_write_in_three_starts; \
 	echo "step: all disks stall for 30 s, ten times"; \
 	METASTORE_TESTS_ROUNDS=10 cargo test --workspace --locked --test cluster -- --nocapture outlive_a_stall; \
-	echo "step: random faults"; \
-	METASTORE_TESTS_SECONDS=$(or $(SECONDS),1800) cargo test --workspace --locked --test cluster -- \
-	  --nocapture --test-threads 1 outlive_random_faults; \
 	echo "step: etcdctl check perf, on three members"; \
 	python3 -B tests/clients/etcdctl/cluster.py --core "$$METASTORE_CORE_BIN" --perf
+
+chaos: build $(before) ## Make overlapping faults in random clusters for SECONDS (600); SEED replays one (needs root).
+	@. .ci/env; \
+	export $(call binaries,optimised/debug) $(if $(SEED),METASTORE_TESTS_SEED=$(SEED)); \
+	METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_SECONDS=$(or $(SECONDS),600) \
+	  cargo test --workspace --locked --test cluster -- --nocapture --ignored random_setups
 
 test-upgrade: build $(all_before) ## Upgrade three members under load from each release, or from the core that BEFORE names.
 	@. .ci/env; \

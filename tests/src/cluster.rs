@@ -9,6 +9,7 @@ use crate::client::requests::{key, prefix, put};
 use crate::client::{CallResult, Client, numbered, revision};
 use crate::eventually::eventually;
 use crate::member::{Core, free_port};
+use futures_util::future::try_join_all;
 use metastore_messages::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -97,33 +98,14 @@ impl Members {
     /// Waits until every member has started and votes.
     pub async fn all_vote(&self) {
         let client = self.client(0);
-        eventually("every member votes", LIMIT, async || {
-            let request = pb::MemberListRequest { linearizable: true };
-            let listed = client.member_list(request).await.ok()?;
-            let voters = listed.members.iter().filter(|it| !it.is_learner && !it.name.is_empty());
-            (voters.count() == self.cores.len()).then_some(())
-        })
-        .await;
+        let all_vote = async || (voters(&client).await.ok()? == self.cores.len()).then_some(());
+        eventually("every member votes", LIMIT, all_vote).await;
     }
 
     /// Panics unless all members have the same history.
     pub async fn assert_same_history(&self) {
-        let (revision, hashes) =
-            eventually("every member answers", LIMIT, async || self.hashes().await.ok()).await;
-        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?} at revision {revision}");
-    }
-
-    /// The newest revision, and the hash that each member has of the history up to it.
-    async fn hashes(&self) -> CallResult<(i64, Vec<u32>)> {
-        let revision = revision(&self.client(0).range(key("none")).await?.header);
-        let mut hashes = Vec::new();
-        for index in 0..self.cores.len() {
-            let client = self.client(index);
-            // A linearizable read first: then the member has this revision.
-            client.range(key("none")).await?;
-            hashes.push(client.hash_kv(pb::HashKvRequest { revision }).await?.hash);
-        }
-        Ok((revision, hashes))
+        let clients: Vec<_> = self.cores.iter().map(Core::client).collect();
+        eventually("every member answers", LIMIT, async || compare_hashes(&clients).await).await;
     }
 
     /// Panics unless every member has keys 0 to `count`.
@@ -137,6 +119,29 @@ impl Members {
             assert_eq!(lost, None, "member {index} has lost this one of {count} keys {name}");
         }
     }
+}
+
+/// The number of members that have started and vote.
+pub async fn voters(client: &Client) -> CallResult<usize> {
+    let listed = client.member_list(pb::MemberListRequest { linearizable: true }).await?;
+    Ok(listed.members.iter().filter(|it| !it.is_learner && !it.name.is_empty()).count())
+}
+
+/// Panics if the members have different hashes of the history up to the newest revision. `None`: a
+/// member does not respond, or a compaction has not reached all of them.
+pub async fn compare_hashes(clients: &[Client]) -> Option<()> {
+    let revision = revision(&clients[0].range(key("none")).await.ok()?.header);
+    let hash = async |client: &Client| {
+        // A linearizable read first: then the member has this revision.
+        client.range(key("none")).await?;
+        client.hash_kv(pb::HashKvRequest { revision }).await
+    };
+    let responses = try_join_all(clients.iter().map(hash)).await.ok()?;
+    let compacted = responses[0].compact_revision;
+    responses.iter().all(|it| it.compact_revision == compacted).then_some(())?;
+    let hashes: Vec<_> = responses.iter().map(|it| it.hash).collect();
+    assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?} at revision {revision}");
+    Some(())
 }
 
 /// A client that writes one key after the other, and remembers the longest time that one took.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use metastore_messages::authpb::Permission;
 use metastore_messages::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 
@@ -96,6 +97,21 @@ pub async fn kill_and_remove(core: &mut Core, client: &Client) {
     core.kill();
     let remove = async || client.member_remove(pb::MemberRemoveRequest { id }).await.ok();
     eventually("the member is removed", LIMIT, remove).await;
+}
+
+/// Adds a user with a role of the same name. The password is the name, too.
+pub async fn add_user(client: &Client, name: &str, permission: Permission) {
+    let mut auth = AuthClient::new(client.channel());
+    let owned = || name.to_owned();
+    let user = pb::AuthUserAddRequest { name: owned(), password: owned(), ..Default::default() };
+    // Users wait until the leader knows that every member supports them.
+    eventually("the user is added", LIMIT, async || auth.user_add(user.clone()).await.ok()).await;
+    auth.role_add(pb::AuthRoleAddRequest { name: owned() }).await.unwrap();
+    let perm = Some(permission);
+    let permission = pb::AuthRoleGrantPermissionRequest { name: owned(), perm };
+    auth.role_grant_permission(permission).await.unwrap();
+    let role = pb::AuthUserGrantRoleRequest { user: owned(), role: owned() };
+    auth.user_grant_role(role).await.unwrap();
 }
 
 pub async fn enable_auth(client: &Client) {

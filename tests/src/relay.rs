@@ -1,6 +1,7 @@
 //! The network between members, or between a standby and its source. They reach each other through
 //! relays, which delay what passes, hold it back, garble it, or end the connections.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -63,6 +64,11 @@ impl Network {
     pub const CUT: Self = Self { incoming: None, outgoing: None, is_cut: true, ..Self::WHOLE };
 }
 
+/// A member that connects from this address is recognised although TLS hides its URL.
+pub fn source_address(member: usize) -> IpAddr {
+    Ipv4Addr::new(127, 0, 1, u8::try_from(member + 1).unwrap()).into()
+}
+
 /// One relay for each member.
 pub struct Relays {
     /// Where the members reach each other.
@@ -122,9 +128,11 @@ async fn serve(
 ) {
     let listener = TcpListener::bind(("127.0.0.1", known)).await.expect("a free port");
     loop {
-        let (stream, _) = listener.accept().await.expect("a connection");
+        let (stream, from) = listener.accept().await.expect("a connection");
         let (urls, networks) = (Arc::clone(&urls), networks.subscribe());
-        let (caller, file_bytes) = (OnceLock::new(), Arc::clone(&file_bytes));
+        let caller = (0..urls.len()).find(|caller| source_address(*caller) == from.ip());
+        let caller = caller.map_or_else(OnceLock::new, OnceLock::from);
+        let file_bytes = Arc::clone(&file_bytes);
         let connection = Connection { member, caller, urls, networks, file_bytes };
         tokio::spawn(async move {
             // The member may be down.
@@ -138,9 +146,9 @@ async fn serve(
 struct Connection {
     /// The member that is called.
     member: usize,
-    /// The member that calls, once it has named its URL. It does that where it sends packets, and
-    /// not where it fetches files or asks for a cluster: there only the network of the called
-    /// member counts.
+    /// The member that calls, if it has a [`source_address`], or once it has named its URL. It does
+    /// that where it sends packets, and not where it fetches files or asks for a cluster: there
+    /// only the network of the called member counts.
     caller: OnceLock<usize>,
     urls: Arc<[String]>,
     networks: watch::Receiver<Vec<Network>>,

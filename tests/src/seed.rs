@@ -13,7 +13,11 @@ pub fn given_seed() -> Option<u64> {
 
 /// A generator seeded from [`given_seed`] or at random. Prints the seed for a replay.
 pub fn seeded() -> StdRng {
-    let seed = given_seed().unwrap_or_else(rand::random);
+    seeded_with(given_seed().unwrap_or_else(rand::random))
+}
+
+/// The same with this seed.
+pub fn seeded_with(seed: u64) -> StdRng {
     eprintln!("seed {seed} (again: METASTORE_TESTS_SEED={seed})");
     StdRng::seed_from_u64(seed)
 }

@@ -60,6 +60,12 @@ impl Volume {
         Frozen(path)
     }
 
+    /// Makes the test's own changes survive a power cut.
+    pub fn sync(&self) {
+        let root = File::open(self.path()).expect("the volume is mounted");
+        rustix::fs::syncfs(root).expect("the volume works");
+    }
+
     /// From now on every write fails, and what was not synced is lost.
     pub fn cut_power(&self) {
         let root = File::open(self.path()).expect("the volume is mounted");

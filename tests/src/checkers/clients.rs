@@ -25,6 +25,8 @@ const KEPT: i64 = 10_000;
 /// A command whose response was lost takes effect within 2 minutes or never: by then its log entry
 /// is committed or discarded.
 const LOST_MS: i64 = 120_000;
+/// The service Lock writes the keys with this prefix. The holders check them.
+pub const LOCK_PREFIX: &str = "lock/";
 
 /// What the clients of one store have seen since its first revision.
 #[derive(Default)]
@@ -75,6 +77,11 @@ impl ClientHistory {
     /// The newest revision that any client has seen. What begins now must not be older.
     pub fn newest(&self) -> i64 {
         self.newest
+    }
+
+    /// The oldest revision at which [`Self::reads`] still checks a read.
+    pub fn oldest(&self) -> i64 {
+        self.model.oldest()
     }
 
     /// A client sends a command that changes keys. Returns the number of the command.
@@ -194,7 +201,9 @@ impl ClientHistory {
             format!("a watch has no events between the revisions {known} and {revision}")
         })?;
         self.model.follow(events);
-        self.unexplained.insert(revision, (self.sent, self.now_ms));
+        if !events.iter().all(is_of_lock) {
+            self.unexplained.insert(revision, (self.sent, self.now_ms));
+        }
         let seen = self.early.remove(&revision).unwrap_or_default();
         seen.into_iter().try_for_each(|observation| self.check(revision, observation))
     }
@@ -307,6 +316,10 @@ impl ClientHistory {
 
 fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+fn is_of_lock(event: &Event) -> bool {
+    event.kv.as_ref().is_some_and(|kv| kv.key.starts_with(LOCK_PREFIX.as_bytes()))
 }
 
 fn events_of(store: &Model, revision: i64) -> Vec<Event> {

@@ -12,8 +12,9 @@ use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use pb::watch_client::WatchClient;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use crate::client::requests::{bytes, delete_everything, key, put};
 
@@ -35,9 +36,10 @@ pub type CallResult<T> = Result<T, Status>;
 #[derive(Clone, Debug)]
 pub struct Client {
     channel: Channel,
+    token: Option<AsciiMetadataValue>,
 }
 
-fn endpoint(url: &str) -> Endpoint {
+pub(super) fn endpoint(url: &str) -> Endpoint {
     let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL");
     endpoint
         .tcp_nodelay(true)
@@ -48,7 +50,7 @@ fn endpoint(url: &str) -> Endpoint {
 macro_rules! unary {
     ($($method:ident = $service:ident.$rpc:ident($request:ident) -> $response:ident;)+) => { $(
         pub async fn $method(&self, request: pb::$request) -> CallResult<pb::$response> {
-            Ok(self.$service().$rpc(request).await?.into_inner())
+            Ok(self.$service().$rpc(self.request(request)).await?.into_inner())
         }
     )+ };
 }
@@ -56,16 +58,37 @@ macro_rules! unary {
 impl Client {
     /// A client of `http://host:port`, which connects when it is used, and again after a loss.
     pub fn new(url: &str) -> Self {
-        Self { channel: endpoint(url).connect_lazy() }
+        Self::of(endpoint(url).connect_lazy())
     }
 
     /// The same, from this address of the machine: core tells clients apart by it.
     pub fn from_address(url: &str, address: IpAddr) -> Self {
-        Self { channel: endpoint(url).local_address(Some(address)).connect_lazy() }
+        Self::of(endpoint(url).local_address(Some(address)).connect_lazy())
     }
 
     pub fn of(channel: Channel) -> Self {
-        Self { channel }
+        Self { channel, token: None }
+    }
+
+    /// The same connection, for calls with the token of a login.
+    pub fn with_token(self, token: &str) -> Self {
+        Self { token: Some(token.parse().expect("a token is ASCII")), ..self }
+    }
+
+    /// A request with the client's token.
+    pub fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+
+    /// The same for a call that requires a leader.
+    pub fn led_request<T>(&self, message: T) -> Request<T> {
+        let mut request = self.request(message);
+        request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
+        request
     }
 
     pub fn channel(&self) -> Channel {
@@ -76,7 +99,7 @@ impl Client {
         KvClient::new(self.channel()).max_decoding_message_size(usize::MAX)
     }
 
-    fn lease(&self) -> LeaseClient<Channel> {
+    pub(crate) fn lease(&self) -> LeaseClient<Channel> {
         LeaseClient::new(self.channel())
     }
 
@@ -143,7 +166,7 @@ impl Client {
     /// The responses to keep-alives of these leases, all on one stream.
     pub async fn keep_alive(&self, ids: &[i64]) -> CallResult<Vec<pb::LeaseKeepAliveResponse>> {
         let requests: Vec<_> = ids.iter().map(|&id| pb::LeaseKeepAliveRequest { id }).collect();
-        let requests = tokio_stream::iter(requests);
+        let requests = self.request(tokio_stream::iter(requests));
         let mut stream = self.lease().lease_keep_alive(requests).await?.into_inner();
         let mut responses = Vec::new();
         while responses.len() < ids.len() {

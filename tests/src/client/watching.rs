@@ -4,8 +4,7 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::Event;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataMap;
-use tonic::{Request, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::client::etcd::{CallResult, Client, TIMEOUT};
 use crate::client::requests::{watch_cancel, watch_create, watch_progress};
@@ -26,29 +25,29 @@ impl Watching {
         client: &Client,
         first: impl IntoIterator<Item = pb::WatchRequest>,
     ) -> CallResult<Self> {
-        Self::open_with(client, first, MetadataMap::new()).await
+        Self::open_with(client, first, false).await
     }
 
     /// A stream that requires a leader, as those of Kubernetes and etcdctl do. Returns when its
     /// watcher is created.
     pub async fn led(client: &Client, create: pb::WatchCreateRequest) -> CallResult<Self> {
-        let mut metadata = MetadataMap::new();
-        metadata.insert("hasleader", "true".parse().unwrap());
-        let mut stream = Self::open_with(client, [watch_create(create)], metadata).await?;
+        let mut stream = Self::open_with(client, [watch_create(create)], true).await?;
         assert!(stream.try_next().await?.created);
         Ok(stream)
     }
 
-    async fn open_with(
+    pub(crate) async fn open_with(
         client: &Client,
         first: impl IntoIterator<Item = pb::WatchRequest>,
-        metadata: MetadataMap,
+        requires_leader: bool,
     ) -> CallResult<Self> {
         let (requests, queue) = mpsc::channel(QUEUE);
         for request in first {
             requests.try_send(request).expect("the queue is not full");
         }
-        let request = Request::from_parts(metadata, <_>::default(), ReceiverStream::new(queue));
+        let queue = ReceiverStream::new(queue);
+        let request =
+            if requires_leader { client.led_request(queue) } else { client.request(queue) };
         let responses = client.watcher().watch(request).await?.into_inner();
         Ok(Self { requests, responses })
     }

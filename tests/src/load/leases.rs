@@ -2,18 +2,20 @@
 //! with it, and not before.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::client::requests::{key, put};
 use crate::cluster::LIMIT;
-use crate::eventually::pause;
 use metastore_messages::etcdserverpb as pb;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::session::{Session, Shared, Write, in_time};
+use super::mix::Write;
+use super::session::{Session, in_time};
+use super::shared::Shared;
 
 /// In seconds; the shortest that core grants.
 const TTL: i64 = 2;
@@ -24,7 +26,7 @@ const KEY: &str = "leased";
 pub(super) async fn lease(shared: Arc<Shared>, mut rng: StdRng) {
     let mut session = Session::new(&shared, 0);
     while !shared.is_over() {
-        let Some(id) = session.grant().await else { continue };
+        let Some(id) = session.grant(TTL).await else { continue };
         session.write(Write::Put(pb::PutRequest { lease: id, ..put(KEY, id.to_string()) })).await;
         for _ in 0..rng.random_range(0..15) {
             if shared.is_over() {
@@ -35,13 +37,15 @@ pub(super) async fn lease(shared: Arc<Shared>, mut rng: StdRng) {
         }
         let is_revoked = rng.random_bool(0.3) && session.revoke(id).await;
         session.await_end(id, is_revoked).await;
+        shared.ended_leases.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 impl Session {
-    async fn grant(&mut self) -> Option<i64> {
+    pub(super) async fn grant(&mut self, ttl: i64) -> Option<i64> {
+        let client = self.client().await?;
         let since_ms = self.shared.history().now_ms();
-        match in_time(self.client.grant(pb::LeaseGrantRequest { ttl: TTL, id: 0 })).await {
+        match in_time(client.grant(pb::LeaseGrantRequest { ttl, id: 0 })).await {
             Ok(pb::LeaseGrantResponse { id, ttl, .. }) => {
                 self.shared.history().leases.granted(id, ttl, since_ms);
                 Some(id)
@@ -54,27 +58,35 @@ impl Session {
     }
 
     async fn renew(&mut self, id: i64) {
+        let Some(client) = self.client().await else { return };
         let since_ms = self.shared.history().now_ms();
         let ids = [id];
-        match in_time(self.client.keep_alive(&ids)).await {
-            Ok(responses) => match responses.first() {
-                Some(response) if response.ttl > 0 => {
-                    self.shared.history().leases.renewed(id, since_ms);
-                }
-                Some(_ended) => {
-                    let verdict = self.shared.history().expired(id);
-                    self.assert_ok(verdict);
-                }
-                None => {}
-            },
+        match in_time(client.keep_alive(&ids)).await {
+            Ok(responses) => responses.iter().for_each(|it| self.renewed(it, since_ms)),
             Err(status) => self.failed(&status).await,
         }
     }
 
+    /// Reports the response to a renewal that was sent at `since_ms`.
+    pub(super) fn renewed(&self, response: &pb::LeaseKeepAliveResponse, since_ms: i64) {
+        if response.ttl > 0 {
+            self.shared.history().leases.renewed(response.id, since_ms);
+        } else {
+            self.expired(response.id);
+        }
+    }
+
+    /// Reports that a lease has ended, although the client has not revoked it.
+    pub(super) fn expired(&self, id: i64) {
+        let verdict = self.shared.history().expired(id);
+        self.assert_ok(verdict);
+    }
+
     /// Returns whether the revocation was acknowledged.
-    async fn revoke(&mut self, id: i64) -> bool {
+    pub(super) async fn revoke(&mut self, id: i64) -> bool {
+        let Some(client) = self.client().await else { return false };
         self.shared.history().leases.revoked(id);
-        let revoked = in_time(self.client.revoke(pb::LeaseRevokeRequest { id })).await;
+        let revoked = in_time(client.revoke(pb::LeaseRevokeRequest { id })).await;
         if let Err(status) = &revoked
             && status.code() != Code::NotFound
         {
@@ -84,26 +96,28 @@ impl Session {
     }
 
     /// Waits until the key does not have the lease any more. After an acknowledged revocation no
-    /// read shows it.
+    /// read shows it. While faults overlap, `Load::settle` has the deadline instead.
     async fn await_end(&mut self, id: i64, is_revoked: bool) {
-        let (mut until, mut term) = (Instant::now() + LIMIT, 0);
+        let mut until = Instant::now() + LIMIT;
+        let mut term = 0;
         loop {
             // The last read begins after the deadline: an earlier one may have waited for a paused
             // member.
-            let is_last = Instant::now() >= until;
+            let is_last = Instant::now() >= until && !self.shared.is_chaotic;
             if let Some(found) = self.read(key(KEY)).await {
                 if found.kvs.iter().all(|kv| kv.lease != id) {
                     return;
                 }
                 assert!(!is_revoked, "lease {id} was revoked, and its key is still there");
                 // A new leader gives each lease its whole time again.
-                if self.term > term {
-                    (until, term) = (Instant::now() + LIMIT, self.term);
+                if self.header.raft_term > term {
+                    until = Instant::now() + LIMIT;
+                    term = self.header.raft_term;
                     continue;
                 }
             }
             assert!(!is_last, "lease {id} does not end within {LIMIT:?}");
-            pause().await;
+            self.shared.back_off().await;
         }
     }
 }

@@ -1,201 +1,109 @@
 //! A client of one member at a time. It reports its requests and responses to the checkers.
 
-use std::error::Error as _;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::checkers::clients::ClientHistory;
-use crate::checkers::finding::{Finding, Verdict};
+use crate::checkers::finding::{Verdict, require};
 use crate::checkers::reads::Seen;
-use crate::client::errors;
-use crate::client::response::{ClientResponse, Found};
+use crate::client::response::Found;
 use crate::client::{CallResult, Client, revision};
-use crate::eventually::pause;
 use crate::model::convert;
-use metastore_domain::{Command, Rejection};
-use metastore_messages::cause::nothing_listens;
 use metastore_messages::etcdserverpb as pb;
-use parking_lot::{Mutex, MutexGuard};
-use tokio::time::{Instant, timeout};
-use tonic::{Code, Status};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::errors::{
+    COMPACTED, CORRUPT, NOT_FOLLOWING, bound_ms, is_temporary, is_unsent, refusal,
+};
+use super::mix::Write;
+use super::shared::Shared;
 
 /// How long a client waits for a response: longer than the request timeout. A paused member sends
 /// none.
-const TIMEOUT: Duration = Duration::from_secs(8);
-/// While the disk of one member is full, all of them refuse writes.
-const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
-const CORRUPT: &str = "etcdserver: corrupt cluster";
-const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
-
-/// What all clients share.
-pub(super) struct Shared {
-    /// The members, and then those of their source, if they are a standby.
-    pub(super) urls: Vec<String>,
-    pub(super) members: usize,
-    /// The clients use only this many of `urls`.
-    pub(super) used: AtomicUsize,
-    history: Mutex<ClientHistory>,
-    began: Instant,
-    pub(super) is_over: AtomicBool,
-    /// Acknowledged commands, answered reads, and events.
-    pub(super) written: AtomicU64,
-    pub(super) read: AtomicU64,
-    pub(super) events: AtomicU64,
-    /// The longest time between two acknowledged commands of one client.
-    pub(super) longest_pause_ms: AtomicU64,
-}
-
-impl Shared {
-    pub(super) fn new(members: &[String], source: &[String]) -> Self {
-        Self {
-            urls: [members, source].concat(),
-            members: members.len(),
-            used: AtomicUsize::new(members.len() + source.len()),
-            history: Mutex::default(),
-            began: Instant::now(),
-            is_over: AtomicBool::default(),
-            written: AtomicU64::default(),
-            read: AtomicU64::default(),
-            events: AtomicU64::default(),
-            longest_pause_ms: AtomicU64::default(),
-        }
-    }
-
-    pub(super) fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::SeqCst)
-    }
-
-    /// What all clients have seen.
-    pub(super) fn history(&self) -> MutexGuard<'_, ClientHistory> {
-        let mut history = self.history.lock();
-        history.set_now(i64::try_from(self.began.elapsed().as_millis()).unwrap());
-        history
-    }
-
-    /// Panics if the client of the member at `index` has seen something wrong.
-    pub(super) fn assert_ok(&self, index: usize, verdict: Verdict) {
-        if let Err(Finding(what)) = verdict {
-            panic!("a client of {} finds: {what}", self.urls[index]);
-        }
-    }
-}
+pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
+/// The bound of a write that can wait in a buffer before it reaches the member that proposes it. No
+/// fault lasts this long.
+const IN_TRANSIT_MS: i64 = 180_000;
 
 /// The response to a call, or an error if it takes too long.
 pub(super) async fn in_time<T>(call: impl Future<Output = CallResult<T>>) -> CallResult<T> {
-    let result = timeout(TIMEOUT, call).await;
+    within(TIMEOUT, call).await
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = CallResult<T>>,
+) -> CallResult<T> {
+    let result = timeout(limit, call).await;
     result.unwrap_or_else(|_late| Err(Status::deadline_exceeded("the member does not answer")))
-}
-
-/// Panics if a call has failed for another reason than that a member is down, has no leader, or has
-/// a full disk.
-fn assert_temporary(status: &Status) {
-    let is_full = status.code() == Code::ResourceExhausted && status.message() == NO_SPACE;
-    let is_temporary = matches!(
-        status.code(),
-        Code::Unavailable
-            | Code::Unknown
-            | Code::Cancelled
-            | Code::DeadlineExceeded
-            | Code::Internal
-    );
-    let is_bug = status.message() == errors::UNEXPECTED_OUTCOME;
-    assert!((is_temporary || is_full) && !is_bug, "{status:?}");
-}
-
-/// For how long a write that has failed may still enter the log: not at all after the member has
-/// said that it timed out, and otherwise for the request timeout.
-fn bound_ms(status: &Status) -> i64 {
-    if status.message().starts_with(errors::TIMED_OUT) { 0 } else { 7000 }
-}
-
-/// Whether the member did not run, so that it did not get the request.
-fn is_unsent(status: &Status) -> bool {
-    status.source().is_some_and(|cause| nothing_listens(cause).is_some())
-}
-
-/// Why the store will never do a command. `None`: the error does not say that.
-fn refusal(status: &Status, command: &Command) -> Option<Rejection> {
-    match (command, status.message()) {
-        (_, NO_SPACE) => Some(Rejection::NoSpace),
-        (Command::Put(put), LEASE_NOT_FOUND) => Some(Rejection::LeaseNotFound(put.lease)),
-        _ => None,
-    }
-}
-
-/// A request that may change keys.
-#[derive(Debug, Clone)]
-pub(super) enum Write {
-    Put(pb::PutRequest),
-    Delete(pb::DeleteRangeRequest),
-    Txn(pb::TxnRequest),
-}
-
-impl Write {
-    fn command(&self) -> Command {
-        match self.clone() {
-            Self::Put(request) => Command::Put(convert::put(request)),
-            Self::Delete(request) => Command::DeleteRange(convert::delete(request)),
-            Self::Txn(request) => Command::Txn(convert::txn(request)),
-        }
-    }
-
-    /// The response, and its revision.
-    async fn send(self, client: &Client) -> CallResult<(i64, ClientResponse)> {
-        Ok(match self {
-            Self::Put(request) => {
-                let response = client.put(request).await?;
-                (revision(&response.header), response.into())
-            }
-            Self::Delete(request) => {
-                let response = client.delete(request).await?;
-                (revision(&response.header), response.into())
-            }
-            Self::Txn(request) => {
-                let response = client.txn(request).await?;
-                (revision(&response.header), response.into())
-            }
-        })
-    }
 }
 
 pub(super) struct Session {
     pub(super) shared: Arc<Shared>,
+    /// The members that it uses. `None`: all.
+    site: Option<Range<usize>>,
     index: usize,
-    pub(super) client: Client,
-    /// The term of the last response to a read.
-    pub(super) term: u64,
+    /// `None` until it has logged in at the member.
+    client: Option<Client>,
+    /// After this time, it cancels a login, a write or a read.
+    pub(super) timeout: Duration,
+    /// The header of the last response to a read.
+    pub(super) header: pb::ResponseHeader,
 }
 
 impl Session {
     /// A client of the member at `index`, modulo the number of members.
     pub(super) fn new(shared: &Arc<Shared>, index: usize) -> Self {
-        let index = index % shared.used.load(Ordering::SeqCst);
         Self {
             shared: Arc::clone(shared),
-            index,
-            client: Client::new(&shared.urls[index]),
-            term: 0,
+            site: None,
+            index: index % shared.used.load(Ordering::SeqCst),
+            client: None,
+            timeout: TIMEOUT,
+            header: pb::ResponseHeader::default(),
         }
+    }
+
+    /// A client that uses only these members.
+    pub(super) fn of_site(shared: &Arc<Shared>, site: Range<usize>) -> Self {
+        Self { index: site.start, site: Some(site), ..Self::new(shared, 0) }
     }
 
     /// Takes the next member.
     pub(super) fn move_on(&mut self) {
-        *self = Self::new(&self.shared, self.index + 1);
+        let used = 0..self.shared.used.load(Ordering::SeqCst);
+        let members = self.site.clone().unwrap_or(used);
+        self.index = members.start + (self.index + 1 - members.start) % members.len();
+        self.client = None;
+    }
+
+    /// The connection to the current member. `None`: the login has failed.
+    pub(super) async fn client(&mut self) -> Option<Client> {
+        if self.client.is_none() {
+            let login = self.shared.access.connect(&self.shared.urls[self.index]);
+            match within(self.timeout, login).await {
+                Ok(client) => self.client = Some(client),
+                Err(status) => self.failed(&status).await,
+            }
+        }
+        self.client.clone()
     }
 
     /// A call has failed. The next one goes to another member.
     pub(super) async fn failed(&mut self, status: &Status) {
-        if !self.is_fenced(status) {
-            assert_temporary(status);
-        }
+        let is_expected = is_temporary(status) || self.is_refused_by_site(status);
+        self.assert_ok(require(is_expected, || format!("an undocumented error: {status:?}")));
         self.move_on();
-        pause().await;
+        self.shared.back_off().await;
     }
 
-    /// Whether the source has refused a call during a take-over. A standby must hide that error.
-    fn is_fenced(&self, status: &Status) -> bool {
-        self.index >= self.shared.members && status.message() == CORRUPT
+    /// Whether etcd has refused a call during a take-over, which a standby must hide, or a standby
+    /// has refused it because it cannot forward.
+    fn is_refused_by_site(&self, status: &Status) -> bool {
+        (self.index >= self.shared.members && status.message() == CORRUPT)
+            || (self.shared.is_chaotic && status.message() == NOT_FOLLOWING)
     }
 
     pub(super) fn assert_ok(&self, verdict: Verdict) {
@@ -204,9 +112,11 @@ impl Session {
 
     /// Sends a command once. Returns whether it was acknowledged.
     pub(super) async fn write(&mut self, write: Write) -> bool {
+        let Some(client) = self.client().await else { return false };
         let command = write.command();
+        let sent_ms = self.shared.now_ms();
         let number = self.shared.history().sends(command.clone());
-        let status = match in_time(write.send(&self.client)).await {
+        let status = match within(self.timeout, write.send(&client)).await {
             Ok((revision, response)) => {
                 let verdict = self.shared.history().completed(number, response, revision);
                 self.assert_ok(verdict);
@@ -215,30 +125,36 @@ impl Session {
             }
             Err(status) => status,
         };
+        let may_be_in_transit = self.shared.delays_writes[self.index].until_ms() >= sent_ms;
         let verdict = match refusal(&status, &command) {
             Some(why) => self.shared.history().refused(number, why),
-            None if is_unsent(&status) || self.is_fenced(&status) => {
+            None if is_unsent(&status) || self.is_refused_by_site(&status) => {
                 self.shared.history().unsent(number)
             }
-            None => {
-                assert_temporary(&status);
-                self.shared.history().lost(number, bound_ms(&status))
-            }
+            None if may_be_in_transit => self.shared.history().lost(number, IN_TRANSIT_MS),
+            None => self.shared.history().lost(number, bound_ms(&status)),
         };
         self.assert_ok(verdict);
-        self.move_on();
-        pause().await;
+        if refusal(&status, &command).is_some() {
+            self.move_on();
+            self.shared.back_off().await;
+        } else {
+            self.failed(&status).await;
+        }
         false
     }
 
     /// What was found. `None`: the call has failed.
     pub(super) async fn read(&mut self, request: pb::RangeRequest) -> Option<Found> {
-        let floor = if request.serializable { 0 } else { self.shared.history().newest() };
+        let client = self.client().await?;
+        let asked = Some(request.revision).filter(|revision| *revision > 0);
+        let is_linearizable = !request.serializable && asked.is_none();
+        let floor = if is_linearizable { self.shared.history().newest() } else { 0 };
         let query = convert::range(request.clone());
-        match in_time(self.client.range(request)).await {
+        match within(self.timeout, client.range(request)).await {
             Ok(response) => {
-                let revision = revision(&response.header);
-                self.term = response.header.as_ref().map_or(0, |header| header.raft_term);
+                let revision = asked.unwrap_or(revision(&response.header));
+                self.header = response.header.unwrap_or_default();
                 let found = Found::from(response);
                 let seen = Seen { revision, query, found: found.clone() };
                 let verdict = self.shared.history().reads(floor, seen);
@@ -246,6 +162,7 @@ impl Session {
                 self.shared.read.fetch_add(1, Ordering::Relaxed);
                 Some(found)
             }
+            Err(status) if asked.is_some() && status.message() == COMPACTED => None,
             Err(status) => {
                 self.failed(&status).await;
                 None

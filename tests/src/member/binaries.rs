@@ -20,6 +20,17 @@ pub fn released_binary() -> PathBuf {
     path.expect("METASTORE_TESTS_BEFORE names the core of a released commit").into()
 }
 
+/// Compiles the file `name`, which contains `source`, into a library for `LD_PRELOAD`.
+pub fn shared_library(compiler: &[&str], name: &str, source: &str) -> Vec<u8> {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join(name), source).unwrap();
+    let library = dir.path().join("library.so");
+    let mut command = Command::new(compiler[0]);
+    command.args(&compiler[1..]).arg("-o").arg(&library).arg(dir.path().join(name));
+    assert!(command.status().unwrap().success(), "{} cannot compile {name}", compiler[0]);
+    std::fs::read(library).unwrap()
+}
+
 fn binary(variable: &str, name: &str) -> PathBuf {
     static COMPILED: LazyLock<Option<PathBuf>> = LazyLock::new(compile);
     if let Some(path) = std::env::var_os(variable) {

@@ -12,7 +12,7 @@ mod shifted_clock;
 mod unread_log;
 
 pub use admin::admin;
-pub use binaries::{core_binary, released_binary, sidecar_binary};
+pub use binaries::{core_binary, released_binary, shared_library, sidecar_binary};
 pub use ports::free_port;
 pub use process::{Process, START_LIMIT, raise_file_limit};
 pub use programs::{Core, Sidecar, copy_directory};

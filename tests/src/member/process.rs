@@ -20,6 +20,8 @@ const SHOWN_LINES: usize = 60;
 pub struct Process {
     child: Child,
     output: PathBuf,
+    /// Its status has been collected, so its pid may belong to another process.
+    is_reaped: bool,
 }
 
 impl Process {
@@ -53,7 +55,7 @@ impl Process {
             .stderr(file)
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {}: {error}", program.display()));
-        Self { child, output: output.to_owned() }
+        Self { child, output: output.to_owned(), is_reaped: false }
     }
 
     pub fn pid(&self) -> u32 {
@@ -78,7 +80,9 @@ impl Process {
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.child.id().cast_signed()).expect("a pid is not 0");
         // A process that has ended needs no signal.
-        kill_process(pid, signal).ok();
+        if !self.is_reaped {
+            kill_process(pid, signal).ok();
+        }
     }
 
     /// Whether one of its threads runs or is ready to run.
@@ -89,7 +93,7 @@ impl Process {
     /// The name and the state of each thread.
     fn threads(&self) -> impl Iterator<Item = (String, char)> {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
-        tasks.into_iter().flatten().flatten().filter_map(|task| {
+        tasks.ok().filter(|_| !self.is_reaped).into_iter().flatten().flatten().filter_map(|task| {
             let stat = std::fs::read_to_string(task.path().join("stat")).ok()?;
             // The name may contain spaces and brackets.
             let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
@@ -102,17 +106,18 @@ impl Process {
         self.wait_for_log();
         self.child.kill().expect("our child can be killed");
         self.child.wait().expect("our child can be waited for");
+        self.is_reaped = true;
     }
 
     /// Waits until the process has ended, at most [`START_LIMIT`], and returns its status.
     pub async fn ended(&mut self) -> ExitStatus {
-        let child = &mut self.child;
-        eventually("the process ends", START_LIMIT, async || child.try_wait().expect("our child"))
-            .await
+        eventually("the process ends", START_LIMIT, async || self.has_ended()).await
     }
 
     pub fn has_ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("our child")
+        let status = self.child.try_wait().expect("our child");
+        self.is_reaped = status.is_some();
+        status
     }
 
     /// SIGTERM, and how the process ended.

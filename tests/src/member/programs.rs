@@ -245,7 +245,8 @@ fn core_variables(data: &Path, port: u16, more: &[(&str, &str)]) -> Vec<(String,
 pub struct Sidecar {
     process: Process,
     port: u16,
-    _sandbox: Sandbox,
+    sandbox: Sandbox,
+    variables: Vec<(String, String)>,
 }
 
 impl Sidecar {
@@ -269,6 +270,11 @@ impl Sidecar {
 
     /// Starts a sidecar. Does not wait until it answers.
     pub fn launch(data: &Path, variables: &[(&str, &str)]) -> Self {
+        Self::launch_program(&sidecar_binary(), data, variables)
+    }
+
+    /// The same with the sidecar of another commit.
+    pub fn launch_program(program: &Path, data: &Path, variables: &[(&str, &str)]) -> Self {
         let (sandbox, port) = (Sandbox::new(), free_port());
         let listen = format!("127.0.0.1:{port}");
         let data = data.to_string_lossy().into_owned();
@@ -276,8 +282,13 @@ impl Sidecar {
         let given = own.iter().chain(variables);
         let given: Vec<_> =
             given.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let process = Process::start(&sidecar_binary(), &sandbox.output, &given);
-        Self { process, port, _sandbox: sandbox }
+        let process = Process::start(program, &sandbox.output, &given);
+        Self { process, port, sandbox, variables: given }
+    }
+
+    /// Starts `program` on the same port, after the sidecar has ended.
+    pub fn launch_again(&mut self, program: &Path) {
+        self.process = Process::start(program, &self.sandbox.output, &self.variables);
     }
 
     pub fn process(&mut self) -> &mut Process {

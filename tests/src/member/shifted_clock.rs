@@ -3,9 +3,11 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::Command;
+use std::sync::LazyLock;
 
 use tempfile::TempDir;
+
+use super::binaries::shared_library;
 
 /// Replaces libc's clock functions: the time of day is shifted by the number of seconds in a file.
 /// Monotonic clocks are not changed.
@@ -62,12 +64,11 @@ impl ShiftedClock {
     /// Not shifted at first. Needs the C++ compiler, as the build of RocksDB does.
     #[expect(clippy::new_without_default, reason = "it runs a compiler")]
     pub fn new() -> Self {
+        static COMPILED: LazyLock<Vec<u8>> =
+            LazyLock::new(|| shared_library(&["c++", "-shared", "-fPIC"], "clock.cc", LIBRARY));
         let dir = tempfile::tempdir().unwrap();
-        let (source, library) = (dir.path().join("clock.cc"), dir.path().join("clock.so"));
-        std::fs::write(&source, LIBRARY).unwrap();
-        let mut compiler = Command::new("c++");
-        compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
-        assert!(compiler.status().unwrap().success(), "c++ cannot compile {LIBRARY}");
+        let library = dir.path().join("clock.so");
+        std::fs::write(&library, &*COMPILED).unwrap();
         let path = dir.path().join("shift");
         let file = File::create(&path).unwrap();
         let clock = Self { library, path, file, _dir: dir };

@@ -10,7 +10,9 @@ use metastore_tests::member::{Core, Sidecar, core_binary, sidecar_binary};
 use metastore_tests::volume::Volume;
 use serde_json::Value;
 
-use crate::harness::{Bucket, LIMIT, bytes_of, refused_restore, restore, run, text, verify};
+use crate::harness::{
+    Bucket, LIMIT, back_up, bytes_of, refused_restore, restore, run, text, verify,
+};
 
 /// A backup and three segments after it, of a cluster that has ended. Returns the revision of each
 /// segment, too.
@@ -103,7 +105,7 @@ async fn an_earlier_backup_and_its_log_replace_a_damaged_backup_but_not_in_a_pro
     let (client, sidecar) = (core.client(), bucket.sidecar(&core, &[]).await);
     bucket.has(1).await;
     bucket.has(client.set("key", "newest").await).await;
-    bucket.back_up(&core, &sidecar, &[]).await;
+    back_up(&bucket, &core, &sidecar, &[]).await;
     drop(sidecar);
     let newest = bucket.files_in("backups").pop().unwrap();
     std::fs::write(&newest, "other bytes").unwrap();

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use metastore_backups::{now_ms, shown_time};
 use metastore_tests::member::{Core, sidecar_binary};
 
-use crate::harness::{Bucket, refused_restore, restore, run, temporary, text, verify};
+use crate::harness::{Bucket, back_up, refused_restore, restore, run, temporary, text, verify};
 
 fn pieces(manifest: &Path) -> Vec<String> {
     let text = fs::read_to_string(manifest).unwrap();
@@ -30,7 +30,7 @@ async fn a_piece_that_seven_backups_share_is_lost_or_damaged() {
     bucket.has(1).await;
     bucket.has(client.set("key", "shared").await).await;
     for _ in 0..7 {
-        bucket.back_up(&core, &sidecar, &[]).await;
+        back_up(&bucket, &core, &sidecar, &[]).await;
     }
     bucket.has(client.set("key", "newest").await).await;
     drop(sidecar);
@@ -101,7 +101,7 @@ async fn a_restore_names_its_stages_and_no_later_time_and_no_key() {
         assert!(output.contains(stage), "{output}");
     }
     let time = shown_time(now_ms());
-    bucket.back_up(&core, &sidecar, &[]).await;
+    back_up(&bucket, &core, &sidecar, &[]).await;
     let output = restore(&bucket.url, &["--to-time", &time], &[]).await.output;
     assert!(output.contains(&format!("restored revision 2 of {time}")), "{output}");
 

@@ -1,22 +1,20 @@
-//! A directory as an object store, the programs as commands, and what a store contains.
+//! The programs as commands, and what a store contains.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
-use metastore_backups::{Location, Repository};
 use metastore_messages::authpb;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::KeyValue;
+pub(crate) use metastore_tests::bucket::{Bucket, LIMIT, files_below};
 use metastore_tests::client::requests::{bytes, everything};
 use metastore_tests::client::{Client, revision};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Process, Sidecar, core_binary, sidecar_binary};
+use metastore_tests::operator;
 use pb::auth_client::AuthClient;
 use tempfile::TempDir;
 
-/// The longest wait for the sidecar, which may have to take over from another one.
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 /// Passwords are hashed quickly.
 pub(crate) const CHEAP_LOGINS: (&str, &str) = ("METASTORE_BCRYPT_COST", "4");
 
@@ -36,15 +34,6 @@ pub(crate) fn identity(directory: &Path, name: &str) -> (String, String) {
     let (identity, file) = (age::pq::Identity::generate(), directory.join(name));
     std::fs::write(&file, identity.to_string().expose_secret()).unwrap();
     (identity.to_public().to_string(), text(&file).to_owned())
-}
-
-/// All files below a directory, in the order of their paths. Files may come and go meanwhile.
-pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
-    let below = |path: PathBuf| if path.is_dir() { files_below(&path) } else { vec![path] };
-    let mut files: Vec<_> = entries.flat_map(below).collect();
-    files.sort();
-    files
 }
 
 pub(crate) fn bytes_of<'p>(files: impl IntoIterator<Item = &'p PathBuf>) -> u64 {
@@ -119,87 +108,19 @@ pub(crate) async fn verify(source: &str, more: &[&str]) -> Ran {
     ran
 }
 
-/// An object store in a directory.
-pub(crate) struct Bucket {
-    pub url: String,
-    parent: TempDir,
-}
-
-impl Bucket {
-    /// It is `backups` in a directory of its own.
-    pub(crate) fn new() -> Self {
-        let parent = temporary();
-        let bucket = Self { url: format!("file://{}/backups", text(parent.path())), parent };
-        std::fs::create_dir(bucket.path()).unwrap();
-        bucket
-    }
-
-    pub(crate) fn path(&self) -> PathBuf {
-        self.parent.path().join("backups")
-    }
-
-    pub(crate) fn files(&self) -> Vec<PathBuf> {
-        files_below(&self.path())
-    }
-
-    /// The files in the folders of this name.
-    pub(crate) fn files_in(&self, folder: &str) -> Vec<PathBuf> {
-        let is_in = |file: &PathBuf| {
-            file.strip_prefix(self.path()).unwrap().iter().any(|part| part == folder)
-        };
-        // An upload has a `#` in its name until it is complete.
-        self.files().into_iter().filter(is_in).filter(|file| !text(file).contains('#')).collect()
-    }
-
-    /// A sidecar that stores the log each second. It makes the first backup at once.
-    pub(crate) async fn sidecar(&self, core: &Core, more: &[(&str, &str)]) -> Sidecar {
-        let own = [("METASTORE_BACKUP_URL", &*self.url), ("METASTORE_BACKUP_LOG_INTERVAL", "1s")];
-        Sidecar::start(core, &[&own, more].concat()).await
-    }
-
-    /// `metastore-sidecar backup`, as in the container of `sidecar`.
-    pub(crate) async fn back_up(&self, core: &Core, sidecar: &Sidecar, more: &[(&str, &str)]) {
-        let own = [
-            ("METASTORE_BACKUP_URL", &*self.url),
-            ("METASTORE_DATA_DIR", text(core.data())),
-            ("METASTORE_SIDECAR_LISTEN", &sidecar.address()),
-        ];
-        run(&sidecar_binary(), &["backup"], &[&own, more].concat()).await.succeeded();
-    }
-
-    /// The newest revision that the only cluster has stored; `None` before its first backup.
-    async fn newest_revision(&self) -> Option<i64> {
-        let location = Location::parse(&self.url).unwrap();
-        let read = move || Repository::open(&location)?.only_archive()?.catalog();
-        let catalog = tokio::task::spawn_blocking(read).await.unwrap().ok()?;
-        catalog.spans().iter().map(|span| span.last_revision).max()
-    }
-
-    /// Waits until a backup or the stored log has this revision.
-    pub(crate) async fn has(&self, revision: i64) {
-        eventually(&format!("revision {revision} is stored"), LIMIT, async || {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            self.newest_revision().await.filter(|newest| *newest >= revision)
-        })
-        .await;
-    }
-
-    /// Every call fails from now on: a file is where the directory was.
-    pub(crate) fn go_away(&self) {
-        let (away, stray) = (self.parent.path().join("away"), self.path());
-        std::fs::rename(self.path(), away).unwrap();
-        // An upload may create the directory again.
-        while std::fs::write(&stray, "").is_err() {
-            std::fs::remove_dir_all(&stray).ok();
-        }
-    }
-
-    pub(crate) fn come_back(&self) {
-        std::fs::remove_file(self.path()).unwrap();
-        while std::fs::rename(self.parent.path().join("away"), self.path()).is_err() {
-            std::fs::remove_dir_all(self.path()).ok();
-        }
-    }
+/// `metastore-sidecar backup`, as in the container of `sidecar`.
+pub(crate) async fn back_up(
+    bucket: &Bucket,
+    core: &Core,
+    sidecar: &Sidecar,
+    more: &[(&str, &str)],
+) {
+    let own = [
+        ("METASTORE_BACKUP_URL", &*bucket.url),
+        ("METASTORE_DATA_DIR", text(core.data())),
+        ("METASTORE_SIDECAR_LISTEN", &sidecar.address()),
+    ];
+    run(&sidecar_binary(), &["backup"], &[&own, more].concat()).await.succeeded();
 }
 
 /// What clients can read of a store.
@@ -238,14 +159,6 @@ impl Contents {
 /// Adds a user with a role of the same name, which may read the key of that name. The password is
 /// the name, too.
 pub(crate) async fn add_user(client: &Client, name: &str) {
-    let (mut auth, owned) = (AuthClient::new(client.channel()), || name.to_owned());
-    let user = pb::AuthUserAddRequest { name: owned(), password: owned(), ..Default::default() };
-    // Users wait until the leader knows that every member supports them.
-    eventually("the user is added", LIMIT, async || auth.user_add(user.clone()).await.ok()).await;
-    auth.role_add(pb::AuthRoleAddRequest { name: owned() }).await.unwrap();
-    let perm = Some(authpb::Permission { key: bytes(name), ..Default::default() });
-    let permission = pb::AuthRoleGrantPermissionRequest { name: owned(), perm };
-    auth.role_grant_permission(permission).await.unwrap();
-    let role = pb::AuthUserGrantRoleRequest { user: owned(), role: owned() };
-    auth.user_grant_role(role).await.unwrap();
+    let permission = authpb::Permission { key: bytes(name), ..Default::default() };
+    operator::add_user(client, name, permission).await;
 }

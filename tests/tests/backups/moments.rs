@@ -19,7 +19,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{Bucket, LIMIT, refused_restore, restore, verify};
+use crate::harness::{Bucket, LIMIT, back_up, refused_restore, restore, verify};
 
 /// Three members, each with its sidecar.
 struct Pods {
@@ -122,7 +122,7 @@ async fn random_revisions_and_times_restore_through_changes_of_leader_and_of_upl
         pods.restart(lost).await;
         history.extend(&pods.members.client(lost)).await;
         let uploader = pods.uploader().await;
-        pods.bucket.back_up(&pods.members.cores[uploader], &pods.sidecars[uploader], &[]).await;
+        back_up(&pods.bucket, &pods.members.cores[uploader], &pods.sidecars[uploader], &[]).await;
     }
     history.extend(&pods.members.client(0)).await;
     let last = pods.members.client(0).set("last", "1").await;

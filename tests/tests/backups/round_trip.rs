@@ -8,7 +8,7 @@ use metastore_tests::member::{Core, Process, ShiftedClock, core_binary, sidecar_
 use pb::auth_client::AuthClient;
 
 use crate::harness::{
-    Bucket, CHEAP_LOGINS, Contents, LIMIT, add_user, bytes_of, files_below, identity,
+    Bucket, CHEAP_LOGINS, Contents, LIMIT, add_user, back_up, bytes_of, files_below, identity,
     refused_restore, restore, run, temporary, text, verify,
 };
 
@@ -61,10 +61,10 @@ async fn a_backup_uploads_only_new_tables() {
     let whole = bytes_of(&bucket.files());
     assert!(whole > 3 << 20, "{whole}");
 
-    bucket.back_up(&core, &sidecar, &[]).await;
+    back_up(&bucket, &core, &sidecar, &[]).await;
     let idle = bytes_of(&bucket.files()) - whole;
     client.set("small", "1").await;
-    bucket.back_up(&core, &sidecar, &[]).await;
+    back_up(&bucket, &core, &sidecar, &[]).await;
     let changed = bytes_of(&bucket.files()) - whole - idle;
     eprintln!("first backup {whole} bytes, idle {idle}, after one put {changed}");
     assert!(idle < 1 << 20 && changed < 1 << 20);

@@ -104,7 +104,7 @@ async fn a_member_that_stops_transfers_leadership() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_cut_off_in_one_direction_is_replaced() {
-    let world = World::start(3, None).await;
+    let world = World::start(3).await;
     for network in [Network::MUTE, Network::DEAF] {
         let leader = world.members.leader().await;
         let other = world.members.client((leader + 1) % 3);
@@ -165,7 +165,7 @@ async fn fill(client: &Client, numbers: Range<usize>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_breaks_off_goes_on_where_it_stopped() {
-    let World { mut members, relays, .. } = World::start(3, None).await;
+    let World { mut members, relays, .. } = World::start(3).await;
     fill(&members.client(0), 0..16).await;
     members.client(0).set("last", "1").await;
     let leader = members.leader().await;
@@ -206,7 +206,7 @@ fn large_tables(directory: &Path) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_is_killed_does_not_get_the_same_tables_again() {
-    let World { mut members, relays, .. } = World::start(3, None).await;
+    let World { mut members, relays, .. } = World::start(3).await;
     let leader = members.leader().await;
     let lost = (leader + 1) % 3;
     // Three tables with 6 MiB of values.
@@ -239,8 +239,7 @@ async fn a_receiver_that_is_killed_does_not_get_the_same_tables_again() {
 /// leads by now. Returns member 2 apart from the others.
 async fn leadership_moves_during_a_transfer() -> (World, Core) {
     // Of such a volume the log may take 30 MiB.
-    let mut world =
-        World::start_with(3, None, &[("METASTORE_DISK_CAPACITY_BYTES", "600MiB")]).await;
+    let mut world = World::start_with(3, &[("METASTORE_DISK_CAPACITY_BYTES", "600MiB")]).await;
     let World { members, relays, .. } = &mut world;
     make_leader(members, 0).await;
     for first in [0, 6, 12] {

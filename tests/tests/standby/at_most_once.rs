@@ -8,11 +8,12 @@ use metastore_tests::client::{assert_refused, numbered};
 use metastore_tests::cluster::{LIMIT, Writer};
 use metastore_tests::etcd::site::Site;
 use metastore_tests::eventually::eventually;
+use metastore_tests::load::Impatient;
 use metastore_tests::member::Core;
 use metastore_tests::relay::{Network, Relays};
 use tonic::{Code, Status};
 
-use crate::harness::{FORWARD, Impatient, standby_of};
+use crate::harness::{FORWARD, standby_of};
 use crate::proxy::{Proxies, When};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,20 +1,15 @@
 //! Makes a standby, and compares it with its source.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
-use metastore_tests::client::requests::{delete, key};
+use metastore_tests::client::requests::key;
 use metastore_tests::cluster::{self, LIMIT, Members};
 use metastore_tests::etcd::observed::Data;
 use metastore_tests::etcd::site::{Ended, Site, text};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Process};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 pub(crate) const FORWARD: (&str, &str) = ("METASTORE_FOLLOW_FORWARD", "true");
 pub(crate) const OFTEN: (&str, &str) = ("METASTORE_FOLLOW_CHECK_INTERVAL", "1s");
@@ -118,49 +113,4 @@ pub(crate) async fn converges(standby: &Core, source: &Client) {
 pub(crate) async fn assert_equal(standby: &Core, source: &Client) {
     converges(standby, source).await;
     Data::of(&standby.client()).await.assert_is(&Data::of(source).await);
-}
-
-/// Clients that send bursts of writes, and give up before a distant source can respond. In turn,
-/// they cancel their calls, and lose their connection. They delete a missing key, so that a checker
-/// can account for every revision. They stop when this is dropped.
-pub(crate) struct Impatient {
-    _clients: JoinSet<()>,
-}
-
-impl Impatient {
-    const BURST: usize = 200;
-    const TIMEOUT: Duration = Duration::from_millis(25);
-
-    /// `pause` separates the bursts.
-    pub(crate) fn start(urls: &[String], pause: Duration) -> Self {
-        let run = move |url: String| async move {
-            let client = Client::new(&url);
-            loop {
-                drop(timeout(Self::TIMEOUT, Self::burst(&client)).await);
-                sleep(pause).await;
-                Self::die(&url).await;
-                sleep(pause).await;
-            }
-        };
-        Self { _clients: urls.iter().cloned().map(run).collect() }
-    }
-
-    async fn burst(client: &Client) {
-        join_all((0..Self::BURST).map(|_| client.delete(delete("impatient")))).await;
-    }
-
-    /// The member sees the connection end without a frame of HTTP/2, as after a kill.
-    async fn die(url: &str) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = Client::new(&format!("http://{}", listener.local_addr().unwrap()));
-        let passing = async {
-            let (mut near, _) = listener.accept().await?;
-            let mut far = TcpStream::connect(url.trim_start_matches("http://")).await?;
-            timeout(Self::TIMEOUT, tokio::io::copy_bidirectional(&mut near, &mut far)).await?
-        };
-        tokio::select! {
-            _ended = passing => {}
-            () = Self::burst(&client) => {}
-        }
-    }
 }

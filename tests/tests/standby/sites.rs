@@ -10,7 +10,7 @@ use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::{self, LIMIT, Members};
 use metastore_tests::etcd::site::Ended;
 use metastore_tests::eventually::eventually;
-use metastore_tests::load::Load;
+use metastore_tests::load::{Impatient, Load};
 use metastore_tests::member::{Core, Process, released_binary};
 use metastore_tests::operator::{ROOT, enable_auth, logged};
 use metastore_tests::relay::Relays;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::crashes::{Stayed, lock_at};
-use crate::harness::{FORWARD, Impatient, assert_equal, check, cluster_id, shows};
+use crate::harness::{FORWARD, assert_equal, check, cluster_id, shows};
 use crate::proxy::{Proxies, When};
 
 const DONE: &str = "This cluster has taken over from metastore";

@@ -1,14 +1,13 @@
 //! A cluster of etcd whose members can be killed and started again.
 
 use metastore_messages::etcdserverpb as pb;
-use metastore_tests::client::Client;
 use metastore_tests::client::requests::key;
+use metastore_tests::client::{Access, Client};
 use metastore_tests::cluster::{self, LIMIT};
 use metastore_tests::etcd::site::Site;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Process, free_port};
 use metastore_tests::pki::Authority;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::harness::cluster_id;
 
@@ -35,23 +34,17 @@ impl<'s> Source<'s> {
     pub(crate) async fn with_tls(site: &'s Site) -> Self {
         let authority = Authority::new("source");
         std::fs::write(site.path("ca"), authority.pem()).unwrap();
-        let [root, _] = ["root", "nobody"].map(|name| {
+        for name in ["root", "nobody"] {
             let leaf = authority.issue(name);
             std::fs::write(site.path(name), [&*leaf.certificate, &leaf.key].concat()).unwrap();
-            leaf
-        });
-        let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
-        let tls = tls.identity(Identity::from_pem(root.certificate, root.key));
-        let client = |url: &String| {
-            let endpoint = Endpoint::from_shared(url.clone()).unwrap().timeout(LIMIT);
-            Client::of(endpoint.tls_config(tls.clone()).unwrap().connect_lazy())
-        };
+        }
+        let root = Access::certified(&authority, "root");
         let [ca, pair] = ["ca", "nobody"].map(|it| site.path(it).display().to_string());
         let flags = format!(
             "--client-cert-auth --trusted-ca-file={ca} --cert-file={pair} --key-file={pair}"
         );
         let urls = urls("https", 3);
-        let clients = urls.iter().map(client).collect();
+        let clients = urls.iter().map(|url| root.client(url)).collect();
         Self::of(site, urls, clients, flags).await
     }
 

@@ -9,7 +9,7 @@ use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::observed::{Data, Users, as_root, login};
 use metastore_tests::etcd::site::{Ended, Site, text};
 use metastore_tests::eventually::eventually;
-use metastore_tests::load::Load;
+use metastore_tests::load::{Impatient, Load};
 use metastore_tests::member::{Core, free_port};
 use metastore_tests::operator::{ROOT, enable_auth, logged};
 use metastore_tests::relay::Relays;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
 use crate::harness::{
-    FORWARD, Impatient, assert_equal, check, copy, hash, leader, standby_of, take_over, three_on,
+    FORWARD, assert_equal, check, copy, hash, leader, standby_of, take_over, three_on,
 };
 use crate::proxy::{Proxies, When};
 use crate::source::{Source, disarm};

@@ -1,8 +1,9 @@
 //! A slow name server and a slow disk for the processes of one test, by `LD_PRELOAD`.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::sync::LazyLock;
 
+use metastore_tests::member::shared_library;
 use tempfile::TempDir;
 
 pub(crate) struct Preload {
@@ -11,14 +12,14 @@ pub(crate) struct Preload {
 }
 
 impl Preload {
-    /// Compiles `preload_library.rs`.
     pub(crate) fn new() -> Self {
+        static COMPILED: LazyLock<Vec<u8>> = LazyLock::new(|| {
+            let compiler = ["rustc", "--edition=2024", "--crate-type=cdylib"];
+            shared_library(&compiler, "preload.rs", include_str!("preload_library.rs"))
+        });
         let dir = tempfile::tempdir().unwrap();
-        let [source, library] = ["preload.rs", "preload.so"].map(|name| dir.path().join(name));
-        std::fs::write(&source, include_str!("preload_library.rs")).unwrap();
-        let mut rustc = Command::new("rustc");
-        rustc.args(["--edition=2024", "--crate-type=cdylib", "-o"]).args([&library, &source]);
-        assert!(rustc.status().unwrap().success(), "rustc cannot compile preload_library.rs");
+        let library = dir.path().join("preload.so");
+        std::fs::write(&library, &*COMPILED).unwrap();
         let [library, directory] =
             [library.as_path(), dir.path()].map(|it| it.display().to_string());
         Self { dir, variables: [("LD_PRELOAD", library), ("PRELOAD_DIRECTORY", directory)] }

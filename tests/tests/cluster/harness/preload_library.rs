@@ -3,20 +3,32 @@
 //! | function | effect |
 //! |---|---|
 //! | `getaddrinfo` | `slow-N.test` is 127.0.0.1 after N ms. A name `….pods.test` has the address in the file of that name. Other names do not exist, except that a search domain has 127.0.0.1 for every `….svc.…` without a final dot. No name server is asked |
+//! | `connect` | an IPv4 connection comes from the address in `PRELOAD_SOURCE_ADDRESS`, if that is set |
 //! | `unlink`, `rename` | for a file of the raft log: makes the file `held`, and waits while the file `hold` exists |
 //! | `fsync` | adds the path to the file `synced` |
 //! | `fdatasync` | waits while the file `stall` exists, and then for the milliseconds in the file `delay` |
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io::Write;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 const RTLD_NEXT: isize = -1;
 const EAI_NONAME: c_int = -2;
+const AF_INET: u16 = 2;
+
+#[repr(C)]
+struct SockaddrIn {
+    family: u16,
+    port: u16,
+    address: [u8; 4],
+    zero: [u8; 8],
+}
 
 unsafe extern "C" {
     fn dlsym(handle: isize, name: *const c_char) -> *const c_void;
+    fn bind(socket: c_int, address: *const SockaddrIn, length: u32) -> c_int;
 }
 
 /// The function of libc with this name, which must have the type `F`.
@@ -52,6 +64,19 @@ unsafe extern "C" fn getaddrinfo(
     let Some(Ok(address)) = address.map(CString::new) else { return EAI_NONAME };
     type Real = unsafe extern "C" fn(*const c_char, usize, usize, usize) -> c_int;
     unsafe { real::<Real>(c"getaddrinfo")(address.as_ptr(), service, hints, found) }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn connect(socket: c_int, to: *const u16, length: u32) -> c_int {
+    if unsafe { *to } == AF_INET
+        && let Ok(source) = std::env::var("PRELOAD_SOURCE_ADDRESS")
+    {
+        let address = source.parse::<Ipv4Addr>().unwrap().octets();
+        let from = SockaddrIn { family: AF_INET, port: 0, address, zero: [0; 8] };
+        unsafe { bind(socket, &from, size_of::<SockaddrIn>() as u32) };
+    }
+    type Real = unsafe extern "C" fn(c_int, *const u16, u32) -> c_int;
+    unsafe { real::<Real>(c"connect")(socket, to, length) }
 }
 
 unsafe fn hold(path: *const c_char) {

@@ -1,37 +1,22 @@
-//! A cluster whose network and disk the tests control.
+//! A cluster whose network the tests control.
 
-use metastore_tests::cluster::{Members, launch, launch_on};
+use metastore_tests::cluster::{Members, launch};
 use metastore_tests::member::{Core, free_port};
 use metastore_tests::relay::Relays;
-use metastore_tests::volume::Volume;
 
 pub(crate) struct World {
     pub(crate) members: Members,
     pub(crate) relays: Relays,
-    /// The last member has its data here. The last field, so that it is unmounted when no process
-    /// uses it.
-    pub(crate) volume: Option<Volume>,
 }
 
 impl World {
-    pub(crate) async fn start(count: usize, volume: Option<Volume>) -> Self {
-        Self::start_with(count, volume, &[]).await
+    pub(crate) async fn start(count: usize) -> Self {
+        Self::start_with(count, &[]).await
     }
 
     /// Every member gets the variables `settings`.
-    pub(crate) async fn start_with(
-        count: usize,
-        volume: Option<Volume>,
-        settings: &[(&str, &str)],
-    ) -> Self {
-        let world = Self::start_by(count, settings, |list, index, more| match &volume {
-            Some(volume) if index == count - 1 => {
-                launch_on(&volume.path().join("data"), list, index, more)
-            }
-            _ => launch(list, index, more),
-        })
-        .await;
-        Self { volume, ..world }
+    pub(crate) async fn start_with(count: usize, settings: &[(&str, &str)]) -> Self {
+        Self::start_by(count, settings, launch).await
     }
 
     /// `launch` starts each member.
@@ -52,6 +37,6 @@ impl World {
         let cores = ports.iter().enumerate().map(start).collect();
         let mut members = Members { list, cores };
         members.ready().await;
-        Self { members, relays, volume: None }
+        Self { members, relays }
     }
 }

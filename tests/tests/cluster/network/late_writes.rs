@@ -45,7 +45,7 @@ async fn unlock(client: &Client, key: Bytes) -> CallResult<()> {
 
 /// Three members, the index of a follower, and clients of it and of the leader.
 async fn cluster() -> (World, usize, Client, Client) {
-    let world = World::start(3, None).await;
+    let world = World::start(3).await;
     let leader = world.members.leader().await;
     let follower = (leader + 1) % 3;
     let (cut_off, at_leader) = (world.members.client(follower), world.members.client(leader));

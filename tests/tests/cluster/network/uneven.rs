@@ -16,7 +16,7 @@ const PENDING: &str = "etcd_server_proposals_pending";
 /// Counts the writes in flight while nothing is committed, and so measures no rate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_writes_that_were_late_do_not_hold_large_ones_back() {
-    let world = World::start_with(2, None, &[("METASTORE_ELECTION_TIMEOUT", "3s")]).await;
+    let world = World::start_with(2, &[("METASTORE_ELECTION_TIMEOUT", "3s")]).await;
     let at = world.members.leader().await;
     let (leader, client) = (&world.members.cores[at], world.members.client(at));
     for delay_ms in [10, 150, 10, 150] {

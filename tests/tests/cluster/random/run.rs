@@ -1,0 +1,174 @@
+//! The tests. Each is a series of episodes: faults begin and end in a random order, and then the
+//! members must recover.
+
+use std::time::Duration;
+
+use metastore_tests::cluster::LIMIT;
+use metastore_tests::seed::{given_seed, seeded_with};
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use tokio::time::Instant;
+
+use super::faults::Fault;
+use super::report::Report;
+use super::setup::{MANY_LEASES, Setup, Users};
+use super::sites::{Held, Sites};
+
+/// In `make chaos`, a majority has this time to serve, and a watch to advance or end. CI shares the
+/// machine with other tests, so it allows the time of a hang.
+const STRICT_LIMIT: Duration = Duration::from_secs(10);
+/// In `make chaos`, the next seed begins after this time.
+const SEED_SPAN: Duration = Duration::from_secs(150);
+/// Faults that last at the same time.
+const ACTIVE_MAX: usize = 4;
+/// A stall of this time outlasts a TTL of [`STRICT_LIMIT`] after the disks count as hung.
+const LONG_STALL: Duration = Duration::from_secs(18);
+/// A cut of this time outlasts the request timeout and [`STRICT_LIMIT`].
+const LONG_CUT: Duration = Duration::from_secs(12);
+
+/// How long new episodes begin: `METASTORE_TESTS_SECONDS`, or as usual.
+fn span(usual_s: u64) -> Duration {
+    let given = std::env::var("METASTORE_TESTS_SECONDS");
+    Duration::from_secs(given.map_or(usual_s, |given| given.parse().unwrap()))
+}
+
+/// The faults that are still to come. Each comes once before any comes again.
+#[derive(Default)]
+struct Schedule(Vec<Fault>);
+
+impl Schedule {
+    /// Begins the first fault that is possible now.
+    async fn begin_next(&mut self, sites: &mut Sites<'_>) -> Fault {
+        for position in 0.. {
+            if position == self.0.len() {
+                let mut more = Fault::ALL.to_vec();
+                more.retain(|fault| !self.0.contains(fault));
+                more.shuffle(&mut sites.rng);
+                self.0.extend(more);
+            }
+            let fault = self.0[position];
+            if sites.allows(fault) && sites.begin(fault).await {
+                return self.0.remove(position);
+            }
+        }
+        unreachable!("a crash is always possible")
+    }
+}
+
+impl Sites<'_> {
+    async fn episode(&mut self, schedule: &mut Schedule) {
+        let began = Instant::now();
+        // Renewals are checked only until a fault begins that may stop them.
+        if self.rng.random_bool(0.1) && self.allows(Fault::StallAllDisks) {
+            self.begin(Fault::StallAllDisks).await;
+            self.wait(LONG_STALL).await;
+        }
+        for _ in 0..self.rng.random_range(4..=9) {
+            while (self.active.len() >= ACTIVE_MAX || self.rng.random_bool(0.35))
+                && self.end_one().await
+            {
+                self.wait_and_check(Duration::ZERO).await;
+            }
+            let least = match schedule.begin_next(self).await {
+                Fault::LongCut => LONG_CUT,
+                Fault::CutSites if self.rng.random() => LONG_CUT,
+                _ => Duration::ZERO,
+            };
+            self.wait_and_check(least).await;
+        }
+        while self.end_one().await {
+            self.wait_and_check(Duration::ZERO).await;
+        }
+        let ended = Instant::now();
+        self.recover().await;
+        let faulty = ended - began;
+        eprintln!("faults for {faulty:.1?}, recovered and checked after {:.1?}", ended.elapsed());
+    }
+
+    /// Returns whether there was a fault to end.
+    async fn end_one(&mut self) -> bool {
+        let can_end =
+            |position: &usize| !matches!(self.active[*position].held, Held::Replacement(_));
+        let positions: Vec<_> = (0..self.active.len()).filter(can_end).collect();
+        let Some(&position) = positions.choose(&mut self.rng) else { return false };
+        self.end(position).await;
+        true
+    }
+
+    /// Without the check, the next step can hit an election or a start.
+    async fn wait_and_check(&mut self, least: Duration) {
+        let time = least + Duration::from_millis(self.rng.random_range(0..1200));
+        self.wait(time).await;
+        if !least.is_zero() || self.rng.random_bool(0.5) {
+            self.check_progress().await;
+        }
+    }
+}
+
+async fn run(setup: Setup, limit: Duration, span: Duration, rng: StdRng, report: &mut Report) {
+    eprintln!("{setup:?}");
+    let mut sites = Sites::start(setup, limit, rng, report).await;
+    sites.recover().await;
+    let mut schedule = Schedule::default();
+    let began = Instant::now();
+    while began.elapsed() < span {
+        sites.episode(&mut schedule).await;
+    }
+    let totals = sites.load.take().unwrap().stop().await;
+    sites.report.writes += totals.written;
+}
+
+/// CI: the seed is fixed, and chooses only the faults.
+async fn run_fixed(setup: Setup, usual_s: u64, seed: u64) {
+    let mut report = Report::default();
+    let rng = seeded_with(given_seed().unwrap_or(seed));
+    run(setup, LIMIT, span(usual_s), rng, &mut report).await;
+    eprintln!("{report}");
+}
+
+const EVERYTHING: Setup = Setup {
+    members: 3,
+    standby_members: 1,
+    released_members: 0,
+    has_tls: true,
+    users: Users::WithCertificates,
+    has_backups: true,
+    has_quotas: true,
+    has_distant_members: true,
+    has_small_limits: true,
+    leases: MANY_LEASES,
+    has_impatient_clients: true,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn one_member_outlives_random_faults() {
+    run_fixed(Setup { members: 1, standby_members: 0, ..EVERYTHING }, 10, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn three_members_and_a_standby_outlive_random_faults() {
+    run_fixed(EVERYTHING, 60, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn five_members_outlive_random_faults() {
+    let users = Users::WithPasswords;
+    let setup = Setup { members: 5, standby_members: 0, has_tls: false, users, ..EVERYTHING };
+    run_fixed(setup, 40, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "takes as long as it is told to: make chaos"]
+async fn random_setups_outlive_random_faults() {
+    let mut report = Report::default();
+    let end = Instant::now() + span(600);
+    let mut seed = given_seed().unwrap_or_else(rand::random);
+    while Instant::now() < end {
+        let mut rng = seeded_with(seed);
+        let setup = Setup::choose(&mut rng);
+        run(setup, STRICT_LIMIT, SEED_SPAN.min(end - Instant::now()), rng, &mut report).await;
+        seed = seed.wrapping_add(1);
+    }
+    eprintln!("{report}");
+}

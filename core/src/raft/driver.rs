@@ -174,10 +174,7 @@ impl Driver {
     /// context: otherwise the library would count late responses to the first request for the
     /// retry.
     pub fn read_index(&mut self, context: u64) {
-        debug_assert!(
-            self.raft_status().leads_with_commit,
-            "I4: a ReadIndex is requested from a member that may lack committed entries"
-        );
+        debug_assert!(self.raft_status().leads_with_commit, "I4: a ReadIndex may be outdated");
         self.node.read_index(context.to_be_bytes().to_vec());
     }
 
@@ -258,10 +255,8 @@ impl Driver {
         for entry in ready.take_committed_entries() {
             iteration.committed.push(committed(entry)?);
         }
-        debug_assert!(
-            !self.withholds_committed || iteration.committed.is_empty(),
-            "I7: a full backlog receives more entries"
-        );
+        let overflows = self.withholds_committed && !iteration.committed.is_empty();
+        debug_assert!(!overflows, "I7: a full backlog receives more entries");
         for read in ready.take_read_states() {
             if let Ok(context) = read.request_ctx.as_slice().try_into() {
                 iteration.reads.push((u64::from_be_bytes(context), read.index));

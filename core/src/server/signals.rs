@@ -50,11 +50,9 @@ impl Signals {
     /// meanwhile, which the new process would not know. A later signal ends the process at once.
     pub(super) async fn came_before_restart(&mut self) -> bool {
         exit_on_stops();
-        // The first process of a container never gets a signal for which it has no handler. A
-        // blocked one waits until the new process has its handlers.
-        if std::process::id() == 1 {
-            mask_stops(libc::SIG_BLOCK);
-        }
+        // A blocked signal waits until the new process has its handlers. Otherwise it would kill
+        // that process, or be lost if that is the first one of a container.
+        mask_stops(libc::SIG_BLOCK);
         timeout(DELIVERY, self.recv()).await.is_ok()
     }
 }

@@ -87,7 +87,11 @@ impl Relays {
         let file_bytes: Arc<[_]> = ports.iter().map(|_| AtomicUsize::new(0)).collect();
         let relay = |(member, (known, own)): (usize, (&u16, &u16))| {
             let (urls, networks) = (Arc::clone(&urls), Arc::clone(&networks));
-            tokio::spawn(serve(member, (*known, *own), urls, networks, Arc::clone(&file_bytes)))
+            // Before the task runs, so that no early caller is refused.
+            let listener = std::net::TcpListener::bind(("127.0.0.1", *known)).expect("a free port");
+            listener.set_nonblocking(true).unwrap();
+            let listener = TcpListener::from_std(listener).unwrap();
+            tokio::spawn(serve(member, listener, *own, urls, networks, Arc::clone(&file_bytes)))
         };
         let tasks = known.iter().zip(ports).enumerate().map(relay).collect();
         Self { urls, networks, file_bytes, tasks }
@@ -121,12 +125,12 @@ impl Drop for Relays {
 /// Relays the port that the others know to the one on which the member listens.
 async fn serve(
     member: usize,
-    (known, own): (u16, u16),
+    listener: TcpListener,
+    own: u16,
     urls: Arc<[String]>,
     networks: Arc<watch::Sender<Vec<Network>>>,
     file_bytes: Arc<[AtomicUsize]>,
 ) {
-    let listener = TcpListener::bind(("127.0.0.1", known)).await.expect("a free port");
     loop {
         let (stream, from) = listener.accept().await.expect("a connection");
         let (urls, networks) = (Arc::clone(&urls), networks.subscribe());

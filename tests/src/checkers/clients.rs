@@ -276,7 +276,9 @@ impl ClientHistory {
         let overtaken_ms = self.sent_ms.range(..revision).next_back().map_or(0, |(_, at)| *at);
         let authors = self.lost.iter().filter(|(_, (command, _))| is_author(command));
         let authors: Vec<_> = authors.map(|(number, (_, until))| (*number, *until)).collect();
-        if let Some((number, _)) = authors.iter().find(|(_, until)| *until >= overtaken_ms) {
+        // Equal commands cannot be told apart, so those with later bounds stay for later revisions.
+        let in_time = authors.iter().filter(|(_, until)| *until >= overtaken_ms);
+        if let Some((number, _)) = in_time.min_by_key(|(_, until)| *until) {
             self.lost.remove(number);
             return Ok(());
         }

@@ -202,3 +202,20 @@ fn a_failed_write_that_overtakes_one_from_after_its_bound_is_found() {
         }
     }
 }
+
+#[test]
+fn equal_failed_writes_may_take_effect_in_the_order_of_their_bounds() -> Verdict {
+    let mut scene = Scene::new();
+    let remove = Command::DeleteRange(convert::delete(delete("k")));
+    for bound_ms in [1000, 100] {
+        let failed = scene.clients.sends(remove.clone());
+        scene.clients.lost(failed, bound_ms)?;
+    }
+    for (now_ms, value) in [(0, "a"), (500, "b")] {
+        scene.clients.set_now(now_ms);
+        scene.ask(&write(value))?;
+        scene.store.apply(&remove).unwrap();
+        scene.watch()?;
+    }
+    Ok(())
+}

@@ -24,8 +24,8 @@ const NOT_APPLIED: [&str; 4] = [
     "etcdserver: invalid auth token",
 ];
 
-/// Whether a call has failed because a member is down or joins, has no leader, has a full disk or is
-/// overloaded, or because the client must log in again.
+/// Whether a call has failed because a member is down or joins, has no leader, has a full disk or
+/// is overloaded, or because the client must log in again.
 pub(super) fn is_temporary(status: &Status) -> bool {
     let is_full = status.code() == Code::ResourceExhausted && status.message() == NO_SPACE;
     let is_unknown = matches!(

@@ -84,8 +84,8 @@ impl Load {
         Self::start_on(Shared::new(members, source), rng)
     }
 
-    /// All kinds of clients, for faults that overlap. `sites` has the URLs of a cluster, and perhaps
-    /// those of its standby.
+    /// All kinds of clients, for faults that overlap. `sites` has the URLs of a cluster, and
+    /// perhaps those of its standby.
     pub fn start_chaotic(sites: &[Vec<String>], chaos: Chaos, rng: &mut StdRng) -> Self {
         let Chaos { access, limit, leases, has_impatient_clients } = chaos;
         let mut load = Self::start_on(Shared::new(&sites.concat(), &[]).chaotic(access), rng);
@@ -161,8 +161,8 @@ impl Load {
         session.write(write).await && session.read(key("new")).await.is_some()
     }
 
-    /// All faults have ended. Waits until all leases are renewed, and until a lease has ended and the
-    /// lock was held since the last call. From now on, no renewed lease may be lost.
+    /// All faults have ended. Waits until all leases are renewed, and until a lease has ended and
+    /// the lock was held since the last call. From now on, no renewed lease may be lost.
     pub async fn settle(&mut self) {
         let since_ms = self.now_ms();
         self.shared.renews_since_ms.store(since_ms, Ordering::SeqCst);

@@ -48,8 +48,8 @@ pub(super) struct Shared {
     pub(super) access: Access,
     /// Whether faults overlap, so that the members can be unavailable for any length of time.
     pub(super) is_chaotic: bool,
-    /// For each URL: a failed write can stay in a buffer, before it reaches the member that proposes
-    /// it.
+    /// For each URL: a failed write can stay in a buffer, before it reaches the member that
+    /// proposes it.
     pub(super) delays_writes: Vec<Exception>,
     /// For each URL: a watch can stay open without advancing.
     pub(super) holds_watches: Vec<Exception>,

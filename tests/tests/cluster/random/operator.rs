@@ -17,7 +17,8 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Tries one member after the other until `step` returns a value. The recovery has the deadline.
+    /// Tries one member after the other until `step` returns a value. The recovery has the
+    /// deadline.
     async fn until<T, F>(&self, step: impl Fn(Client) -> F) -> T
     where
         F: Future<Output = CallResult<Option<T>>>,

@@ -226,7 +226,8 @@ impl Pod {
         reached
     }
 
-    /// Panics unless a fault explains that core has ended. Call [`Self::take_reached`] after the end.
+    /// Panics unless a fault explains that core has ended. Call [`Self::take_reached`] after the
+    /// end.
     pub(super) fn assert_explained(&self, status: ExitStatus) {
         let is_crash = self.has_crashed && status.signal() == Some(Signal::KILL.as_raw());
         let is_full = self.has_had_full_disk && status.code() == Some(DISK_FAILED);

@@ -419,7 +419,8 @@ impl<'r> Sites<'r> {
     }
 }
 
-/// The network of members that are `round_trip` apart. Both the sender and the receiver add a delay.
+/// The network of members that are `round_trip` apart. Both the sender and the receiver add a
+/// delay.
 fn apart(round_trip: Duration) -> Network {
     Network { incoming: Some(round_trip / 4), outgoing: Some(round_trip / 4), ..Network::WHOLE }
 }

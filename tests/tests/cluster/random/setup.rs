@@ -19,6 +19,7 @@ const QUOTAS: &str = "e=64KiB,lock/=1000keys";
 pub(super) const DISTANCE: Duration = Duration::from_millis(30);
 /// A round trip for each of them takes longer than their TTL in `make chaos`.
 pub(super) const MANY_LEASES: usize = 500;
+const FEW_LEASES: usize = 20;
 
 pub(super) type Settings = BTreeMap<String, String>;
 
@@ -57,10 +58,13 @@ impl Setup {
         // Drawn in any case, so that the rest does not depend on the variable.
         let released = rng.random_range(1..=members) * usize::from(rng.random_bool(0.25));
         let has_release = std::env::var_os("METASTORE_TESTS_BEFORE").is_some();
+        let released_members = if has_release { released } else { 0 };
+        // A follower of the last release renews one lease in each round trip.
+        let many_leases = if released_members > 0 { FEW_LEASES } else { MANY_LEASES };
         Self {
             members,
             standby_members: *[0, 1, 3].choose(rng).unwrap(),
-            released_members: if has_release { released } else { 0 },
+            released_members,
             has_tls: rng.random_bool(0.5) || users == Users::WithCertificates,
             users,
             has_backups: rng.random_bool(0.75),
@@ -68,7 +72,7 @@ impl Setup {
             has_distant_members: rng.random_bool(0.5),
             has_small_limits: rng.random_bool(0.75),
             // A defect that such clients find at once would hide all others.
-            leases: *[20, MANY_LEASES].choose(rng).unwrap(),
+            leases: *[FEW_LEASES, many_leases].choose(rng).unwrap(),
             has_impatient_clients: rng.random_bool(0.5),
         }
     }

@@ -110,9 +110,15 @@ async fn a_sidecar_that_stops_during_retention_leaves_no_lock_that_blocks_backup
     let mock = Mock::start();
     let core = Core::start().await;
     let remote = Remote::s3(&mock.address, &[]);
-    mock.set(Fault::Slow);
     let mut sidecar = remote.sidecar(&core, &[("METASTORE_BACKUP_INTERVAL", "1s")]).await;
-    eventually("retention runs", LIMIT, async || mock.names(".prune").pop()).await;
+    let piece = eventually("a piece is stored", LIMIT, async || mock.names("/files/").pop()).await;
+    // Deleting all these pieces, which no backup names, takes longer than the sidecar's stop.
+    const UNNAMED: usize = 8000;
+    mock.set(Fault::Slow);
+    let stem = format!("{}0000", &piece[..piece.len() - 8]);
+    (0..UNNAMED).for_each(|number| mock.put(&format!("{stem}{number:04}")));
+    let deletes = async || (mock.names(&stem).len() < UNNAMED).then_some(());
+    eventually("retention deletes", LIMIT, deletes).await;
     assert!(sidecar.process().stop().await.success());
     assert_eq!(mock.names(".prune"), [""; 0], "{}", sidecar.output());
     mock.set(Fault::None);

@@ -215,10 +215,17 @@ async fn until_end(
     Ok(end)
 }
 
+/// A member that needs its snapshot applies no entries, so writes and linearizable reads cannot
+/// finish. Waiting for their timeouts would only delay the restart.
+const GRACE_WHEN_BEHIND: Duration = Duration::from_millis(500);
+
 /// Stops the threads. After a fault they are not waited for: one of them may never end.
 async fn finish(running: Running, end: End, faulted: &mut mpsc::Receiver<Fault>) -> Option<Fault> {
     let context = Arc::clone(&running.workers.admin.context);
-    let grace = context.settings().listen.shutdown_grace;
+    let mut grace = context.settings().listen.shutdown_grace;
+    if end == End::Restart && context.replica.status.is_behind() {
+        grace = grace.min(GRACE_WHEN_BEHIND);
+    }
     let leave = async {
         if end == End::Stopped {
             leave::settle(&context).await;

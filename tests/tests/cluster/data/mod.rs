@@ -3,6 +3,7 @@
 mod clones;
 mod copies;
 mod disks;
+mod lagging;
 mod metrics;
 mod moves;
 mod quotas;

@@ -13,6 +13,7 @@ use super::{catch_up, own_urls};
 use crate::api::Worker;
 use crate::api::status;
 use crate::replica::Unfit;
+use crate::server::poll;
 use crate::server::running::Running;
 use crate::store::directory::Directory;
 
@@ -95,9 +96,13 @@ async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
         }
     };
     status.set_waiting("it has its data, and no leader yet");
-    let _is_late = timeout(worker.context.request_timeout(), ready).await;
+    let needs_snapshot = tokio::select! {
+        _is_late = timeout(worker.context.request_timeout(), ready) => false,
+        // Without the snapshot it cannot catch up, and only a member that serves fetches one.
+        () = poll::until(|| status.is_behind()) => true,
+    };
     status.set_waiting("");
-    if let Some(why) = status.withholds_data() {
+    if let Some(why) = status.withholds_data().filter(|_| !needs_snapshot) {
         tracing::warn!("{why}; {}", status::EXPORT_ADVICE);
     }
 }

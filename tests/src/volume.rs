@@ -2,7 +2,7 @@
 //!
 //! Needs root, loop devices and mkfs.ext4. Where they are missing, the test is skipped.
 
-use std::fs::File;
+use std::fs::{DirEntry, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -75,7 +75,21 @@ impl Volume {
     /// Mounts it again, as after a power cut. No process may have a file open in it.
     pub fn remount(&self) {
         run("umount", &[&text(&self.path())]).expect("no process uses the volume");
+        // Another test's mount namespace can keep the failed file system alive, and `mount` would
+        // then return to that one.
+        if self.has_loop_device() {
+            let copy = self.dir.path().join("copy");
+            run("cp", &["--sparse=always", &text(&self.image()), &text(&copy)]).expect("a copy");
+            std::fs::rename(copy, self.image()).expect("the copy replaces the image");
+        }
         self.mount().expect("the volume mounts again");
+    }
+
+    fn has_loop_device(&self) -> bool {
+        let devices = std::fs::read_dir("/sys/block").into_iter().flatten().flatten();
+        let read =
+            |device: DirEntry| std::fs::read_to_string(device.path().join("loop/backing_file"));
+        devices.flat_map(read).any(|file| file.trim_end() == text(&self.image()))
     }
 }
 

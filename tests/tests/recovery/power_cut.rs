@@ -1,9 +1,10 @@
 //! The power fails in the middle of writes, again and again. Unlike after `kill -9`, the page cache
 //! is lost.
 
+use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use metastore_tests::member::Core;
 use metastore_tests::rounds::rounds;
@@ -90,4 +91,22 @@ fn without_sync(dir: &Path) -> PathBuf {
     compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
     assert!(compiler.status().unwrap().success(), "c++ cannot compile {NO_SYNC}");
     library
+}
+
+/// Tests with network namespaces copy all mounts, while they run beside the tests of power cuts.
+#[test]
+fn the_harness_mounts_a_volume_again_that_another_namespace_holds() {
+    let Some(volume) = Volume::new(64, "a power cut") else { return };
+    let file = volume.path().join("file");
+    std::fs::write(&file, "synced").unwrap();
+    volume.sync();
+    let mut holder = Command::new("unshare");
+    holder.args(["--mount", "sh", "-c", "echo; read line"]);
+    let mut holder = holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    volume.cut_power();
+    volume.remount();
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "synced");
+    std::fs::write(&file, "written").unwrap();
+    holder.wait().unwrap();
 }

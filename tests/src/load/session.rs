@@ -126,21 +126,21 @@ impl Session {
             Err(status) => status,
         };
         let may_be_in_transit = self.shared.delays_writes[self.index].until_ms() >= sent_ms;
-        let verdict = match refusal(&status, &command) {
-            Some(why) => self.shared.history().refused(number, why),
-            None if is_unsent(&status) || self.is_refused_by_site(&status) => {
-                self.shared.history().unsent(number)
-            }
-            None if may_be_in_transit => self.shared.history().lost(number, IN_TRANSIT_MS),
-            None => self.shared.history().lost(number, bound_ms(&status)),
-        };
-        self.assert_ok(verdict);
-        if refusal(&status, &command).is_some() {
+        if let Some(why) = refusal(&status, &command) {
+            let verdict = self.shared.history().refused(number, why);
+            self.assert_ok(verdict);
             self.move_on();
             self.shared.back_off().await;
-        } else {
-            self.failed(&status).await;
+            return false;
         }
+        let verdict = if is_unsent(&status) || self.is_refused_by_site(&status) {
+            self.shared.history().unsent(number)
+        } else {
+            let bound_ms = if may_be_in_transit { IN_TRANSIT_MS } else { bound_ms(&status) };
+            self.shared.history().lost(number, bound_ms)
+        };
+        self.assert_ok(verdict);
+        self.failed(&status).await;
         false
     }
 

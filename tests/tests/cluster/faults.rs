@@ -127,8 +127,7 @@ async fn a_member_without_a_quorum_says_so_before_leases_end() {
     let client = members.client(0);
     let id = client.granted(60).await;
     let renewals = tokio_stream::iter([pb::LeaseKeepAliveRequest { id }]);
-    let mut request = tonic::Request::new(renewals.chain(tokio_stream::pending()));
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = client.led_request(renewals.chain(tokio_stream::pending()));
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
     let mut responses = leases.lease_keep_alive(request).await.unwrap().into_inner();
     assert_eq!(responses.message().await.unwrap().unwrap().ttl, 60);

@@ -48,8 +48,7 @@ async fn the_first_client_of_a_member_finds_a_leader() {
     let mut cores: Vec<_> = (0..3).map(|index| launch(&list, index, &[])).collect();
     for core in &mut cores {
         core.ready().await;
-        let mut request = tonic::Request::new(key("a"));
-        request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        let request = core.client().led_request(key("a"));
         core.client().kv().range(request).await.unwrap();
     }
 }

@@ -18,7 +18,7 @@ use pb::watch_client::WatchClient;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::{Code, Request, Streaming};
+use tonic::{Code, Streaming};
 
 use crate::harness::world::World;
 
@@ -75,8 +75,7 @@ async fn serves(core: &Core) -> bool {
 }
 
 async fn watch_with_leader(client: &Client) -> CallResult<Streaming<pb::WatchResponse>> {
-    let mut request = Request::new(tokio_stream::once(watch_create(watch("silent"))));
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = client.led_request(tokio_stream::once(watch_create(watch("silent"))));
     let mut events = WatchClient::new(client.channel()).watch(request).await?.into_inner();
     assert!(events.message().await?.unwrap().created);
     Ok(events)

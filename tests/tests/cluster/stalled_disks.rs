@@ -21,7 +21,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
 
 use crate::harness::preload::Preload;
 
@@ -33,8 +32,7 @@ const HANGS: &str = "the disk of this member hangs";
 /// without a response. Returns only by panicking.
 async fn keep_alive(client: Client, id: i64) {
     let (requests, stream) = mpsc::channel(1);
-    let mut request = Request::new(ReceiverStream::new(stream));
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = client.led_request(ReceiverStream::new(stream));
     let opened = LeaseClient::new(client.channel()).lease_keep_alive(request).await;
     let mut responses = opened.unwrap().into_inner();
     loop {

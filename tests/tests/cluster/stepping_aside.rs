@@ -15,7 +15,7 @@ use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
-use tonic::{Code, Request};
+use tonic::Code;
 
 use crate::changes::one_that_expects_another;
 
@@ -162,8 +162,7 @@ async fn a_member_whose_disk_hangs_is_not_ready_and_ends_its_watches() {
     let Some(volume) = Volume::new(VOLUME_MIB, "a disk that hangs") else { return };
     let mut members = on_volumes(&[&volume]).await;
     make_leader(&members, 1).await;
-    let mut request = Request::new(tokio_stream::once(watch_create(watch("a"))));
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = members.client(0).led_request(tokio_stream::once(watch_create(watch("a"))));
     let mut events =
         WatchClient::new(members.client(0).channel()).watch(request).await.unwrap().into_inner();
     assert!(events.next().await.unwrap().unwrap().created);

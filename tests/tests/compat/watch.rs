@@ -401,8 +401,7 @@ async fn a_delete_of_many_keys_is_one_response() {
 async fn a_watch_may_require_a_leader() {
     let store = Store::start().await;
     let requests = tokio_stream::iter([watch_create(watch("a"))]);
-    let mut request = tonic::Request::new(requests);
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = store.client.led_request(requests);
     let mut client = pb::watch_client::WatchClient::new(store.client.channel());
     let mut stream = client.watch(request).await.unwrap().into_inner();
     assert!(stream.message().await.unwrap().unwrap().created, "there is a leader");

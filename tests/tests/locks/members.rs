@@ -29,14 +29,8 @@ async fn unlock_when_led(client: &Client, key: &str) {
     eventually("the unlock succeeds", LIMIT, async || unlock(client, key).await.ok()).await;
 }
 
-fn with_leader<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
-    request
-}
-
 async fn lock_with_leader(client: Client, lease: i64) -> CallResult<()> {
-    let request = with_leader(LockRequest { name: bytes("n"), lease });
+    let request = client.led_request(LockRequest { name: bytes("n"), lease });
     LockClient::new(client.channel()).lock(request).await.map(drop)
 }
 
@@ -78,7 +72,7 @@ async fn without_a_quorum_only_calls_with_hasleader_end() {
     let impatient = Pending::start(lock_with_leader(client.clone(), 3));
     until_key(client, "n/3", true).await;
     let mut silent = observe(client, "n").await.unwrap();
-    let request = with_leader(LeaderRequest { name: bytes("n") });
+    let request = client.led_request(LeaderRequest { name: bytes("n") });
     let observing = ElectionClient::new(client.channel()).observe(request).await;
     let mut ended = observing.unwrap().into_inner();
     assert_eq!([told(&mut silent).await, told(&mut ended).await], ["A", "A"]);

@@ -13,7 +13,7 @@ use metastore_tests::relay::{Network, Relays};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request};
+use tonic::Code;
 
 use crate::harness::{FORWARD, reaches, standby_of};
 use crate::proxy::{Proxies, When};
@@ -71,8 +71,7 @@ async fn they_end_and_leases_are_still_renewed_if_only_the_revisions_are_missing
     let client = standby.client();
     let led = Watching::led(&client, key_a()).await.unwrap();
     let (renewals, queue) = mpsc::channel(1);
-    let mut request = Request::new(ReceiverStream::new(queue));
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = client.led_request(ReceiverStream::new(queue));
     let mut leases = pb::lease_client::LeaseClient::new(client.channel());
     let mut renewed = leases.lease_keep_alive(request).await.unwrap().into_inner();
 

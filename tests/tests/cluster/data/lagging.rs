@@ -15,6 +15,7 @@ use metastore_tests::member::Core;
 use metastore_tests::operator::{add_user, logged, make_leader};
 use metastore_tests::relay::{Network, Relays};
 
+use crate::harness::preload::Preload;
 use crate::harness::world::World;
 
 fn oldest_segment(core: &Core) -> Option<String> {
@@ -93,5 +94,28 @@ async fn with_users_it_fetches_its_snapshot_without_first_waiting_to_catch_up() 
     let output = lagging.output();
     let (before_fetch, _) = output.split_once("fetches a snapshot from the leader").unwrap();
     assert!(!before_fetch.contains("serves no data until it has caught up"), "{output}");
+    until_it_has(lagging, last).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_during_its_restart_exits_with_0_and_the_next_start_installs_the_snapshot() {
+    let limits = tempfile::tempdir().unwrap();
+    let preload = Preload::new();
+    let World { members, relays } = &mut start(limits.path()).await;
+    for (name, value) in preload.with(&[]) {
+        members.cores[2].set(name, value);
+    }
+    assert!(members.cores[2].stop().await.success());
+    members.cores[2].restart().await;
+
+    relays.set(2, Network::CUT);
+    let last = leave_behind(members).await;
+    std::fs::write(preload.file("terminate"), "").unwrap();
+    relays.set(2, Network::WHOLE);
+    let lagging = &mut members.cores[2];
+    assert_eq!(lagging.process().ended().await.code(), Some(0), "{}", lagging.output());
+
+    std::fs::remove_file(preload.file("terminate")).unwrap();
+    lagging.launch_again();
     until_it_has(lagging, last).await;
 }

@@ -7,6 +7,8 @@
 //! | `unlink`, `rename` | for a file of the raft log: makes the file `held`, and waits while the file `hold` exists |
 //! | `fsync` | adds the path to the file `synced` |
 //! | `fdatasync` | waits while the file `stall` exists, and then for the milliseconds in the file `delay` |
+//!
+//! If the file `terminate` exists, a program receives SIGTERM before its `main` runs.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io::Write;
@@ -17,6 +19,7 @@ use std::time::Duration;
 const RTLD_NEXT: isize = -1;
 const EAI_NONAME: c_int = -2;
 const AF_INET: u16 = 2;
+const SIGTERM: c_int = 15;
 
 #[repr(C)]
 struct SockaddrIn {
@@ -29,6 +32,8 @@ struct SockaddrIn {
 unsafe extern "C" {
     fn dlsym(handle: isize, name: *const c_char) -> *const c_void;
     fn bind(socket: c_int, address: *const SockaddrIn, length: u32) -> c_int;
+    safe fn getpid() -> c_int;
+    safe fn kill(process: c_int, signal: c_int) -> c_int;
 }
 
 /// The function of libc with this name, which must have the type `F`.
@@ -38,6 +43,16 @@ unsafe fn real<F>(name: &CStr) -> F {
 
 fn file(name: &str) -> PathBuf {
     PathBuf::from(std::env::var_os("PRELOAD_DIRECTORY").unwrap()).join(name)
+}
+
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = terminate_if_asked;
+
+extern "C" fn terminate_if_asked() {
+    if file("terminate").exists() {
+        kill(getpid(), SIGTERM);
+    }
 }
 
 #[unsafe(no_mangle)]

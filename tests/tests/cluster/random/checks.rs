@@ -26,6 +26,9 @@ use super::sites::Sites;
 const RESTORED_AGE_MAX: i64 = 5000;
 /// Retention takes much less time in these tests.
 const RETENTION_MAX: Duration = Duration::from_secs(15);
+/// A member of the last release waits for one request timeout before it fetches a snapshot, and for
+/// another before it installs it.
+const SNAPSHOT_DELAY_OF_LAST_RELEASE: Duration = Duration::from_secs(2 * 7);
 
 impl Sites<'_> {
     /// While the faults stay, a connected majority of the primary with working disks must serve new
@@ -53,9 +56,19 @@ impl Sites<'_> {
             }
             // A crash at a failpoint is another fault.
             let waited = began.max(self.disturbed).elapsed();
-            assert!(waited < self.limit, "after {waited:.1?}: {}", lacking.join(", "));
+            assert!(
+                waited < self.limit_for(&healthy),
+                "after {waited:.1?}: {}",
+                lacking.join(", ")
+            );
             self.wait(self.limit / 100).await;
         }
+    }
+
+    /// The majority may need a member of the last release, so its delay holds for all members.
+    fn limit_for(&self, healthy: &[usize]) -> Duration {
+        let has_released = healthy.iter().any(|index| self.pods[*index].is_released);
+        self.limit + if has_released { SNAPSHOT_DELAY_OF_LAST_RELEASE } else { Duration::ZERO }
     }
 
     async fn notice_joins(&mut self) {

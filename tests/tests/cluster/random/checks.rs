@@ -1,5 +1,6 @@
 //! What the members must do while faults last, and after them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
@@ -41,12 +42,12 @@ impl Sites<'_> {
             if self.take_over.is_some() {
                 return;
             }
-            let mut lacking = self.wrong_probes().await;
+            let wrong = self.wrong_probes().await;
             self.notice_joins().await;
             let healthy = self.healthy_majority(self.primary);
-            lacking.extend(self.without_progress(&healthy).await);
+            let late = self.without_progress(&healthy).await;
             self.supervise().await;
-            if lacking.is_empty() {
+            if wrong.is_empty() && late.is_empty() {
                 self.report.progress_checks += usize::from(!healthy.is_empty());
                 return self.note(format!(
                     "{} members serve after {:.1?}",
@@ -56,19 +57,25 @@ impl Sites<'_> {
             }
             // A crash at a failpoint is another fault.
             let waited = began.max(self.disturbed).elapsed();
-            assert!(
-                waited < self.limit_for(&healthy),
-                "after {waited:.1?}: {}",
-                lacking.join(", ")
-            );
+            assert!(wrong.is_empty() || waited < self.limit, "after {waited:.1?}: {wrong:?}");
+            let limit = self.limit_for(&healthy, &late);
+            assert!(waited < limit, "after {waited:.1?}: {:?}", late.values());
             self.wait(self.limit / 100).await;
         }
     }
 
-    /// The majority may need a member of the last release, so its delay holds for all members.
-    fn limit_for(&self, healthy: &[usize]) -> Duration {
-        let has_released = healthy.iter().any(|index| self.pods[*index].is_released);
-        self.limit + if has_released { SNAPSHOT_DELAY_OF_LAST_RELEASE } else { Duration::ZERO }
+    /// The time within which the `late` ones of the `healthy` members must serve.
+    fn limit_for(&self, healthy: &[usize], late: &BTreeMap<usize, String>) -> Duration {
+        // The majority may need a member of the last release, so its delay holds for all members.
+        if healthy.iter().any(|index| self.pods[*index].is_released) {
+            return self.limit + SNAPSHOT_DELAY_OF_LAST_RELEASE;
+        }
+        let majority_serves = 2 * (healthy.len() - late.len()) > self.pods_of(self.primary).len();
+        // A member installs a snapshot by restarting, so it may have to start twice.
+        if majority_serves && late.keys().all(|index| self.pods[*index].has_needed_snapshot()) {
+            return 2 * self.limit;
+        }
+        self.limit
     }
 
     async fn notice_joins(&mut self) {
@@ -77,15 +84,16 @@ impl Sites<'_> {
         }
     }
 
-    async fn without_progress(&self, healthy: &[usize]) -> Vec<String> {
+    /// The members that do not serve or are not ready, each with a description.
+    async fn without_progress(&self, healthy: &[usize]) -> BTreeMap<usize, String> {
         let is_full = self.active.iter().any(|active| active.fault == Fault::FillDisk);
         let check = async |index: &usize| {
             let pod = &self.pods[*index];
             if !self.load().serves(*index, self.limit * 3 / 10, is_full).await {
-                return Some(format!("{} serves no new client", pod.name));
+                return Some((*index, format!("{} serves no new client", pod.name)));
             }
             (pod.probe("/readiness").await != Some(200))
-                .then(|| format!("{} is not ready", pod.name))
+                .then(|| (*index, format!("{} is not ready", pod.name)))
         };
         join_all(healthy.iter().map(check)).await.into_iter().flatten().collect()
     }
@@ -121,9 +129,7 @@ impl Sites<'_> {
         pause().await;
         self.until_whole().await;
         for pod in &mut self.pods {
-            pod.forget_points();
-            pod.is_joining = false;
-            pod.has_had_full_disk = false;
+            pod.end_episode();
             for output in [pod.core.output(), pod.sidecar.output()] {
                 assert_no_panic(&pod.name, &output);
             }
@@ -165,7 +171,7 @@ impl Sites<'_> {
             }
         }
         let all: Vec<_> = (0..self.pods.len()).collect();
-        if let Some(lacking) = self.without_progress(&all).await.pop() {
+        if let Some((_, lacking)) = self.without_progress(&all).await.pop_first() {
             return Some(lacking);
         }
         let urls: Vec<_> = self.pods.iter().map(|pod| pod.url()).collect();

@@ -86,6 +86,8 @@ pub(super) struct Pod {
     pub has_had_full_disk: bool,
     /// Core has reached a point that crashes it.
     has_crashed: bool,
+    /// The length of core's output when this episode began.
+    earlier_output: usize,
     /// When core was last started.
     started: Instant,
     may_die_of_sigterm: bool,
@@ -120,6 +122,7 @@ impl Pod {
             is_joining: false,
             has_had_full_disk: false,
             has_crashed: false,
+            earlier_output: 0,
             started: Instant::now(),
             may_die_of_sigterm: false,
             armed: BTreeMap::new(),
@@ -208,13 +211,23 @@ impl Pod {
         }
     }
 
-    /// A point may still fire at this moment, so it is forgotten only by [`Self::forget_points`].
+    /// A point may still fire at this moment, so it is forgotten only by [`Self::end_episode`].
     pub(super) fn disarm(&self) {
         self.armed.keys().for_each(|point| point.disarm(self.failpoints()));
     }
 
-    pub(super) fn forget_points(&mut self) {
+    /// The member has recovered, so the faults of this episode explain nothing that follows.
+    pub(super) fn end_episode(&mut self) {
         self.armed.clear();
+        self.is_joining = false;
+        self.has_had_full_disk = false;
+        self.earlier_output = self.core.output().len();
+    }
+
+    /// Whether core has lagged behind the leader's log in this episode.
+    pub(super) fn has_needed_snapshot(&self) -> bool {
+        let last = self.core.output().rfind("fetches a snapshot from the leader");
+        last.is_some_and(|position| position >= self.earlier_output)
     }
 
     /// The points that have fired since the last call.

@@ -19,7 +19,7 @@ use rand::seq::IndexedRandom;
 use tokio::time::{Instant, timeout};
 
 use super::faults::{Fault, Part};
-use super::pod::assert_no_panic;
+use super::pod::Pod;
 use super::setup::Users;
 use super::sites::Sites;
 
@@ -128,12 +128,7 @@ impl Sites<'_> {
         self.pods.iter().for_each(|pod| pod.disarm());
         pause().await;
         self.until_whole().await;
-        for pod in &mut self.pods {
-            pod.end_episode();
-            for output in [pod.core.output(), pod.sidecar.output()] {
-                assert_no_panic(&pod.name, &output);
-            }
-        }
+        self.pods.iter_mut().for_each(Pod::end_episode);
         self.has_lost_disk = [false; 2];
         self.load_mut().settle().await;
         self.load_mut().check().await;

@@ -216,12 +216,16 @@ impl Pod {
         self.armed.keys().for_each(|point| point.disarm(self.failpoints()));
     }
 
-    /// The member has recovered, so the faults of this episode explain nothing that follows.
+    /// The member has recovered, so the faults of this episode explain nothing that follows. Fails
+    /// if a program has panicked.
     pub(super) fn end_episode(&mut self) {
         self.armed.clear();
         self.is_joining = false;
         self.has_had_full_disk = false;
-        self.earlier_output = self.core.output().len();
+        let output = self.core.output();
+        self.earlier_output = output.len();
+        assert_no_panic(&self.name, &output);
+        assert_no_panic(&self.name, &self.sidecar.output());
     }
 
     /// Whether core has lagged behind the leader's log in this episode.

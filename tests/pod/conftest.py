@@ -7,9 +7,17 @@ import pytest
 
 from helm import KUBES
 
+FOR_EVERY_VALUE = {
+    "test_a_key_left_empty_has_its_default",
+    "test_a_value_has_an_effect",
+    "test_a_value_of_the_wrong_type_is_refused_by_name",
+    "test_no_value_touches_what_is_immutable",
+}
+
 
 def pytest_addoption(parser):
-    parser.addoption("--sample", action="store_true", help="every fifth case with Helm 3; whole renders for two versions of Kubernetes")
+    sample = "every fifth case with Helm 3, and of the tests for every value; whole renders for two versions of Kubernetes"
+    parser.addoption("--sample", action="store_true", help=sample)
 
 
 def pytest_collection_modifyitems(config, items):
@@ -19,7 +27,7 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         case = item.callspec.params if hasattr(item, "callspec") else {}
         is_dropped = item.path.name == "test_renders.py" and case.get("kube") in KUBES[1:-1]
-        if case.get("helm") == "helm3":
+        if case.get("helm") == "helm3" or item.originalname in FOR_EVERY_VALUE:
             is_dropped |= seen[item.function] % 5 != 0
             seen[item.function] += 1
         (dropped if is_dropped else kept).append(item)

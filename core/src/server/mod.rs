@@ -8,6 +8,7 @@
 //! | `consensus` | `consensus/thread.rs`, `events.rs` | steps the replica: appends to the log, applies the small groups of a single member, returns outcomes; logs changes of leader and members |
 //! | `apply` | `consensus/apply.rs` | applies all other groups |
 //! | `prefetch` | `consensus/prefetch.rs` | reads the rows of the next large group |
+//! | `read-ahead` | `store/engine/read_ahead.rs` | brings the next values of a list into the page cache; 16 threads |
 //! | `log-sync` | `raft/log/files/syncer.rs` | syncs the log; four threads, of which a fast disk uses one |
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `log output` | `cli/log/outputs.rs` | writes log lines; one thread for each output |

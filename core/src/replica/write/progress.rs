@@ -44,6 +44,10 @@ impl Reads for Reported<'_> {
         self.next_call().get_many_pinned(column, keys)
     }
 
+    fn read_ahead(&self, values: &[&[u8]]) {
+        self.reads.read_ahead(values);
+    }
+
     fn cursor_in<'r>(
         &'r self,
         order: Order,

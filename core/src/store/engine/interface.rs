@@ -133,6 +133,10 @@ pub trait Reads {
         Ok(rows.map(|row| row.map(|row| Box::new(row) as _)).collect())
     }
 
+    /// Announces that the rows of `values` with these keys are read next, in this order. It does
+    /// not wait for them.
+    fn read_ahead(&self, _values: &[&[u8]]) {}
+
     /// A cursor over the keys from `from` on and below `to`. It is on the first of them.
     fn cursor<'r>(
         &'r self,

@@ -5,7 +5,7 @@ pub mod interface;
 pub mod leftovers;
 mod level_zero;
 pub mod memory;
-mod parallel_reads;
+mod read_ahead;
 pub mod rocks;
 mod rocks_flush;
 mod rocks_options;

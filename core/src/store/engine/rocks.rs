@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use rocksdb::{
 use super::budget::{Budget, DataBytes};
 use super::interface::{Engine, Reads, TableFile};
 use super::level_zero::{FILES_FOR_READS, LevelZero};
-use super::parallel_reads::ParallelReads;
+use super::read_ahead::ReadAhead;
 use super::rocks_flush;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
@@ -39,10 +40,10 @@ const FIRST_COLUMNS: usize = 12;
 const DEFAULT_COLUMN: &str = "default";
 
 pub struct RocksEngine {
-    db: DB,
+    db: Arc<DB>,
     removals: Removals,
     file_rows: FileRows,
-    value_reads: ParallelReads,
+    read_ahead: ReadAhead,
     level_zero: LevelZero,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
@@ -70,15 +71,23 @@ impl RocksEngine {
         let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
         let columns = columns.map_err(|error| fault(path, &error))?;
         let db = open_columns(path, is_new, &memory, columns)?;
-        let engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
+        let mut engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
+        let db = Arc::clone(&engine.db);
+        engine.read_ahead.start(move |key| reads::load_value(&db, key));
         engine.tune();
         Ok(engine)
     }
 
     /// The rows of a database that was opened for reading. It may lack columns that are not read.
     pub(crate) fn read_only(db: DB) -> Self {
-        let (removals, file_rows, value_reads, level_zero) = Default::default();
-        Self { db, removals, file_rows, value_reads, level_zero, memory: None }
+        Self {
+            db: Arc::new(db),
+            removals: Removals::default(),
+            file_rows: FileRows::default(),
+            read_ahead: ReadAhead::default(),
+            level_zero: LevelZero::default(),
+            memory: None,
+        }
     }
 
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {

@@ -31,18 +31,26 @@ impl RocksEngine {
         const ARE_SORTED: bool = true;
         options.fill_cache(column != Column::Values);
         let family = self.family_for_lookups(column, keys.len())?;
-        let read = |keys: &[&[u8]]| {
-            self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), ARE_SORTED, &options)
-        };
-        let parts = match column {
-            Column::Values => self.value_reads.read(keys, read),
-            _ => vec![read(keys)],
+        let read =
+            || self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), ARE_SORTED, &options);
+        let found = match column {
+            Column::Values => self.read_ahead.observe(keys.len(), read),
+            _ => read(),
         };
         let mut rows = Vec::with_capacity(keys.len());
-        for row in parts.into_iter().flatten() {
+        for row in found {
             rows.push(row.map_err(|error| self.fault(&error))?.map(&take));
         }
         Ok(rows)
+    }
+}
+
+/// Brings a row of `values` into the page cache. An error is left to the read that needs the row.
+pub(super) fn load_value(db: &DB, key: &[u8]) {
+    if let Some(family) = db.cf_handle(Column::Values.name()) {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        drop(db.get_pinned_cf_opt(family, key, &options));
     }
 }
 
@@ -81,6 +89,10 @@ impl Reads for RocksEngine {
         keys: &[&[u8]],
     ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
         self.multi_get((column, keys), ReadOptions::default(), |row| Box::new(row) as _)
+    }
+
+    fn read_ahead(&self, values: &[&[u8]]) {
+        self.read_ahead.request(values);
     }
 
     fn cursor_in<'r>(
@@ -147,6 +159,10 @@ impl Reads for RocksSnapshot<'_> {
         keys: &[&[u8]],
     ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
         self.engine.multi_get((column, keys), self.options(), |row| Box::new(row) as _)
+    }
+
+    fn read_ahead(&self, values: &[&[u8]]) {
+        self.engine.read_ahead(values);
     }
 
     fn cursor_in<'r>(

@@ -18,8 +18,8 @@ use crate::store::engine::{Pinned, Reads};
 /// one row must not pay for 64.
 const ROWS_MIN: usize = 4;
 const ROWS_MAX: usize = 64;
-/// Waiting rows are also completed when they reach 128 KiB with their values, however few they
-/// are. That much stays in the processor's cache, and little is read in vain if the reader stops.
+/// The most bytes of waiting rows, and of the values in one read. That much stays in the
+/// processor's cache.
 const BYTES_MAX: usize = 128 << 10;
 
 /// Passes rows on to `visit` in their order. Adds large values if `detail` asks for them.
@@ -63,7 +63,7 @@ impl<'f> Fetcher<'f> {
         }
         let version =
             Version { modified: row.modified, fields: Bytes::copy_from_slice(row.fields) };
-        self.waiting_bytes += if is_complete { version.fields.len() } else { version.whole_len() };
+        self.waiting_bytes += version.fields.len();
         self.wait(row.key, Location::Here(version))
     }
 
@@ -83,6 +83,7 @@ impl<'f> Fetcher<'f> {
     }
 
     fn wait(&mut self, key: &[u8], version: Location) -> ControlFlow<()> {
+        self.waiting_bytes += key.len();
         self.waiting.push(Waiting { key: key.to_vec(), version });
         if self.waiting.len() < self.rows && self.waiting_bytes < BYTES_MAX {
             return ControlFlow::Continue(());
@@ -110,6 +111,7 @@ impl<'f> Fetcher<'f> {
     ) -> Result<ControlFlow<()>, Fault> {
         let Self { reads, detail, visit, whole, .. } = self;
         let lacks = |version: &Version| *detail == Detail::Whole && !version.is_whole();
+        read_ahead(*reads, rows.iter().map(|(_, version)| version).filter(|it| lacks(it)));
         while !rows.is_empty() {
             let mut bytes = 0;
             let fitting = rows.iter().take_while(|(_, version)| {
@@ -174,15 +176,27 @@ pub(super) fn whole(reads: &dyn Reads, version: Version) -> Result<Version, Faul
     whole.ok_or_else(|| damaged_value(&version))
 }
 
-/// Adds their values to those versions that lack them, with one read. The versions must differ.
+/// Adds their values to those versions that lack them. The versions must differ.
 pub(super) fn add_values(reads: &dyn Reads, mut versions: Vec<&mut Version>) -> Result<(), Fault> {
     versions.retain(|version| !version.is_whole());
-    let values = get_at_positions(reads, Column::Values, versions.iter().map(|it| it.modified))?;
-    for (version, value) in versions.into_iter().zip(values) {
-        let whole = value.and_then(|value| version.with_value((*value).as_ref()));
-        *version = whole.ok_or_else(|| damaged_value(version))?;
+    versions.sort_unstable_by_key(|version| version.modified);
+    for part in versions.chunks_mut(ROWS_MAX) {
+        read_ahead(reads, part.iter().map(|version| &**version));
+        let values = get_at_positions(reads, Column::Values, part.iter().map(|it| it.modified))?;
+        for (version, value) in part.iter_mut().zip(values) {
+            let whole = value.and_then(|value| version.with_value((*value).as_ref()));
+            **version = whole.ok_or_else(|| damaged_value(version))?;
+        }
     }
     Ok(())
+}
+
+/// Announces the values of all versions but the first, which the caller reads at once. A value that
+/// fills a read by itself is left out: it is limited by the disk's bandwidth, not by its latency.
+fn read_ahead<'v>(reads: &dyn Reads, versions: impl Iterator<Item = &'v Version>) {
+    let short = versions.skip(1).filter(|version| version.whole_len() < BYTES_MAX);
+    let keys: Vec<_> = short.map(|version| codec::encode_position(version.modified)).collect();
+    reads.read_ahead(&keys.iter().map(<[u8; POSITION_LEN]>::as_slice).collect::<Vec<_>>());
 }
 
 fn damaged_value(version: &Version) -> Fault {

@@ -30,6 +30,6 @@ pub mod worker;
 
 pub use worker::call::Call;
 pub use worker::context::{Context, Freed, Identity, Parts, Reclaim, ReplicaHandles, Telemetry};
-pub use worker::mailbox::Mailbox;
+pub use worker::mailbox::NewEvents;
 pub use worker::read_rounds::ReadRounds;
 pub use worker::state::Worker;

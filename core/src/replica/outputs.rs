@@ -89,6 +89,8 @@ pub enum Unavailable {
 #[derive(Debug)]
 pub struct EventBatch {
     pub events: Vec<Event>,
+    /// The memory of the log entries, of which the events' keys and values may be slices.
+    pub entry_bytes: usize,
     /// The store's revision after these events.
     pub revision: i64,
     /// The events are too many for memory: watchers read them from the event log.

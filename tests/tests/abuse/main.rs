@@ -21,4 +21,5 @@ mod long_entries;
 mod mix;
 mod requests;
 mod streams;
+mod threads;
 mod unauthenticated;

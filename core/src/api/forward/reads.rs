@@ -45,7 +45,7 @@ pub async fn catch_up(worker: &Worker) -> Result<(), Status> {
 /// Waits until this member has applied a revision of the source.
 pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), Status> {
     let status = &worker.context.replica.status;
-    let applied = worker.until(|| status.visible_revision() >= revision);
+    let applied = worker.until_revision(revision, || status.visible_revision());
     let waiting = request_timeout::wait(status, worker.context.request_timeout(), applied);
     waiting.await.map_err(|_elapsed| status::TIMED_OUT.into())
 }

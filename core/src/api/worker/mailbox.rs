@@ -1,4 +1,8 @@
 //! What the consensus thread sends to one worker: outcomes, events, and finished rounds of reads.
+//!
+//! Waking a thread costs more than a small write does. So events for which nothing waits stay in
+//! the mailbox until the worker wakes for another reason, or until the next tick. They are late,
+//! but never lost.
 
 use std::sync::Arc;
 
@@ -12,18 +16,29 @@ use crate::replica::{EventBatch, ProposalOutcome};
 /// Bytes of events that may wait in a mailbox. Beyond this they are dropped, and the watchers of
 /// the thread read them from the store.
 const EVENT_BYTES_MAX: usize = 64 << 20;
+/// A sixteenth of that wakes the worker, so that it frees their memory.
+const WAKING_DIVISOR: usize = 16;
 
 /// The mailbox of a worker. The consensus thread may fill it several times before the worker
 /// empties it.
 #[derive(Debug, Default)]
-pub struct Mailbox {
-    mail: Mutex<Mail>,
-    arrived: Notify,
+pub(super) struct Mailbox {
+    inner: Mutex<Inner>,
+    woken: Notify,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Mail {
-    pub(crate) outcomes: Vec<ProposalOutcome>,
+struct Inner {
+    mail: Mail,
+    /// The revision of the newest events that were added.
+    revision: i64,
+    /// All events up to this revision wake the worker.
+    awaited: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Mail {
+    pub(super) outcomes: Vec<ProposalOutcome>,
     /// Rounds of linearizable reads that have ended.
     pub(super) rounds: Vec<u64>,
     pub(super) batches: Vec<Arc<EventBatch>>,
@@ -32,33 +47,77 @@ pub(crate) struct Mail {
     pub(super) gap: i64,
 }
 
+/// New events for all workers.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NewEvents<'e> {
+    pub(super) batches: &'e [Arc<EventBatch>],
+    bytes: usize,
+}
+
+impl<'e> NewEvents<'e> {
+    pub fn of(batches: &'e [Arc<EventBatch>]) -> Self {
+        let memory = |batch: &Arc<EventBatch>| {
+            batch.entry_bytes.max(batch.events.iter().map(Event::weight).sum())
+        };
+        Self { batches, bytes: batches.iter().map(memory).sum() }
+    }
+}
+
 impl Mailbox {
-    /// Adds outcomes and events. If the events exceed the bound, all that wait are dropped.
-    pub fn deliver(
+    /// Adds mail. If the events exceed the bound, all that wait are dropped. Returns whether the
+    /// worker must wake even if none of its watchers wants the events.
+    pub(super) fn add(
         &self,
         outcomes: Vec<ProposalOutcome>,
         round: Option<u64>,
-        batches: &[Arc<EventBatch>],
-    ) {
-        let mut mail = self.mail.lock();
+        events: NewEvents<'_>,
+    ) -> bool {
+        let Inner { mail, revision, awaited } = &mut *self.inner.lock();
+        let is_awaited = *revision < *awaited && !events.batches.is_empty();
+        *revision = events.batches.last().map_or(*revision, |batch| batch.revision);
         mail.outcomes.extend(outcomes);
         mail.rounds.extend(round);
-        for batch in batches {
-            mail.event_bytes += batch.events.iter().map(Event::weight).sum::<usize>();
-            mail.batches.push(Arc::clone(batch));
-        }
-        if mail.event_bytes > Limit::MailboxBytes.or(EVENT_BYTES_MAX) {
-            mail.gap = mail.batches.last().map_or(mail.gap, |batch| batch.revision);
+        mail.batches.extend_from_slice(events.batches);
+        mail.event_bytes += events.bytes;
+        let bytes_max = Limit::MailboxBytes.or(EVENT_BYTES_MAX);
+        if mail.event_bytes > bytes_max {
+            mail.gap = *revision;
             mail.batches.clear();
             mail.event_bytes = 0;
         }
-        drop(mail);
-        self.arrived.notify_one();
+        is_awaited
+            || !mail.outcomes.is_empty()
+            || !mail.rounds.is_empty()
+            || mail.gap > 0
+            || mail.event_bytes > bytes_max / WAKING_DIVISOR
     }
 
-    /// Waits for mail, and takes all of it.
-    pub(crate) async fn take(&self) -> Mail {
-        self.arrived.notified().await;
-        std::mem::take(&mut *self.mail.lock())
+    /// Makes sure that the worker gets the events up to `revision` without delay.
+    pub(super) fn expect(&self, revision: i64) {
+        let mut inner = self.inner.lock();
+        inner.awaited = inner.awaited.max(revision);
+        drop(inner);
+        self.wake_for_events();
+    }
+
+    /// Wakes the worker if the mailbox has events.
+    pub(super) fn wake_for_events(&self) {
+        let has_events = !self.inner.lock().mail.batches.is_empty();
+        if has_events {
+            self.wake();
+        }
+    }
+
+    pub(super) fn wake(&self) {
+        self.woken.notify_one();
+    }
+
+    /// Waits for a call of [`Self::wake`] since the last wait.
+    pub(super) async fn woken(&self) {
+        self.woken.notified().await;
+    }
+
+    pub(super) fn take(&self) -> Mail {
+        std::mem::take(&mut self.inner.lock().mail)
     }
 }

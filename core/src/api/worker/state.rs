@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::context::{AdmissionControl, Context, ReplicaHandles};
-use super::mailbox::Mailbox;
+use super::mailbox::{Mailbox, NewEvents};
 use super::read_rounds::{Joined, WaitingReads};
 use super::request_timeout;
 use super::waiting::Waiting;
@@ -33,8 +33,9 @@ use crate::replica::{Input, Outcome, Proposal, ProposalOutcome, Unavailable, Unf
 /// sends a burst exceeds no rate limit, and a disk may stall for seconds.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The state of one worker. Other threads use only its mailbox. The threads `admin` and
-/// `peers` each have one too, without watchers. The main thread shares that of `admin`.
+/// The state of one worker. The consensus thread fills its mailbox, and looks at its watchers to
+/// decide whether to wake it. The threads `admin` and `peers` each have one too, without watchers.
+/// The main thread shares that of `admin`.
 #[derive(Debug)]
 pub struct Worker {
     pub context: Arc<Context>,
@@ -51,9 +52,10 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(number: usize, context: Arc<Context>, mailbox: Arc<Mailbox>) -> Arc<Self> {
+    pub fn new(number: usize, context: Arc<Context>) -> Arc<Self> {
+        let mailbox = Arc::<Mailbox>::default();
         Arc::new(Self {
-            watching: Watching::new(&context),
+            watching: Watching::new(&context, Arc::clone(&mailbox)),
             context,
             mailbox,
             thread: number,
@@ -77,38 +79,72 @@ impl Worker {
         drop(self.is_stopping.subscribe().wait_for(|it| *it).await);
     }
 
-    /// Passes events from the mailbox to the watchers, and outcomes to the waiting requests. Never
-    /// returns.
-    pub async fn dispatch_mail(self: Arc<Self>) {
-        loop {
-            let mail = self.mailbox.take().await;
-            // Events first: a client that has the response to its write may ask for the progress of
-            // its watchers at once, and they must have the event by then.
-            if mail.gap > 0 {
-                self.watching.gap(mail.gap);
-            }
-            for batch in &mail.batches {
-                self.watching.deliver(batch);
-            }
-            self.watching.end_revoked();
-            // The first worker always gets events, and one copy is enough for the whole member.
-            if self.thread == 0 {
-                let auth_changes = self.context.replica.status.auth().switch().changes;
-                self.context.queues.follow(mail.gap, &mail.batches, auth_changes);
-                self.context.usage.sample(&mail.batches);
-            }
-            for ProposalOutcome { counter, outcome } in mail.outcomes {
-                self.proposals.complete(counter, outcome);
-            }
-            for round in mail.rounds {
-                self.reads.end(round);
-            }
-            self.dispatched.notify_waiters();
+    /// Adds mail from the consensus thread, and wakes the worker if something there waits for it.
+    pub fn deliver(
+        &self,
+        outcomes: Vec<ProposalOutcome>,
+        round: Option<u64>,
+        events: NewEvents<'_>,
+    ) {
+        // In this order: a watcher that starts after the check finds the events in the mailbox.
+        let is_awaited = self.mailbox.add(outcomes, round, events);
+        if is_awaited || self.follows_all_events() || self.watching.may_want(events.batches) {
+            self.wake();
         }
     }
 
-    /// Returns when `holds` does. It is checked after each change of the role or of a take-over,
-    /// and by the workers for gRPC after each new revision.
+    /// Makes the worker read its mail, and check the conditions of [`Self::until`].
+    pub fn wake(&self) {
+        self.mailbox.wake();
+    }
+
+    /// Wakes the worker if it has events for which nothing waits. They take memory, and keep a
+    /// compaction from freeing space.
+    pub fn wake_for_events(&self) {
+        self.mailbox.wake_for_events();
+    }
+
+    /// Locks and usage need every event, but one copy is enough for the whole member.
+    fn follows_all_events(&self) -> bool {
+        self.thread == 0
+    }
+
+    /// Dispatches the mail whenever the worker is woken. Never returns.
+    pub async fn dispatch_mail(self: Arc<Self>) {
+        loop {
+            self.mailbox.woken().await;
+            self.dispatch();
+        }
+    }
+
+    /// Passes events from the mailbox to the watchers, and outcomes to the waiting requests. Only
+    /// the worker's own thread may call this.
+    pub fn dispatch(&self) {
+        let mail = self.mailbox.take();
+        // Events first: a client that has the response to its write may ask for the progress of
+        // its watchers at once, and they must have the event by then.
+        if mail.gap > 0 {
+            self.watching.gap(mail.gap);
+        }
+        for batch in &mail.batches {
+            self.watching.deliver(batch);
+        }
+        self.watching.end_revoked();
+        if self.follows_all_events() {
+            let auth_changes = self.context.replica.status.auth().switch().changes;
+            self.context.queues.follow(mail.gap, &mail.batches, auth_changes);
+            self.context.usage.sample(&mail.batches);
+        }
+        for ProposalOutcome { counter, outcome } in mail.outcomes {
+            self.proposals.complete(counter, outcome);
+        }
+        for round in mail.rounds {
+            self.reads.end(round);
+        }
+        self.dispatched.notify_waiters();
+    }
+
+    /// Returns when `holds` does. It is checked after each change of the role or of a take-over.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         loop {
             let dispatched = self.dispatched.notified();
@@ -116,6 +152,15 @@ impl Worker {
                 return;
             }
             dispatched.await;
+        }
+    }
+
+    /// Returns when `current` has reached `revision`. Only the workers for gRPC may call this,
+    /// because the others do not learn of new revisions.
+    pub(crate) async fn until_revision(&self, revision: i64, current: impl Fn() -> i64) {
+        if current() < revision {
+            self.mailbox.expect(revision);
+            self.until(|| current() >= revision).await;
         }
     }
 

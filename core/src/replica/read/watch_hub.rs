@@ -46,6 +46,8 @@ pub const PASS: Pass =
 const STREAMS_PER_EVENT: usize = 4;
 /// For the same reason it reads this many bytes for each stream, up to [`Pass::bytes_max`].
 const BYTES_PER_STREAM: usize = 4 << 10;
+/// Looking up more events than this takes longer than waking the hub's thread.
+const LOOKUPS_MAX: usize = 32;
 
 #[derive(Debug)]
 struct Watcher {
@@ -76,6 +78,7 @@ pub struct WatchHub {
     live: Registry,
     /// The number of live watchers of each stream that has any.
     live_counts: HashMap<StreamId, usize>,
+    live_total: usize,
     early: BTreeSet<(i64, WatcherId)>,
     /// The watchers that are behind, by their keys and by their next revisions.
     behind: Registry,
@@ -101,6 +104,7 @@ impl WatchHub {
             watchers: BTreeMap::new(),
             live: Registry::default(),
             live_counts: HashMap::new(),
+            live_total: 0,
             early: BTreeSet::new(),
             behind: Registry::default(),
             backlog: Backlog::default(),
@@ -223,6 +227,22 @@ impl WatchHub {
         let live: Vec<_> = self.live.all_watchers().collect();
         live.into_iter().for_each(|id| self.place(id, next));
         self.start_early();
+    }
+
+    /// Whether a watcher may be waiting for the batch. If not, passing it to the hub can be put off
+    /// until a watcher starts or the hub's revision is needed.
+    pub fn may_want(&mut self, batch: &EventBatch) -> bool {
+        if self.watchers.is_empty() {
+            return false;
+        }
+        if self.live_total < self.watchers.len() || batch.is_spilled {
+            return true;
+        }
+        batch.events.len() > LOOKUPS_MAX
+            || batch.events.iter().any(|event| {
+                self.live.find(&event.key, &mut self.found);
+                !self.found.is_empty()
+            })
     }
 
     /// Finds the live watchers of new events, by their ranges and filters.
@@ -441,6 +461,7 @@ impl WatchHub {
         } else if next == self.revision + 1 {
             *state = State::Live(self.live.add(spec, id));
             *self.live_counts.entry(*stream).or_default() += 1;
+            self.live_total += 1;
             self.holds.caught_up(*stream, id);
             self.add_to_gauges(0, -1);
         } else {
@@ -455,6 +476,7 @@ impl WatchHub {
         match std::mem::replace(state, State::Busy) {
             State::Live(group) => {
                 self.live.remove(group, id);
+                self.live_total -= 1;
                 if let Some(count @ 2..) = self.live_counts.remove(stream) {
                     self.live_counts.insert(*stream, count - 1);
                 }

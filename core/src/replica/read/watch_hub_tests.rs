@@ -52,7 +52,7 @@ fn batch(reader: &Reader, revision: i64, spilled: Option<i64>) -> EventBatch {
     let (mut footprint, key) = (Footprint::default(), spilled.map(key));
     footprint.add(key.iter().zip(&key));
     let (events, hold) = (Vec::new(), reader.hold());
-    EventBatch { events, revision, is_spilled: spilled.is_some(), footprint, hold }
+    EventBatch { events, entry_bytes: 0, revision, is_spilled: spilled.is_some(), footprint, hold }
 }
 
 /// Each watcher with the revision of each event that it gets.
@@ -157,4 +157,27 @@ fn a_large_delete_makes_only_its_watchers_lag_and_holds_their_events() {
         assert!(!hub.catch_up(&reader, &|_| true).unwrap().again);
         assert!(hub.holds.covering(5).is_none(), "the hold has ended");
     }
+}
+
+#[test]
+fn a_batch_can_be_put_off_only_if_all_watchers_are_live_and_watch_other_keys() {
+    let (mut hub, reader) = revisions(10);
+    let delete_of = |number| {
+        let at = Revision::start_of(11);
+        let event = Event { at, key: key(number), version: None, previous: None };
+        EventBatch { events: vec![event], ..batch(&reader, 11, None) }
+    };
+    let large_delete = batch(&reader, 11, Some(1));
+    assert!(!hub.may_want(&delete_of(1)) && !hub.may_want(&large_delete));
+    let live = watch(&mut hub, 0, 1, 11);
+    assert!(hub.may_want(&delete_of(1)) && hub.may_want(&large_delete));
+    assert!(!hub.may_want(&delete_of(2)));
+    for (start, name) in [(5, "lagging"), (20, "early")] {
+        let other = watch(&mut hub, 0, 3, start);
+        assert!(hub.may_want(&delete_of(3)), "{name}");
+        hub.cancel(other);
+        assert!(!hub.may_want(&delete_of(3)), "{name}");
+    }
+    hub.lag(live, 5);
+    assert!(hub.may_want(&delete_of(1)));
 }

@@ -153,7 +153,8 @@ impl Replica {
 
     /// Publishes the events and the outcomes of a group that is written.
     fn publish_group(&mut self, decisions: Decisions, outputs: &mut Outputs) {
-        let Decisions { entries, no_ops, events, is_spilled, footprint, mutations } = decisions;
+        let Decisions { entries, no_ops, events, entry_bytes, is_spilled, footprint, mutations } =
+            decisions;
         let ReplicaConfig { member, boot, .. } = self.config;
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
         let own = entries.iter().map(|entry| entry.id).filter(is_own);
@@ -198,7 +199,8 @@ impl Replica {
         }
         if is_spilled || !events.is_empty() {
             let (revision, hold) = (self.revision, Hold::new(&self.store, &self.status));
-            let changes = Arc::new(EventBatch { events, revision, is_spilled, footprint, hold });
+            let changes =
+                Arc::new(EventBatch { events, entry_bytes, revision, is_spilled, footprint, hold });
             self.next_group = self.next_group.take().and_then(|group| group.after(&changes));
             outputs.events.push(changes);
         }

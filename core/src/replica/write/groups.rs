@@ -71,6 +71,8 @@ pub(crate) struct Decisions {
     /// has replaced.
     pub(crate) no_ops: Vec<ProposalId>,
     pub(crate) events: Vec<Event>,
+    /// The memory of the entries.
+    pub(crate) entry_bytes: usize,
     pub(crate) is_spilled: bool,
     pub(crate) footprint: Footprint,
     /// Without those of keys, which concern only the store.
@@ -239,7 +241,8 @@ pub(crate) fn decide(
     let (entries, events) = (Vec::with_capacity(left.len()), Vec::with_capacity(left.len()));
     let mut decisions = Decisions { entries, events, ..Decisions::default() };
     let mut bytes = 0;
-    for Decoded { position, proposal, .. } in left.by_ref() {
+    for Decoded { position, proposal, bytes: entry_bytes, .. } in left.by_ref() {
+        decisions.entry_bytes += entry_bytes;
         let revision = machine.revision;
         if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
             let is_no_op = command.is_no_op();

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::replica::{Inbox, Outputs, Replica};
 use crate::server::events::EventLog;
 use crate::server::maintenance::upkeep::Upkeep;
-use crate::server::net::serving::{self, Mailboxes};
+use crate::server::net::mailboxes::Mailboxes;
 use crate::server::threads::spawn;
 
 /// The rows of fewer entries are read faster than another thread wakes.
@@ -77,6 +77,7 @@ impl Consensus {
             }
             if Instant::now() >= next_tick {
                 self.replica.tick(&mut outputs);
+                self.mailboxes.tick();
                 next_tick = Instant::now() + self.heartbeat_interval;
             }
             for input in inputs.drain(..) {
@@ -152,7 +153,7 @@ impl Consensus {
         if std::mem::take(&mut outputs.is_different) {
             status.set_different();
         }
-        serving::deliver(&self.context, &self.mailboxes, outputs);
+        self.mailboxes.deliver(&self.context, outputs);
         if !*self.recovered.borrow() {
             let (done, total) = self.replica.replay_progress();
             status.set_replay(done, total);

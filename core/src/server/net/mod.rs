@@ -6,6 +6,7 @@ pub(super) mod handshake;
 mod http1;
 mod http2;
 pub(super) mod listener;
+pub(super) mod mailboxes;
 pub(super) mod serving;
 pub(super) mod sockets;
 pub(super) mod srv;

@@ -13,12 +13,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::http1::Http1;
 use super::http2;
+use super::mailboxes::Mailboxes;
 use crate::api::auth::{Remote, Serves};
 use crate::api::grpc::request_body::Source;
 use crate::api::limits::{ConnectionMemory, UnauthenticatedBudget};
-use crate::api::{Context, Mailbox, Worker, router};
-use crate::replica::Outputs;
-use crate::replica::write::proposer::{THREADS_MAX, thread_of};
+use crate::api::{Context, Worker, router};
+use crate::replica::write::proposer::THREADS_MAX;
 use crate::server::threads::spawn_serving;
 use crate::tls::Connection;
 
@@ -33,16 +33,6 @@ const ROUND: Duration = Duration::from_millis(10);
 const QUIET_ROUNDS: usize = 20;
 /// Rounds after the last call in which its connection may still be sending the response.
 const SENDING_ROUNDS: usize = 200;
-
-/// The mailboxes by the numbers of their threads: those for gRPC, and then those of `http`, `admin`
-/// and `peers`.
-#[derive(Clone)]
-pub(crate) struct Mailboxes {
-    all: Vec<Arc<Mailbox>>,
-    /// The number of threads for gRPC. Only these have watchers and get events, because a delivery
-    /// wakes the thread.
-    grpc: usize,
-}
 
 /// All serving threads.
 pub(crate) struct Workers {
@@ -135,11 +125,11 @@ pub(crate) fn threads(configured: usize) -> usize {
 pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
     let count = threads(configured);
     let (stop, stopping) = watch::channel(false);
-    let mut mailboxes = Vec::new();
+    let mut all = Vec::new();
     let mut next_worker = || {
-        let mailbox = Arc::new(Mailbox::default());
-        mailboxes.push(Arc::clone(&mailbox));
-        Worker::new(mailboxes.len() - 1, Arc::clone(context), mailbox)
+        let worker = Worker::new(all.len(), Arc::clone(context));
+        all.push(Arc::clone(&worker));
+        worker
     };
     let mut ended = Vec::new();
     let mut start = |name: String, worker, targets| {
@@ -163,7 +153,7 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
     let unauthenticated = Arc::clone(&context.admission.unauthenticated);
     let threads = ServingThreads { grpc, http, unauthenticated };
     let (admin, peers) = (next_worker(), next_worker());
-    let mailboxes = Mailboxes { all: mailboxes, grpc: count };
+    let mailboxes = Mailboxes::new(all, count);
     Ok(Workers { threads, mailboxes, grpc: workers, admin, peers, ended, stop })
 }
 
@@ -322,35 +312,8 @@ async fn notify_progress(worker: Arc<Worker>, interval: Duration) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        // A notification should have the newest revision, also if no watcher wanted its events.
+        worker.dispatch();
         worker.watching.notify_progress();
     }
-}
-
-/// Puts the outputs of consensus into the mailboxes of the serving threads.
-pub(crate) fn deliver(context: &Context, mailboxes: &Mailboxes, outputs: &mut Outputs) {
-    let mut outcomes: Vec<Vec<_>> = mailboxes.all.iter().map(|_| Vec::new()).collect();
-    let mut rounds = vec![None; mailboxes.all.len()];
-    for outcome in outputs.outcomes.drain(..) {
-        if let Some(of_thread) = outcomes.get_mut(thread_of(outcome.counter)) {
-            of_thread.push(outcome);
-        }
-    }
-    for round in outputs.reads.drain(..) {
-        for thread in context.replica.reads.end(&context.replica.inbox) {
-            if let Some(of_thread) = rounds.get_mut(thread) {
-                *of_thread = Some(round);
-            }
-        }
-    }
-    let all = mailboxes.all.iter().zip(outcomes).zip(rounds).enumerate();
-    for (number, ((mailbox, outcomes), round)) in all {
-        let has_watchers = number < mailboxes.grpc;
-        let events = if has_watchers { outputs.events.as_slice() } else { &[] };
-        let has_mail = !(outcomes.is_empty() && round.is_none() && events.is_empty());
-        if has_mail || outputs.changed_role || has_watchers && outputs.changed_rights {
-            mailbox.deliver(outcomes, round, events);
-        }
-    }
-    outputs.events.clear();
-    (outputs.changed_rights, outputs.changed_role) = (false, false);
 }

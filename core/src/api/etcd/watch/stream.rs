@@ -102,7 +102,7 @@ struct StreamReader {
     reservation: Option<Reservation>,
     /// The client wants an error when this member has had no leader for three election timeouts.
     needs_leader: bool,
-    /// The visible revision when the newest requests for watchers had arrived.
+    /// The visible revision when the newest request to create or cancel a watcher had arrived.
     visible_at_arrival: i64,
     /// A progress request that waits for the read index.
     progress_request: Option<JoinHandle<bool>>,
@@ -115,7 +115,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Requests that have already arrived are taken together, up to about this many bytes.
 const GROUP_BYTES: usize = 16 << 10;
-/// A new watcher waits at most this long for the events of visible writes to reach its thread.
+/// A creation or a cancellation waits at most this long for the events of visible writes to reach
+/// its thread.
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a stream of requests yields. `None` is its end.
@@ -136,11 +137,9 @@ fn group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<Arriv
     group
 }
 
-fn is_create(arrival: &Arrival) -> bool {
-    matches!(
-        arrival,
-        Some(Ok(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(_)) }))
-    )
+fn is_create_or_cancel(arrival: &Arrival) -> bool {
+    let Some(Ok(pb::WatchRequest { request_union: Some(request) })) = arrival else { return false };
+    matches!(request, RequestUnion::CreateRequest(_) | RequestUnion::CancelRequest(_))
 }
 
 /// Sleeps until `time`, but at most for [`POLL_INTERVAL`]. Returns at once if `time` is `None`.
@@ -177,7 +176,7 @@ impl StreamReader {
                 }
                 first = requests.next(), if is_open && self.delayed.has_space() => {
                     let group = group(first, &mut requests);
-                    if group.iter().any(is_create) {
+                    if group.iter().any(is_create_or_cancel) {
                         self.wait_for_visible_events().await;
                     }
                     for request in group {
@@ -192,14 +191,14 @@ impl StreamReader {
         }
     }
 
-    /// The header of a creation must not be older than a write that the client has seen. The other
-    /// watchers of the stream must get their events up to that revision first, because later
-    /// headers cannot be lower.
+    /// The header of a creation or a cancellation must not be older than a write that the client
+    /// has seen. The other watchers of the stream must get their events up to that revision first,
+    /// because later headers cannot be lower.
     async fn wait_for_visible_events(&mut self) {
         let worker = &self.worker;
         let visible = worker.context.replica.status.visible_revision();
         self.visible_at_arrival = visible;
-        let dispatched = worker.until(|| worker.watching.revision() >= visible);
+        let dispatched = worker.until_revision(visible, || worker.watching.revision());
         // After the timeout, those events get the header of the creation.
         let _late = timeout(DISPATCH_TIMEOUT, dispatched).await;
     }
@@ -261,6 +260,8 @@ impl StreamReader {
             }
         }
         if let Some(create) = self.delayed.pop() {
+            // The watcher begins after the events that have arrived while it was delayed.
+            self.worker.dispatch();
             self.create(create);
         }
         self.reservation = if self.delayed.is_empty() { None } else { self.reserve() };

@@ -26,6 +26,7 @@ use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
+use crate::api::worker::mailbox::Mailbox;
 use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
 use crate::replica::{EventBatch, Unreadable};
 
@@ -38,6 +39,7 @@ pub struct Watching {
     inner: Mutex<Inner>,
     /// Wakes the task that catches up lagging watchers.
     pub lagging: Notify,
+    mailbox: Arc<Mailbox>,
 }
 
 #[derive(Debug)]
@@ -80,7 +82,7 @@ pub(crate) struct Request {
 }
 
 impl Watching {
-    pub fn new(context: &Arc<Context>) -> Self {
+    pub(in crate::api::worker) fn new(context: &Arc<Context>, mailbox: Arc<Mailbox>) -> Self {
         let mut pass = PASS;
         pass.bytes = outbox::bytes_max();
         let inner = Inner {
@@ -99,7 +101,7 @@ impl Watching {
             gathering_checked: Instant::now(),
             pending_events: context.telemetry.metrics.store.pending_events.for_worker(),
         };
-        Self { inner: Mutex::new(inner), lagging: Notify::new() }
+        Self { inner: Mutex::new(inner), lagging: Notify::new(), mailbox }
     }
 
     /// The outbox for a new stream.
@@ -150,6 +152,8 @@ impl Watching {
             gathered: None,
         };
         inner.owners.insert(id, owner);
+        // The mailbox may have events that no earlier watcher wanted.
+        self.mailbox.wake_for_events();
         if inner.hub.take_fallen_behind() {
             self.lagging.notify_one();
         }
@@ -178,6 +182,13 @@ impl Watching {
     /// Whether the server has ended the watcher.
     pub fn is_gone(&self, id: WatcherId) -> bool {
         !self.inner.lock().owners.contains_key(&id)
+    }
+
+    /// Whether a watcher may be waiting for these events. The consensus thread calls this, so it
+    /// never blocks. A worker that holds the lock is awake, and waking it costs little.
+    pub(crate) fn may_want(&self, batches: &[Arc<EventBatch>]) -> bool {
+        let Some(mut inner) = self.inner.try_lock() else { return true };
+        batches.iter().any(|batch| inner.hub.may_want(batch))
     }
 
     /// Sends new events to the watchers that want them.
@@ -225,6 +236,7 @@ impl Watching {
         let mut inner = self.inner.lock();
         let target = inner.context.replica.status.writing_revision();
         inner.progress_requests.push((Arc::clone(outbox), target));
+        self.mailbox.expect(target);
         inner.answer_progress();
     }
 

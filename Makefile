@@ -211,7 +211,7 @@ $(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
 	mv "$$built"/metastore-{core,sidecar} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
-test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core (needs Go).
+test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core; SAMPLE=1 runs fewer cases (needs Go).
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
 	echo "step: etcd's own tests"; \

@@ -37,13 +37,16 @@ ENDS_WRITER = "put --warmup 0 --seconds 9"
 
 
 class Cluster:
-    def __init__(self, name, directory, program=CORE, wrapper=(), advertised=lambda port: port, members=MEMBERS, settings=None, first_data=None):
+    def __init__(self, name, directory, program=CORE, wrapper=(), advertised=lambda port: port, members=MEMBERS, settings=None, first_data=None,
+                 certificates=None):
         """`advertised`: the port at which the others reach a member's peer port. `settings`: more variables for each member.
-        `first_data`: a data directory that is moved to the first member."""
+        `first_data`: a data directory that is moved to the first member.
+        `certificates`: as for `Server`, but also for TLS between the members."""
         self.name = name
+        scheme = "https" if certificates else "http"
         ports = [(free_port(), free_port()) for _ in range(members)]
         self.ports = [client for client, _ in ports]
-        urls = [f"http://127.0.0.1:{advertised(peer)}" for _, peer in ports]
+        urls = [f"{scheme}://127.0.0.1:{advertised(peer)}" for _, peer in ports]
         listed = ",".join(f"m{number}={url}" for number, url in enumerate(urls))
         self.starts = []
         for number, (client, peer) in enumerate(ports):
@@ -52,12 +55,14 @@ class Cluster:
                 first_data.rename(data)
             else:
                 data.mkdir(mode=0o700)
-            own = f"m{number}", data, f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}", urls[number]
+            own = f"m{number}", data, f"{scheme}://127.0.0.1:{client}", f"{scheme}://127.0.0.1:{peer}", urls[number]
             command, variables = (etcd_member if name == "etcd" else our_member)(program, listed, *own)
+            if certificates:
+                command += tls_flags(name, certificates)
             self.starts.append(([*wrapper, *command], directory / f"{name}-{number}.log", variables | (settings or {})))
         self.processes = [servers.start(*words) for words in self.starts]
         for port in self.ports:
-            load(port, f"first-read --deadline {servers.START_LIMIT_S}")
+            load(port, f"first-read --deadline {servers.START_LIMIT_S}{servers.trust(certificates)}")
 
     def run(self, work, members=range(MEMBERS)):
         """The same work at these members at once; the sums."""
@@ -128,6 +133,13 @@ class Cluster:
     def stop(self):
         for process in self.processes:
             servers.end(process)
+
+
+def tls_flags(name, certificates):
+    cert, key = certificates / "server.crt", certificates / "server.key"
+    flags = ["--cert-file", cert, "--key-file", key, "--peer-cert-file", cert, "--peer-key-file", key,
+             "--peer-trusted-ca-file", certificates / "ca.crt", "--peer-client-cert-auth"]
+    return flags + (servers.etcd_http_apart() if name == "etcd" else [])
 
 
 def etcd_member(etcd, listed, name, data, client, peer, advertised):

@@ -9,9 +9,12 @@ MEM_ETCD       the path of a mem_etcd program, which is measured as one member w
 NODES_SECONDS  the duration of the run at NODES (130); STEP_SECONDS (100) and SOAK_SECONDS (1,800) are the others
 INTERVAL       the seconds between compactions, and between lists (60)
 MEMORY_MIB     the memory limit of each core (512); 0 for none
+TLS            1 for TLS towards clients and between members (0)
+THREADS        the serving threads of each core (0, which leaves the choice to core)
 RESULTS        a directory for the plots of p99 over time, and for the report of each run as JSON
 """
 
+import collections
 import contextlib
 import dataclasses
 import functools
@@ -28,7 +31,9 @@ from typing import Any
 
 import memory_limit
 import plot
+import put_costs
 import report
+import security
 import servers
 from cluster import Cluster
 from servers import Failed, Server, say
@@ -43,6 +48,15 @@ NODES = {1: "20000", 3: "5000"}
 STEPS = {1: "5000,10000,30000,40000,50000,60000,80000,100000", 3: "2500,10000,15000,20000,30000"}
 QUICK = {"NODES": "1000", "STEPS": "2000", "NODES_SECONDS": "6", "STEP_SECONDS": "3", "SOAK_SECONDS": "15"}
 QUICK |= {"INTERVAL": "3"}
+# Core's threads by the beginnings of their names. The others mostly read lists.
+THREAD_GROUPS = {
+    "workers": ("serve-",),
+    "consensus": ("consensus",),
+    "apply": ("apply", "prefetch"),
+    "peers": ("peers",),
+    "flushes": ("rocksdb:high",),
+    "compactions": ("rocksdb:low", "reclaim"),
+}
 ISOLATED = ["unshare", "--net", "sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$@"', "-"]
 
 
@@ -61,13 +75,15 @@ class Plan:
         self.soak_seconds = float(setting("SOAK_SECONDS", "1800"))
         self.interval = float(setting("INTERVAL", "60"))
         self.memory_mib = int(setting("MEMORY_MIB", "512"))
+        self.threads = int(setting("THREADS", "0"))
+        self.has_tls = setting("TLS", "0") == "1"
         self.client = setting("CLIENT", "h2")
         if self.client not in ("h2", "grpc-go"):
             raise Failed("CLIENT must be h2 or grpc-go")
 
     def __str__(self) -> str:
         members = "one member" if self.members == 1 else f"{self.members} members"
-        return f"{self.nodes:,} nodes on {members}"
+        return f"{self.nodes:,} nodes on {members}" + (" with TLS" if self.has_tls else "")
 
     @functools.cached_property
     def program(self) -> Path:
@@ -90,10 +106,11 @@ class Store:
     ports: Sequence[int]
     processes: Sequence[subprocess.Popen[bytes]]
     client_wrapper: Sequence[str] = ()
+    certificates: Path | None = None
     nodes: int = 0
 
     def load(self, work: str, limit_s: float, client: Path = servers.LOAD) -> Report:
-        work += f" --deadline {limit_s}"
+        work += f" --deadline {limit_s}{servers.trust(self.certificates)}"
         try:
             return servers.load(self.ports[0], work, self.processes[0].pid, limit_s + 10, self.client_wrapper, client)
         finally:
@@ -112,6 +129,14 @@ class Store:
         servers.settle()
         os.sync()
 
+    def thread_seconds(self) -> collections.Counter[str]:
+        """The CPU time of each group of threads, in all members together."""
+        groups: collections.Counter[str] = collections.Counter()
+        for process in self.processes:
+            for (_, name), seconds in put_costs.thread_seconds(process.pid).items():
+                groups.update({group: seconds for group, names in THREAD_GROUPS.items() if name.startswith(names)})
+        return groups
+
     def run(self, plan: Plan, seconds: float, more: str = "") -> Report:
         endpoints = ",".join(f"127.0.0.1:{port}" for port in self.ports)
         work = f"large --nodes {self.nodes} --seconds {seconds} --interval {plan.interval} --endpoints {endpoints}"
@@ -126,14 +151,16 @@ class Store:
 def started(name: str, program: Path, plan: Plan, directory: Path) -> Iterator[Store]:
     limit_mib = 0 if name in ("etcd", "mem_etcd") else plan.memory_mib
     with servers.place(directory / f"nodes-{name}") as place, memory_limit.wrapper(limit_mib) as wrapper:
+        certificates = security.make_certificates(place / "certificates") if plan.has_tls else None
+        settings = {"METASTORE_SERVING_THREADS": str(plan.threads)}
         if name == "mem_etcd":
             yield start_mem_etcd(program, place)
         elif plan.members == 1:
-            server = Server(name, place, program, wrapper=wrapper)
-            yield Store(name, place, [server.port], [server.process])
+            server = Server(name, place, program, settings, certificates, wrapper)
+            yield Store(name, place, [server.port], [server.process], certificates=certificates)
         else:
-            cluster = Cluster(name, place, program, wrapper)
-            yield Store(name, place, cluster.ports, cluster.processes)
+            cluster = Cluster(name, place, program, wrapper, settings=settings, certificates=certificates)
+            yield Store(name, place, cluster.ports, cluster.processes, certificates=certificates)
 
 
 def start_mem_etcd(program: Path, place: Path) -> Store:
@@ -190,7 +217,7 @@ def measure_nodes(programs: dict[str, Path], directory: Path, quick: bool) -> No
         raise Failed(f"SERVERS must be of {','.join(programs)}, and MEMBERS of 1,3")
     for plan in (Plan(int(count), directory, quick) for count in counts):
         ladders = {}
-        for name in (name for name in names if name != "mem_etcd" or plan.members == 1):
+        for name in (name for name in names if name != "mem_etcd" or (plan.members == 1 and not plan.has_tls)):
             with started(name, programs[name], plan, directory) as store:
                 ladders[name] = climb(store, plan)
         runs = {name: steps[plan.nodes] for name, steps in ladders.items() if "kinds" in steps.get(plan.nodes, {})}
@@ -229,11 +256,14 @@ def costs(store: Store, plan: Plan) -> Report:
     lists = [store.load("large-list", LIST_LIMIT_S, plan.program) for _ in range(2)]
     idle = min(lists, key=lambda one: one["seconds"])
     before = servers.disk_written_bytes(store.directory)
+    threads_before = store.thread_seconds()
     run = store.run(plan, plan.seconds)
+    threads = store.thread_seconds() - threads_before
     store.rest()
     written = servers.disk_written_bytes(store.directory) - before
     return run | {
         "idle_list": idle,
+        "thread_seconds": threads,
         "written": written / plan.members / (run["bytes_put"] or math.nan),
         "peak_mib": max(servers.memory_mib(process.pid)[2] for process in store.processes),
         "disk_mib": servers.disk_mib(store.directory) / plan.members,
@@ -243,8 +273,10 @@ def costs(store: Store, plan: Plan) -> Report:
 def cost_rows(plan: Plan, runs: dict[str, Report]) -> None:
     def figures(run: Report) -> dict[str, float]:
         idle = run["idle_list"]
+        writes = run["ops_per_s"] * run["seconds"] or math.nan
         return {
             "writes per second": run["ops_per_s"],
+            "MB of acknowledged values": run["bytes_put"] / 1e6,
             "p50 of writes, ms": ms(run, "p50_us"),
             "p99 of writes, ms": ms(run),
             **{f"p99 of {kind}, ms": ms(run["kinds"].get(kind, {})) for kind in ("leases", "nodes", "pods", "events")},
@@ -253,6 +285,11 @@ def cost_rows(plan: Plan, runs: dict[str, Report]) -> None:
             "failures": run["errors"],
             "p99 of failed writes, ms": ms(run.get("refusals", {})),
             "cores of all members": run["server_cores"],
+            "CPU per write, µs": 1e6 * run["server_cores"] * run["seconds"] / writes,
+            **{
+                f"of it for {group}": 1e6 * run["thread_seconds"].get(group, math.nan) / writes
+                for group in THREAD_GROUPS
+            },
             "cores of the client": run["load_cpu_s"] / run["seconds"],
             "list of all pods, idle store, s": idle["seconds"],
             "the same under the load, s": list_seconds(run["lists"], idle["keys"]),

@@ -24,10 +24,10 @@ class Size(Protocol):
     def timed(self, seconds: float) -> str: ...
 
 
-def thread_seconds(server: Server) -> dict[tuple[str, str], float]:
+def thread_seconds(pid: int) -> dict[tuple[str, str], float]:
     """The CPU time of each thread, by its id and name."""
     found = {}
-    for task in Path(f"/proc/{server.process.pid}/task").iterdir():
+    for task in Path(f"/proc/{pid}/task").iterdir():
         try:
             name, _, rest = (task / "stat").read_text().partition("(")[2].rpartition(")")
         except OSError:  # it has ended
@@ -53,9 +53,10 @@ def measure_threads(size: Size, programs: dict[str, Path], directory: Path) -> N
 
 def thread_row(size: Size, server: Server, keys: int) -> None:
     servers.settle()
-    before = thread_seconds(server)
+    pid = server.process.pid
+    before = thread_seconds(pid)
     run = server.load(f"put --connections 20 --in-flight 1000 --keys {keys} --warmup 0 --seconds {size.steady_s}")
-    spent = [(seconds - before.get(thread, 0), thread[1]) for thread, seconds in thread_seconds(server).items()]
+    spent = [(seconds - before.get(thread, 0), thread[1]) for thread, seconds in thread_seconds(pid).items()]
     (most, busiest), *others = [(1e6 * seconds / max(run["ops"], 1), name) for seconds, name in sorted(spent)[:-5:-1]]
     wanted = [(f"≤ {THREAD_US_MAX} µs", most <= THREAD_US_MAX)] if server.name == "metastore" else []
     following = ", ".join(f"`{name}` {micros:.1f}" for micros, name in others)

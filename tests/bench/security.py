@@ -61,9 +61,9 @@ def measure_security(size: Size, programs: dict[str, Path], directory: Path) -> 
 
 
 def make_certificates(directory: Path) -> Path:
-    """Writes ca.crt, and server.crt and server.key for 127.0.0.1."""
+    """Writes ca.crt, and server.crt and server.key for 127.0.0.1. A member may also present them to other members."""
     directory.mkdir(parents=True)
-    (directory / "server.ext").write_text("subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth\n")
+    (directory / "server.ext").write_text("subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\n")
     key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
     authority = "-CA ca.crt -CAkey ca.key -CAcreateserial"
     for command in (

@@ -140,6 +140,16 @@ def reported(process):
     return json.loads(text)
 
 
+def trust(certificates):
+    """The option with which a client uses TLS, if there are certificates."""
+    return f" --cacert {shlex.quote(str(certificates / 'ca.crt'))}" if certificates else ""
+
+
+def etcd_http_apart():
+    """On a TLS port that also serves HTTP, etcd passes gRPC through Go's slower HTTP server."""
+    return ["--listen-client-http-urls", f"https://127.0.0.1:{free_port()}"]
+
+
 class Server:
     def __init__(self, name, directory, program=CORE, variables=None, certificates=None, wrapper=()):
         """`certificates`: a directory with ca.crt, server.crt and server.key, for TLS towards clients. `wrapper`: words before the command."""
@@ -149,7 +159,7 @@ class Server:
         self.data.mkdir(mode=0o700)
         self.port, self.peer = free_port(), free_port()
         self.certificates = certificates
-        self.trust = f" --cacert {shlex.quote(str(certificates / 'ca.crt'))}" if certificates else ""
+        self.trust = trust(certificates)
         self.process = None
         self.start()
 
@@ -160,8 +170,7 @@ class Server:
         if self.certificates:
             client = f"https://127.0.0.1:{self.port}"
             cert, key = str(self.certificates / "server.crt"), str(self.certificates / "server.key")
-            # On a TLS port that also serves HTTP, etcd passes gRPC through Go's slower HTTP server.
-            tls_flags = ["--cert-file", cert, "--key-file", key, "--listen-client-http-urls", f"https://127.0.0.1:{free_port()}"]
+            tls_flags = ["--cert-file", cert, "--key-file", key, *etcd_http_apart()]
             tls_variables = {"METASTORE_CERT_FILE": cert, "METASTORE_KEY_FILE": key}
         begin = time.monotonic()
         if self.name == "etcd":

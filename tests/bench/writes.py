@@ -66,7 +66,7 @@ def measure_slow_disk(size, programs, directory, chosen, mb_per_s):
             disk.take(mb_per_s * 1_000_000)
             runs = overwritten(servers, puts, 1, size.slow_s)
             report.work_rows(puts.label, runs, puts.targets)
-            if puts is PUTS_ON_SLOW_DISK[0]:
+            if puts.operation == "put":
                 # A server that fills the disk's rate waits for the disk, and one that is limited by its CPU time does not.
                 rate = int(min(report.median(own, "ops_per_s") for own in runs.values()))
                 for server in servers:

@@ -13,6 +13,9 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 )
 
 type options struct {
@@ -21,6 +24,7 @@ type options struct {
 	nodes     int
 	measured  time.Duration
 	interval  time.Duration
+	transport credentials.TransportCredentials
 }
 
 type report = map[string]any
@@ -49,10 +53,15 @@ func operate(arguments []string) (report, error) {
 	measured := flags.Float64("seconds", 4, "the duration of the load")
 	interval := flags.Float64("interval", 60, "seconds between compactions, and between lists")
 	deadline := flags.Float64("deadline", 120, "seconds for all")
+	caFile := flags.String("cacert", "", "the certificate of the servers' CA; it turns TLS on")
 	if err := flags.Parse(arguments[1:]); err != nil {
 		return nil, err
 	}
-	o := options{byCommas(*endpoints), byCommas(*pid + "," + *otherPids), *nodes, seconds(*measured), seconds(*interval)}
+	transport, err := transportFor(*caFile)
+	if err != nil {
+		return nil, err
+	}
+	o := options{byCommas(*endpoints), byCommas(*pid + "," + *otherPids), *nodes, seconds(*measured), seconds(*interval), transport}
 	if len(o.endpoints) == 0 {
 		o.endpoints = []string{*endpoint}
 	}
@@ -65,6 +74,13 @@ func operate(arguments []string) (report, error) {
 		return listAlone(ctx, o)
 	}
 	return nil, fmt.Errorf("unknown operation %q", arguments[0])
+}
+
+func transportFor(caFile string) (credentials.TransportCredentials, error) {
+	if caFile == "" {
+		return insecure.NewCredentials(), nil
+	}
+	return credentials.NewClientTLSFromFile(caFile, "")
 }
 
 func byCommas(text string) []string {

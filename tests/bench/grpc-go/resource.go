@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/credentials"
 )
 
 const (
@@ -67,8 +67,8 @@ type resource struct {
 }
 
 // connect keeps the library's default flow control, as etcd's client does.
-func connect(k kind, endpoint string) (*resource, error) {
-	connection, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()),
+func connect(k kind, endpoint string, transport credentials.TransportCredentials) (*resource, error) {
+	connection, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(transport),
 		grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	return &resource{kind: k, connection: connection, kv: pb.NewKVClient(connection)}, err
 }

@@ -39,7 +39,7 @@ type run struct {
 }
 
 func listAlone(ctx context.Context, o options) (report, error) {
-	r, err := connect(pods, o.endpoints[0])
+	r, err := connect(pods, o.endpoints[0], o.transport)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func timedList(ctx context.Context, r *resource, pids []string) (report, error) 
 func runLoad(ctx context.Context, o options) (report, error) {
 	resources := map[kind]*resource{}
 	for turn, k := range []kind{pods, leases, nodes, events} {
-		r, err := connect(k, o.endpoints[turn%len(o.endpoints)])
+		r, err := connect(k, o.endpoints[turn%len(o.endpoints)], o.transport)
 		if err == nil {
 			err = r.prepare(ctx)
 		}

@@ -50,7 +50,7 @@ pub(super) struct Mail {
 /// New events for all workers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NewEvents<'e> {
-    pub(super) batches: &'e [Arc<EventBatch>],
+    pub batches: &'e [Arc<EventBatch>],
     bytes: usize,
 }
 
@@ -73,7 +73,7 @@ impl Mailbox {
         events: NewEvents<'_>,
     ) -> bool {
         let Inner { mail, revision, awaited } = &mut *self.inner.lock();
-        let is_awaited = *revision < *awaited && !events.batches.is_empty();
+        let is_awaited = *revision < *awaited;
         *revision = events.batches.last().map_or(*revision, |batch| batch.revision);
         mail.outcomes.extend(outcomes);
         mail.rounds.extend(round);

@@ -40,9 +40,8 @@ impl Mailboxes {
         let all = self.workers.iter().zip(outcomes).zip(rounds).enumerate();
         for (number, ((worker, outcomes), round)) in all {
             let has_watchers = number < self.grpc;
-            let has_events = has_watchers && !outputs.events.is_empty();
-            if has_events || !outcomes.is_empty() || round.is_some() {
-                let events = if has_events { new_events } else { NewEvents::default() };
+            let events = if has_watchers { new_events } else { NewEvents::default() };
+            if !events.batches.is_empty() || !outcomes.is_empty() || round.is_some() {
                 worker.deliver(outcomes, round, events);
             }
             if outputs.changed_role || has_watchers && outputs.changed_rights {

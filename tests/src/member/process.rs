@@ -1,5 +1,6 @@
 //! A child process, with its output and its figures.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -22,6 +23,12 @@ pub struct Process {
     output: PathBuf,
     /// Its status has been collected, so its pid may belong to another process.
     is_reaped: bool,
+}
+
+struct Thread {
+    id: u32,
+    name: String,
+    state: char,
 }
 
 impl Process {
@@ -71,7 +78,7 @@ impl Process {
     /// Core writes its log in the background. Its threads sleep when they have written all lines.
     fn wait_for_log(&self) {
         let until = std::time::Instant::now() + Duration::from_secs(1);
-        let writes = |(name, state): (String, char)| name == "log output" && "RD".contains(state);
+        let writes = |thread: Thread| thread.name == "log output" && "RD".contains(thread.state);
         while self.threads().any(writes) && std::time::Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -87,18 +94,28 @@ impl Process {
 
     /// Whether one of its threads runs or is ready to run.
     pub(super) fn is_running(&self) -> bool {
-        self.threads().any(|(_, state)| state == 'R')
+        self.threads().any(|thread| thread.state == 'R')
     }
 
-    /// The name and the state of each thread.
-    fn threads(&self) -> impl Iterator<Item = (String, char)> {
+    fn threads(&self) -> impl Iterator<Item = Thread> {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
         tasks.ok().filter(|_| !self.is_reaped).into_iter().flatten().flatten().filter_map(|task| {
             let stat = std::fs::read_to_string(task.path().join("stat")).ok()?;
+            let (id, rest) = stat.split_once(" (")?;
             // The name may contain spaces and brackets.
-            let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
-            Some((name.to_owned(), rest.chars().next()?))
+            let (name, rest) = rest.rsplit_once(") ")?;
+            Some(Thread {
+                id: id.parse().ok()?,
+                name: name.to_owned(),
+                state: rest.chars().next()?,
+            })
         })
+    }
+
+    /// A number of `/proc` for each thread whose name begins with `prefix`, by the thread's id.
+    pub fn thread_figures(&self, prefix: &str, file: &str, name: &str) -> BTreeMap<u32, u64> {
+        let ids = self.threads().filter(|thread| thread.name.starts_with(prefix)).map(|it| it.id);
+        ids.filter_map(|id| Some((id, self.figure(&format!("task/{id}/{file}"), name)?))).collect()
     }
 
     /// Ends the process without a chance to write anything but its log.

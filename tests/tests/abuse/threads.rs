@@ -1,7 +1,6 @@
 //! Which of core's threads a load uses: a list starts none, and a write wakes only those that wait
 //! for it.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
@@ -22,19 +21,6 @@ const RARE_TICKS: [(&str, &str); 3] = [
     ("METASTORE_ELECTION_TIMEOUT", "50s"),
 ];
 
-/// The counter `field` in the file `file` of each thread whose name begins with `name`, by the id
-/// of the thread.
-fn counters(core: &mut Core, name: &str, file: &str, field: &str) -> BTreeMap<String, u64> {
-    let threads = fs::read_dir(format!("/proc/{}/task", core.process().pid())).unwrap();
-    let counter = |thread: fs::DirEntry| {
-        let read = |file| fs::read_to_string(thread.path().join(file)).ok();
-        let text = read(file).filter(|_| read("comm").is_some_and(|it| it.starts_with(name)))?;
-        let count = text.lines().find_map(|line| line.strip_prefix(field))?;
-        Some((thread.file_name().into_string().ok()?, count.trim().parse().ok()?))
-    };
-    threads.flatten().filter_map(counter).collect()
-}
-
 fn drop_from_page_cache(path: &Path) {
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
@@ -54,16 +40,17 @@ async fn a_fixed_pool_reads_ahead_of_a_list_that_is_not_cached() {
     core.stop().await;
     drop_from_page_cache(core.data());
     core.restart().await;
-    let before = counters(&mut core, "read-ahead", "io", "rchar:");
+    let before = core.process().thread_figures("read-ahead", "io", "rchar:");
     let listed = core.client().range(prefix("k")).await.unwrap().kvs;
     assert_eq!(listed.len(), KEYS);
     for (number, kv) in listed.iter().enumerate() {
         values.assert_is(kv, "k", number);
     }
-    if counters(&mut core, "", "io", "read_bytes:").values().all(|bytes| *bytes < 1 << 20) {
+    if core.process().thread_figures("", "io", "read_bytes:").values().all(|bytes| *bytes < 1 << 20)
+    {
         return skip("the temporary directory is not on a disk");
     }
-    let after = counters(&mut core, "read-ahead", "io", "rchar:");
+    let after = core.process().thread_figures("read-ahead", "io", "rchar:");
     assert!(before.keys().eq(after.keys()), "{before:?} {after:?}");
     assert!(after.values().sum::<u64>() > before.values().sum(), "{before:?} {after:?}");
 }
@@ -77,7 +64,9 @@ async fn writes_do_not_wake_the_workers_that_watch_other_keys() {
         streams.push(Watching::one(&core.client(), watch_prefix("other/")).await);
     }
     let writer = core.client();
-    let wake_ups = |core: &mut Core| counters(core, "serve-", "status", "voluntary_ctxt_switches:");
+    let wake_ups = |core: &mut Core| {
+        core.process().thread_figures("serve-", "status", "voluntary_ctxt_switches:")
+    };
     let before = wake_ups(&mut core);
     for _ in 0..PUTS {
         writer.set("key", "value").await;

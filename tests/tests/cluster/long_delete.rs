@@ -50,8 +50,7 @@ async fn leases_are_renewed_while_transactions_compare_large_ranges() {
     for _ in 0..30 {
         let request = branches([all.clone(), all.clone()], [put("x", "").op()], []);
         let client = client.clone();
-        // Some time out, as in etcd.
-        heavy.spawn(async move { client.txn(request).await.is_ok() });
+        heavy.spawn(async move { client.txn(request).await.err() });
     }
     let renewing = async {
         loop {
@@ -61,9 +60,13 @@ async fn leases_are_renewed_while_transactions_compare_large_ranges() {
         }
     };
     let applied = async {
-        assert!(heavy.join_all().await.contains(&true));
-        let is_applied = async || client.put(put("x", "")).await.ok();
-        eventually("all transactions are applied", 3 * LIMIT, is_applied).await;
+        // Calls time out, as in etcd, and on a busy machine all of them do.
+        for error in heavy.join_all().await.into_iter().flatten() {
+            assert!(error.message().starts_with(TIMED_OUT), "{error:?}");
+        }
+        let is_applied = async || client.put(put("y", "")).await.ok();
+        eventually("all transactions are applied", 6 * LIMIT, is_applied).await;
+        assert_eq!(client.range(key("x")).await.unwrap().count, 1, "a comparison has succeeded");
     };
     tokio::select! { () = renewing => {}, () = applied => {} }
     assert_eq!(status(&client).await.raft_term, term);

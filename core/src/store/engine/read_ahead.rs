@@ -14,9 +14,11 @@ use parking_lot::{Condvar, Mutex};
 const THREADS: usize = 16;
 /// A longer queue loses its oldest keys, which their reader has probably passed.
 const QUEUE_MAX: usize = 256;
-/// Read-ahead doubles the cost of a cached value. So it stops when the readers have read this many
-/// values, and none of them came from the disk.
-const VALUES_AFTER_MISS: usize = 256;
+/// Read-ahead doubles the cost of a cached value. So only this many values are read ahead for each
+/// one that came from the disk.
+const TOKENS_PER_MISS: usize = 8;
+/// The kernel counts blocks of 512 bytes, and a miss reads at least 4 KiB.
+const BLOCKS_PER_MISS: usize = 8;
 
 /// It has no threads before [`Self::start`]. They end when this is dropped.
 #[derive(Debug, Default)]
@@ -29,8 +31,8 @@ pub(super) struct ReadAhead {
 struct Shared {
     queue: Mutex<Queue>,
     changed: Condvar,
-    /// What remains of [`VALUES_AFTER_MISS`].
-    values_left: AtomicUsize,
+    /// A token bucket: the number of values that may be read ahead, at most [`QUEUE_MAX`].
+    tokens: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -51,9 +53,12 @@ impl ReadAhead {
         }
     }
 
-    /// Queues the keys, unless recent values were cached.
+    /// Queues as many keys as there are tokens. The reader reaches the first keys soonest, so the
+    /// last ones are preferred.
     pub(super) fn request(&self, keys: &[&[u8]]) {
-        if keys.is_empty() || self.shared.values_left.load(Ordering::Relaxed) == 0 {
+        let tokens = self.shared.change_tokens(|tokens| tokens.saturating_sub(keys.len()));
+        let (_left_out, keys) = keys.split_at(keys.len().saturating_sub(tokens));
+        if keys.is_empty() {
             return;
         }
         let mut queue = self.shared.queue.lock();
@@ -64,15 +69,11 @@ impl ReadAhead {
         self.shared.changed.notify_one();
     }
 
-    /// Runs a read of `count` values on this thread, and records whether it has used the disk.
+    /// Runs a read of `count` values on this thread, and records how much it has used the disk.
     pub(super) fn observe<T>(&self, count: usize, read: impl FnOnce() -> T) -> T {
         let before = blocks_read();
         let result = read();
-        if blocks_read() == before {
-            self.shared.record_hits(count);
-        } else {
-            self.shared.record_miss();
-        }
+        self.shared.record_misses(count, blocks_read().saturating_sub(before));
         result
     }
 }
@@ -94,9 +95,7 @@ impl Shared {
         while let Some(key) = self.next() {
             read(&key);
             let before = std::mem::replace(&mut blocks, blocks_read());
-            if blocks != before {
-                self.record_miss();
-            }
+            self.record_misses(1, blocks.saturating_sub(before));
         }
     }
 
@@ -117,25 +116,29 @@ impl Shared {
         key
     }
 
-    fn record_miss(&self) {
-        self.values_left.store(VALUES_AFTER_MISS, Ordering::Relaxed);
+    /// Adds the tokens for a read of `count` values that took `blocks` from the disk.
+    fn record_misses(&self, count: usize, blocks: usize) {
+        let misses = blocks.div_ceil(BLOCKS_PER_MISS).min(count);
+        self.change_tokens(|tokens| (tokens + misses * TOKENS_PER_MISS).min(QUEUE_MAX));
     }
 
-    fn record_hits(&self, count: usize) {
-        let reduce = |left: usize| (left > 0).then(|| left.saturating_sub(count));
-        let _before = self.values_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reduce);
+    /// Returns the number of tokens before the change.
+    fn change_tokens(&self, change: impl Fn(usize) -> usize) -> usize {
+        let changed = |tokens| Some(change(tokens)).filter(|new| *new != tokens);
+        let result = self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);
+        result.unwrap_or_else(|unchanged| unchanged)
     }
 }
 
 /// The blocks that this thread has read from a disk. Unlike the duration of a read, this number
 /// does not grow because the processors are busy.
 #[expect(unsafe_code, reason = "there is no safe call for the resource usage of a thread")]
-fn blocks_read() -> libc::c_long {
+fn blocks_read() -> usize {
     // SAFETY: `rusage` contains only numbers, and `getrusage` writes nothing but this struct.
     unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
         libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
-        usage.ru_inblock
+        usize::try_from(usage.ru_inblock).unwrap_or_default()
     }
 }
 
@@ -150,26 +153,30 @@ mod tests {
     const HANG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn keys_are_queued_only_soon_after_a_read_from_the_disk() {
+    fn read_ahead_is_proportional_to_the_values_that_came_from_the_disk() {
+        const KEYS: usize = 64;
         let pool = ReadAhead::default();
-        let queued = || {
-            pool.request(&[b"key"]);
+        let queued_after = |count, blocks| {
+            pool.shared.record_misses(count, blocks);
+            pool.request(&[&b"key"[..]; KEYS]);
             pool.shared.queue.lock().keys.drain(..).count()
         };
-        assert_eq!(queued(), 0);
-        pool.shared.record_miss();
-        pool.shared.record_hits(VALUES_AFTER_MISS - 1);
-        assert_eq!(queued(), 1);
-        pool.shared.record_hits(2);
-        assert_eq!(queued(), 0);
+        assert_eq!(queued_after(KEYS, 0), 0);
+        assert_eq!(queued_after(KEYS, BLOCKS_PER_MISS), TOKENS_PER_MISS);
+        assert_eq!(queued_after(KEYS, 0), 0, "a single miss does not slow down a cached list");
+        assert_eq!(queued_after(1, 1000 * BLOCKS_PER_MISS), TOKENS_PER_MISS, "one large value");
+        assert_eq!(queued_after(1000, 1000 * BLOCKS_PER_MISS), KEYS);
+        let later: usize = (0..100).map(|_| queued_after(KEYS, 0)).sum();
+        assert_eq!(later, QUEUE_MAX - KEYS);
     }
 
     #[test]
     fn a_full_queue_keeps_the_newest_keys() {
         let pool = ReadAhead::default();
-        pool.shared.record_miss();
-        pool.request(&[&b"old"[..]; QUEUE_MAX]);
-        pool.request(&[b"new"]);
+        for keys in [&[&b"old"[..]; QUEUE_MAX][..], &[b"new"]] {
+            pool.shared.tokens.store(QUEUE_MAX, Ordering::Relaxed);
+            pool.request(keys);
+        }
         let keys = &pool.shared.queue.lock().keys;
         assert_eq!((keys.len(), keys.back()), (QUEUE_MAX, Some(&b"new".to_vec())));
     }
@@ -184,7 +191,7 @@ mod tests {
             held.wait();
             done.send(key.to_vec()).unwrap();
         });
-        pool.shared.record_miss();
+        pool.shared.tokens.store(THREADS, Ordering::Relaxed);
         pool.request(&[&b"key"[..]; THREADS]);
         for _ in 0..THREADS {
             assert_eq!(results.recv_timeout(HANG).unwrap(), b"key");

@@ -14,7 +14,6 @@ THREADS        the serving threads of each core (0, which leaves the choice to c
 RESULTS        a directory for the plots of p99 over time, and for the report of each run as JSON
 """
 
-import collections
 import contextlib
 import dataclasses
 import functools
@@ -129,13 +128,10 @@ class Store:
         servers.settle()
         os.sync()
 
-    def thread_seconds(self) -> collections.Counter[str]:
-        """The CPU time of each group of threads, in all members together."""
-        groups: collections.Counter[str] = collections.Counter()
-        for process in self.processes:
-            for (_, name), seconds in put_costs.thread_seconds(process.pid).items():
-                groups.update({group: seconds for group, names in THREAD_GROUPS.items() if name.startswith(names)})
-        return groups
+    def thread_seconds(self) -> dict[tuple[str, str], float]:
+        """The CPU time of each thread of all members, by its id and name."""
+        members = (put_costs.thread_seconds(process.pid) for process in self.processes)
+        return {thread: seconds for member in members for thread, seconds in member.items()}
 
     def run(self, plan: Plan, seconds: float, more: str = "") -> Report:
         endpoints = ",".join(f"127.0.0.1:{port}" for port in self.ports)
@@ -258,7 +254,7 @@ def costs(store: Store, plan: Plan) -> Report:
     before = servers.disk_written_bytes(store.directory)
     threads_before = store.thread_seconds()
     run = store.run(plan, plan.seconds)
-    threads = store.thread_seconds() - threads_before
+    threads = group_seconds(threads_before, store.thread_seconds())
     store.rest()
     written = servers.disk_written_bytes(store.directory) - before
     return run | {
@@ -267,6 +263,15 @@ def costs(store: Store, plan: Plan) -> Report:
         "written": written / plan.members / (run["bytes_put"] or math.nan),
         "peak_mib": max(servers.memory_mib(process.pid)[2] for process in store.processes),
         "disk_mib": servers.disk_mib(store.directory) / plan.members,
+    }
+
+
+def group_seconds(before: dict[tuple[str, str], float], after: dict[tuple[str, str], float]) -> dict[str, list[float]]:
+    """The CPU time that each thread has used between two readings, by the thread's group."""
+    used = [(name, seconds - before.get((thread, name), 0)) for (thread, name), seconds in after.items()]
+    return {
+        group: [seconds for name, seconds in used if name.startswith(names)] or [math.nan]
+        for group, names in THREAD_GROUPS.items()
     }
 
 
@@ -287,8 +292,9 @@ def cost_rows(plan: Plan, runs: dict[str, Report]) -> None:
             "cores of all members": run["server_cores"],
             "CPU per write, µs": 1e6 * run["server_cores"] * run["seconds"] / writes,
             **{
-                f"of it for {group}": 1e6 * run["thread_seconds"].get(group, math.nan) / writes
-                for group in THREAD_GROUPS
+                f"of it for {group}, {which}": 1e6 * combine(seconds) / writes
+                for group, seconds in run["thread_seconds"].items()
+                for which, combine in (("all threads", math.fsum), ("the busiest", max))
             },
             "cores of the client": run["load_cpu_s"] / run["seconds"],
             "list of all pods, idle store, s": idle["seconds"],

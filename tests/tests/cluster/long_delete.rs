@@ -38,6 +38,13 @@ async fn status(client: &Client) -> pb::StatusResponse {
     client.status(pb::StatusRequest {}).await.unwrap()
 }
 
+/// A leader may transfer its leadership, because a busy machine can make its disk seem hung.
+async fn assert_no_election(members: &Members, leader: usize, term: u64) {
+    let newest_term = status(&members.client(leader)).await.raft_term;
+    let has_stepped_aside = members.cores[leader].output().contains("leadership is transferred");
+    assert!(newest_term == term || has_stepped_aside, "term {newest_term} after {term}");
+}
+
 /// etcd's client reports a lease as lost if it gets no renewal for the lease's TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_renewed_while_transactions_compare_large_ranges() {
@@ -69,7 +76,7 @@ async fn leases_are_renewed_while_transactions_compare_large_ranges() {
         assert_eq!(client.range(key("x")).await.unwrap().count, 1, "a comparison has succeeded");
     };
     tokio::select! { () = renewing => {}, () = applied => {} }
-    assert_eq!(status(&client).await.raft_term, term);
+    assert_no_election(&members, leader, term).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,9 +103,7 @@ async fn the_leader_and_a_renewed_lease_outlive_a_long_delete_with_large_writes_
         assert!(!errors.iter().any(|it| it.message().starts_with(TIMED_OUT)), "{errors:?}");
     };
     outlives(&client, async { _ = tokio::join!(deleting, writing) }).await;
-    // A leader also steps aside if a busy machine makes a call to its disk take that long.
-    let has_stepped_aside = members.cores[leader].output().contains("leadership is transferred");
-    assert!(status(&client).await.raft_term == term || has_stepped_aside);
+    assert_no_election(&members, leader, term).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,7 +17,8 @@ const QUEUE_MAX: usize = 256;
 /// Read-ahead doubles the cost of a cached value. So only this many values are read ahead for each
 /// one that came from the disk.
 const TOKENS_PER_MISS: usize = 8;
-/// The kernel counts blocks of 512 bytes, and a miss reads at least 4 KiB.
+/// The kernel counts blocks of 512 bytes, and a miss reads at least 4 KiB. So the misses of a read
+/// of many values may be overestimated.
 const BLOCKS_PER_MISS: usize = 8;
 
 /// It has no threads before [`Self::start`]. They end when this is dropped.

@@ -128,7 +128,7 @@ class Store:
         servers.settle()
         os.sync()
 
-    def thread_seconds(self) -> dict[tuple[str, str], float]:
+    def thread_seconds(self) -> put_costs.ThreadSeconds:
         """The CPU time of each thread of all members, by its id and name."""
         members = (put_costs.thread_seconds(process.pid) for process in self.processes)
         return {thread: seconds for member in members for thread, seconds in member.items()}
@@ -254,7 +254,7 @@ def costs(store: Store, plan: Plan) -> Report:
     before = servers.disk_written_bytes(store.directory)
     threads_before = store.thread_seconds()
     run = store.run(plan, plan.seconds)
-    threads = group_seconds(threads_before, store.thread_seconds())
+    threads = by_group(put_costs.seconds_between(threads_before, store.thread_seconds()))
     store.rest()
     written = servers.disk_written_bytes(store.directory) - before
     return run | {
@@ -266,11 +266,10 @@ def costs(store: Store, plan: Plan) -> Report:
     }
 
 
-def group_seconds(before: dict[tuple[str, str], float], after: dict[tuple[str, str], float]) -> dict[str, list[float]]:
-    """The CPU time that each thread has used between two readings, by the thread's group."""
-    used = [(name, seconds - before.get((thread, name), 0)) for (thread, name), seconds in after.items()]
+def by_group(used: list[tuple[float, str]]) -> dict[str, list[float]]:
+    """The CPU time of each thread, by the thread's group."""
     return {
-        group: [seconds for name, seconds in used if name.startswith(names)] or [math.nan]
+        group: [seconds for seconds, name in used if name.startswith(names)] or [math.nan]
         for group, names in THREAD_GROUPS.items()
     }
 

@@ -14,6 +14,8 @@ RSS_MAX_MB = 150
 MB_PER_MIB = 2**20 / 1e6
 IN_FLIGHT = (1, 4, 16, 64, 256, 1024)
 
+ThreadSeconds = dict[tuple[str, str], float]
+
 
 class Size(Protocol):
     seconds: float
@@ -24,7 +26,7 @@ class Size(Protocol):
     def timed(self, seconds: float) -> str: ...
 
 
-def thread_seconds(pid: int) -> dict[tuple[str, str], float]:
+def thread_seconds(pid: int) -> ThreadSeconds:
     """The CPU time of each thread, by its id and name."""
     found = {}
     for task in Path(f"/proc/{pid}/task").iterdir():
@@ -34,6 +36,11 @@ def thread_seconds(pid: int) -> dict[tuple[str, str], float]:
             continue
         found[task.name, name] = sum(map(int, rest.split()[11:13])) / os.sysconf("SC_CLK_TCK")
     return found
+
+
+def seconds_between(before: ThreadSeconds, after: ThreadSeconds) -> list[tuple[float, str]]:
+    """The CPU time that each thread has used between two readings, with its name."""
+    return [(seconds - before.get(thread, 0), thread[1]) for thread, seconds in after.items()]
 
 
 def measure_threads(size: Size, programs: dict[str, Path], directory: Path) -> None:
@@ -56,7 +63,7 @@ def thread_row(size: Size, server: Server, keys: int) -> None:
     pid = server.process.pid
     before = thread_seconds(pid)
     run = server.load(f"put --connections 20 --in-flight 1000 --keys {keys} --warmup 0 --seconds {size.steady_s}")
-    spent = [(seconds - before.get(thread, 0), thread[1]) for thread, seconds in thread_seconds(pid).items()]
+    spent = seconds_between(before, thread_seconds(pid))
     (most, busiest), *others = [(1e6 * seconds / max(run["ops"], 1), name) for seconds, name in sorted(spent)[:-5:-1]]
     wanted = [(f"≤ {THREAD_US_MAX} µs", most <= THREAD_US_MAX)] if server.name == "metastore" else []
     following = ", ".join(f"`{name}` {micros:.1f}" for micros, name in others)

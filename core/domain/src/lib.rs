@@ -30,7 +30,7 @@ pub mod watch;
 
 pub use command::Command;
 pub use effects::{Effects, Event, Mutation, Response};
-pub use fault::{Fault, FaultKind};
+pub use fault::{Fault, FaultKind, Remedy};
 pub use kv::key::KeyRange;
 pub use kv::revision::Revision;
 pub use kv::version::{KeyValue, RowRef, Version};

@@ -1,16 +1,17 @@
 //! The service with which a standby takes over from this cluster.
 //! `domain/src/take_over/hand_over.rs` has the rules.
 
-use metastore_domain::Command;
 use metastore_domain::alarm::AlarmKind;
 use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
 use metastore_domain::machine::level::LEVEL_HAND_OVER;
 use metastore_domain::take_over::{Claim, HandOver, Phase, Standing, Successor};
+use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source as pb;
 use tonic::Status;
 
+use super::error::RequestError;
 use super::leader::leases;
 use super::source::{Named, identify, standing};
 use super::status;
@@ -76,16 +77,16 @@ fn claim(request: &pb::HandOverRequest, own: u64) -> Result<Claim, Status> {
 async fn propose(call: &Call, claim: Claim) -> Result<(), Status> {
     let line = call.actor().changes(format!("successor {:x}", claim.successor.cluster_id));
     match line.ended(call.propose(Command::Follow(Follow::HandOver(claim))).await) {
-        Err(refusal) if refusal.message() != status::OUT_OF_ORDER.text => Err(refusal),
-        _decided => Ok(()),
+        Ok(_) | Err(RequestError::Rejected(Rejection::OutOfOrder)) => Ok(()),
+        Err(other) => Err(other.into()),
     }
 }
 
 /// Returns when the leader has applied the hand-over too, and so refuses calls about leases.
 async fn end_renewals(worker: &Worker) -> Result<(), Status> {
     match leases::ask(worker, &Caller::Member, 0, false).await {
-        Err(refused) if leases::is_standby(&refused) => Ok(()),
-        Err(other) => Err(other),
+        Err(RequestError::Rejected(Rejection::Standby)) => Ok(()),
+        Err(other) => Err(other.into()),
         Ok(_lease) => Err(status::unexpected()),
     }
 }

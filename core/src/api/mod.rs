@@ -7,6 +7,7 @@
 
 pub mod admin;
 pub mod auth;
+mod error;
 pub mod etcd;
 pub mod forward;
 pub mod grpc;
@@ -28,8 +29,9 @@ pub mod version;
 pub mod wire;
 pub mod worker;
 
+pub use error::RequestError;
 pub use worker::call::Call;
 pub use worker::context::{Context, Freed, Identity, Parts, Reclaim, ReplicaHandles, Telemetry};
 pub use worker::mailbox::NewEvents;
 pub use worker::read_rounds::ReadRounds;
-pub use worker::state::Worker;
+pub use worker::state::{ProposeOptions, Worker};

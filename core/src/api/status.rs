@@ -189,6 +189,13 @@ const SETTLING: StaticStatus = fixed(
 pub const OUT_OF_ORDER: StaticStatus =
     fixed(Code::Aborted, "metastore: the change of the source does not follow the standby's state");
 
+impl StaticStatus {
+    /// Whether another process has sent this error. Errors of this process have types instead.
+    pub fn is(self, status: &Status) -> bool {
+        self.code == status.code() && self.text == status.message()
+    }
+}
+
 impl From<StaticStatus> for Status {
     fn from(known: StaticStatus) -> Self {
         Self::new(known.code, known.text)
@@ -349,7 +356,7 @@ pub fn unreadable(unreadable: &Unreadable) -> Status {
 /// The error for a failure to read the response of a write that was applied. "Compacted" would tell
 /// the client that the write was refused.
 pub fn after_write(status: Status) -> Status {
-    if status.message() == COMPACTED.text { RESPONSE_COMPACTED.into() } else { status }
+    if status.code() == COMPACTED.code { RESPONSE_COMPACTED.into() } else { status }
 }
 
 /// The replica returned the outcome of another kind of command: a bug.

@@ -129,8 +129,8 @@ fn review() -> Review {
 /// that does not run here.
 fn settings(variable: &str) -> Result<Settings, Fault> {
     let Review { settings, errors, .. } = review();
-    match errors.iter().map(ToString::to_string).find(|error| error.starts_with(variable)) {
-        Some(error) => Err(Fault::setting(error)),
+    match errors.iter().find(|error| error.variable.starts_with(variable)) {
+        Some(error) => Err(Fault::setting(error.to_string())),
         None => Ok(settings),
     }
 }
@@ -202,7 +202,7 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
 /// The faults of a data directory are worded for a core that serves. A command ignores the
 /// variable that they name.
 pub(super) fn naming_the_option(fault: Fault, option: &str) -> Fault {
-    Fault { detail: fault.detail.replace("METASTORE_DATA_DIR", option), ..fault }
+    Fault::new(fault.kind, fault.message().replace("METASTORE_DATA_DIR", option))
 }
 
 fn counted<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {

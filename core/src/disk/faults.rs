@@ -4,42 +4,24 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use metastore_domain::{Fault, FaultKind};
+use metastore_domain::{Fault, FaultKind, Remedy};
 
 use super::volume::{free_bytes, inodes};
 
-const RESTORE: &str =
-    "; restore from a backup or from other members: docs/operations/recovery.md, \"Damaged data\"";
-const FREE_SPACE: &str =
-    "free space or enlarge the volume: docs/operations/space.md, \"Full disk\"";
 /// A start creates fewer files than this.
 const INODES_FEW: u64 = 256;
 /// With fewer free bytes, they may be the cause too.
 const BYTES_FEW: u64 = 64 << 20;
-const RUN_NEWER: &str = "; run the newer version of metastore that wrote it";
 
 /// Data that is damaged or missing. `what` names the file or the row, and says what is wrong with
 /// it.
 pub(crate) fn damaged(what: impl Display) -> Fault {
-    Fault::corrupt(format!("{what}{RESTORE}"))
+    Fault::corrupt(what.to_string()).with_remedy(Remedy::Restore)
 }
 
 /// Data that a newer version of this program has written.
 pub(crate) fn newer(what: impl Display) -> Fault {
-    Fault::corrupt(format!("{what}{RUN_NEWER}"))
-}
-
-/// Whether the fault is one of [`damaged`], so that the data of other members would mend it.
-pub(crate) fn is_damage(fault: &Fault) -> bool {
-    fault.detail.ends_with(RESTORE)
-}
-
-/// What is wrong, without the remedy of [`damaged`] or [`newer`]. That remedy does not fit bytes of
-/// another member, or damage that core repairs by itself.
-pub(crate) fn cause(fault: &Fault) -> &str {
-    let mut causes =
-        [RESTORE, RUN_NEWER].into_iter().filter_map(|it| fault.detail.strip_suffix(it));
-    causes.next().unwrap_or(&fault.detail)
+    Fault::corrupt(what.to_string()).with_remedy(Remedy::RunNewerVersion)
 }
 
 /// A file operation that has failed. `verb` completes "cannot …", for example "write".
@@ -67,23 +49,23 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
         ErrorKind::NotFound | ErrorKind::InvalidData => return damaged(what),
         ErrorKind::PermissionDenied => (
             FaultKind::Unusable,
-            "METASTORE_DATA_DIR must belong to the user of core (in a pod: fsGroup)",
+            "METASTORE_DATA_DIR must belong to the user of core (in a pod: fsGroup)".into(),
         ),
         ErrorKind::ReadOnlyFilesystem => {
-            (FaultKind::Unusable, "METASTORE_DATA_DIR must not be mounted read-only")
+            (FaultKind::Unusable, "METASTORE_DATA_DIR must not be mounted read-only".into())
         }
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists => {
-            (FaultKind::Unusable, "METASTORE_DATA_DIR must be a directory")
+            (FaultKind::Unusable, "METASTORE_DATA_DIR must be a directory".into())
         }
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (FaultKind::Full, FREE_SPACE),
-        _ => (FaultKind::Disk, "check the disk, and the log of the kernel"),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (FaultKind::Full, Remedy::FreeSpace),
+        _ => (FaultKind::Disk, "check the disk, and the log of the kernel".into()),
     };
-    Fault { kind, detail: format!("{what}; {remedy}") }
+    Fault::new(kind, what).with_remedy(remedy)
 }
 
 /// The kernel reports the same error for a lack of bytes and of inodes. This names the inodes if
 /// the volume with `path` has few of them left.
-pub fn with_scarce_resource(fault: Fault, path: &Path) -> Fault {
+pub fn with_scarce_resource(mut fault: Fault, path: &Path) -> Fault {
     let Some(path) = path.ancestors().find(|it| it.exists()).filter(|_| fault.is_disk_full())
     else {
         return fault;
@@ -92,15 +74,13 @@ pub fn with_scarce_resource(fault: Fault, path: &Path) -> Fault {
         return fault;
     };
     let bytes = free_bytes(path);
-    let what =
-        fault.detail.strip_suffix(FREE_SPACE).unwrap_or(&fault.detail).trim_end_matches("; ");
     let lacks = if bytes < BYTES_FEW { "bytes and inodes" } else { "inodes" };
-    let detail = format!(
-        "{what}; the volume has too few free {lacks}: {free} of {all} inodes and {} MiB are free; \
+    fault.remedies.retain(|remedy| *remedy != Remedy::FreeSpace);
+    fault.with_remedy(Remedy::Other(format!(
+        "the volume has too few free {lacks}: {free} of {all} inodes and {} MiB are free; \
          delete files that are not core's, or use a volume with more {lacks}",
         bytes >> 20
-    );
-    Fault { detail, ..fault }
+    )))
 }
 
 #[cfg(test)]

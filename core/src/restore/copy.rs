@@ -58,15 +58,14 @@ impl SourceCopy {
 
 pub(super) fn explained(mut fault: Fault, copy: &Path, source: &str) -> Fault {
     match fault.kind {
-        FaultKind::Corrupt if fault.detail.ends_with("has no backup") => {
-            fault.detail += ", and is not a data directory of etcd or metastore";
-        }
+        FaultKind::NoBackup => fault.detail += ", and is not a data directory of etcd or metastore",
         // The damaged file is the source's.
         FaultKind::Corrupt | FaultKind::DamagedRows => {
             fault.detail = fault.detail.replace(&*copy.to_string_lossy(), source);
         }
-        FaultKind::Taken if fault.detail.contains("core is running") => {
-            fault.detail += "; `metastore-sidecar usage` shows the prefixes of a running core";
+        FaultKind::CoreIsRunning => {
+            return fault
+                .with_remedy("`metastore-sidecar usage` shows the prefixes of a running core");
         }
         _ => {}
     }

@@ -56,7 +56,7 @@ fn check_target(file: &Path) -> Result<(), Fault> {
         Ok(about) if !about.is_file() => {
             Err(Fault::setting(format!("{name}: it is not a regular file; name a new file")))
         }
-        Ok(about) if about.len() > 0 && !is_snapshot(file) => Err(Fault::taken(format!(
+        Ok(about) if about.len() > 0 && !is_snapshot(file) => Err(Fault::in_use(format!(
             "{name}: it exists, and is not a snapshot; remove it, or name a new file"
         ))),
         _ => Ok(()),
@@ -98,7 +98,7 @@ fn create_locked(path: &Path) -> Result<File, Fault> {
     let locked = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive);
     if locked == Err(rustix::io::Errno::WOULDBLOCK) {
         let path = path.display();
-        return Err(Fault::taken(format!("{path}: another export writes it; wait for that one")));
+        return Err(Fault::in_use(format!("{path}: another export writes it; wait for that one")));
     }
     let emptied = file.set_permissions(PermissionsExt::from_mode(MODE)).and(file.set_len(0));
     emptied.map(|()| file).map_err(|error| unwritable(path, &error))

@@ -29,7 +29,7 @@ pub fn run(
     }
     sources::refuse_inside(&request.source, data_dir)?;
     if data_dir.metadata().is_ok_and(|it| !it.is_dir()) {
-        return Err(Fault::taken(format!(
+        return Err(Fault::in_use(format!(
             "{}: it is a file, which a restore never replaces; name an empty directory",
             data_dir.display()
         )));

@@ -49,7 +49,7 @@ pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Fault {
 pub(super) fn open_stopped(path: &Path, program: &str) -> Result<std::fs::File, Fault> {
     let file = std::fs::File::open(path).map_err(|error| unreadable(path, &error))?;
     match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockShared) {
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(Fault::taken(format!(
+        Err(rustix::io::Errno::WOULDBLOCK) => Err(Fault::in_use(format!(
             "{}: {program} is running with this file; stop it, or use `etcdctl snapshot save`",
             path.display()
         ))),

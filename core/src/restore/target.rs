@@ -30,7 +30,7 @@ impl<'d> Target<'d> {
     /// Refuses a directory with data, and removes what an earlier attempt has left.
     pub(super) fn begin(directory: &'d Directory) -> Result<Self, Fault> {
         if identity_of_any_format(directory.path())?.is_some() {
-            return Err(Fault::taken(format!(
+            return Err(Fault::in_use(format!(
                 "{}: it has data, which a restore never replaces; move it away, or name an empty \
                  directory",
                 directory.path().display()

@@ -60,9 +60,11 @@ pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<Ad
 fn bind(path: &Path) -> Result<StdListener, Fault> {
     let cannot = |verb: &str, error: &std::io::Error| {
         if error.kind() == std::io::ErrorKind::StorageFull {
-            return Fault::taken(with_scarce_resource(io_fault(path, verb, error), path).detail);
+            return Fault::in_use(
+                with_scarce_resource(io_fault(path, verb, error), path).message(),
+            );
         }
-        Fault::taken(format!(
+        Fault::in_use(format!(
             "{}: cannot {verb} the admin socket: {error}; set METASTORE_ADMIN_SOCKET to a path \
              where core may write",
             path.display()
@@ -73,7 +75,7 @@ fn bind(path: &Path) -> Result<StdListener, Fault> {
             std::fs::remove_file(path).map_err(|error| cannot("replace", &error))?;
         }
         Ok(_) => {
-            return Err(Fault::taken(format!(
+            return Err(Fault::in_use(format!(
                 "{}: this file is not a socket; remove it, or set METASTORE_ADMIN_SOCKET to \
                  another path",
                 path.display()

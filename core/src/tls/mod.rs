@@ -25,6 +25,7 @@ pub use check::check;
 pub use connection::{Connection, Socket};
 pub use credentials::Expiry;
 pub use outgoing::Outgoing;
+pub use port::ConnectError;
 pub use port::{Port, Side};
 pub use ports::{install, port};
 pub use reasons::reason;

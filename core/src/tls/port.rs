@@ -57,9 +57,16 @@ pub struct Port {
     pub(super) verified: Mutex<Vec<Weak<Verified>>>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("the TLS handshake has failed: {0}")]
+    Handshake(String),
+    /// The handshake has not begun.
+    #[error("{0}")]
+    Local(String),
+}
+
 impl Port {
-    /// The beginning of the error of [`Self::connect`] for a member that answers.
-    pub const HANDSHAKE_FAILED: &str = "the TLS handshake has failed";
     pub const HANDSHAKE_TIMEOUT: Duration = outgoing::HANDSHAKE_TIMEOUT;
 
     pub fn expiries(&self) -> Vec<Expiry> {
@@ -106,9 +113,10 @@ impl Port {
         self: &Arc<Self>,
         host: &str,
         mut socket: Socket,
-    ) -> Result<Connection, String> {
-        let name = outgoing::server_name(self.server_name.as_deref().unwrap_or(host))?;
-        socket.detach().map_err(|error| error.to_string())?;
+    ) -> Result<Connection, ConnectError> {
+        let name = outgoing::server_name(self.server_name.as_deref().unwrap_or(host));
+        let name = name.map_err(ConnectError::Local)?;
+        socket.detach().map_err(|error| ConnectError::Local(error.to_string()))?;
         let port = Arc::clone(self);
         let handshake = async move {
             let credentials = port.credentials.load_full();
@@ -116,8 +124,12 @@ impl Port {
             let mut connection = port.watch(stream, Role::Server, &credentials);
             connection.detach().map(|()| connection)
         };
-        let ended = self.runtime.spawn(handshake).await.map_err(|error| error.to_string())?;
-        ended.map_err(|error| format!("{}: {}", Self::HANDSHAKE_FAILED, reason(&error)))
+        let ended = self
+            .runtime
+            .spawn(handshake)
+            .await
+            .map_err(|error| ConnectError::Local(error.to_string()))?;
+        ended.map_err(|error| ConnectError::Handshake(reason(&error)))
     }
 
     /// Keeps the certificates of the other side, if `used` has verified them.

@@ -11,8 +11,10 @@ pub struct Error {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// A wrong URL, setting or key, or a moment before or after all that is stored.
+    /// A wrong URL or setting, or a moment before or after all that is stored.
     Usage,
+    /// An object is encrypted, and its key was not given.
+    Encrypted,
     /// A time that may mean several revisions. The message names them.
     Ambiguous,
     /// The object store does not respond. Another attempt may succeed.
@@ -21,8 +23,10 @@ pub enum ErrorKind {
     Refused,
     /// The object store has returned a listing that may be incomplete.
     BadListing,
-    /// An object, or any backup, is not there.
+    /// An object does not exist.
     Missing,
+    /// The location contains no backup at all.
+    NoBackup,
     /// An object is damaged or of a newer format, or the log has a gap.
     Damaged,
     /// A disk is full.

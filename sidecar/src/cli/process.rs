@@ -63,8 +63,10 @@ pub(super) fn with_repository(
             Err(error) => {
                 complain("error", &error.message);
                 ExitCode::from(match error.kind {
-                    ErrorKind::Usage | ErrorKind::Ambiguous => EXIT_CONFIGURATION,
-                    ErrorKind::Damaged | ErrorKind::Missing => EXIT_DAMAGED,
+                    ErrorKind::Usage | ErrorKind::Encrypted | ErrorKind::Ambiguous => {
+                        EXIT_CONFIGURATION
+                    }
+                    ErrorKind::Damaged | ErrorKind::Missing | ErrorKind::NoBackup => EXIT_DAMAGED,
                     ErrorKind::Unavailable | ErrorKind::Refused | ErrorKind::BadListing => {
                         EXIT_UNAVAILABLE
                     }

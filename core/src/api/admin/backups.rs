@@ -15,7 +15,6 @@ use super::checkpoints::Checkpoints;
 use super::service::AdminService;
 use crate::api::worker::context::Context;
 use crate::clock;
-use crate::disk::faults::cause;
 use crate::replica::{DatedEntry, Input, LogBatch, LogRead, Phase};
 
 /// The sidecar stores what is applied, also without a quorum, so it cannot wait for an election.
@@ -49,7 +48,7 @@ fn stopping<E>(_gone: E) -> Status {
 }
 
 fn unreadable(fault: &Fault) -> Status {
-    Status::internal(format!("the log cannot be read: {}", cause(fault)))
+    Status::internal(format!("the log cannot be read: {}", fault.cause()))
 }
 
 fn to_wire(entry: DatedEntry) -> pb::LogEntry {

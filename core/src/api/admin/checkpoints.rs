@@ -18,7 +18,7 @@ use tonic::Status;
 
 use crate::api::worker::context::Context;
 use crate::clock;
-use crate::disk::faults::{cause, io_fault};
+use crate::disk::faults::io_fault;
 use crate::replica::{
     Checkpoint, FORMAT, Frozen, KvHash, Level, MemberStatus, Summary, has_unfinished_change,
 };
@@ -112,7 +112,7 @@ impl Checkpoints {
             if fault.is_damaged_store() {
                 status.integrity.request_check();
             }
-            Status::internal(format!("the checkpoint cannot be read: {}", cause(&fault)))
+            Status::internal(format!("the checkpoint cannot be read: {}", fault.cause()))
         };
         let taken = loop {
             match take(context).map_err(failed)? {

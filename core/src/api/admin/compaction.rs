@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use metastore_domain::Command;
-use metastore_settings::CompactionSettings;
-use metastore_settings::compaction::{self as policy, FIRST_RUN};
+use metastore_settings::compaction::FIRST_RUN;
+use metastore_settings::{CompactionSettings, compaction as policy};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::observe::history;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
 use crate::replica::{Phase, Role};
 
@@ -83,7 +83,7 @@ async fn compact(worker: &Worker, settings: &CompactionSettings) -> bool {
     let status = &worker.context.replica.status;
     let history = history(status);
     let Some(revision) = policy::target(&history, settings, history.now_ms) else { return true };
-    match worker.propose(Command::Compact { revision }).await {
+    match worker.propose(Command::Compact { revision }, ProposeOptions::default()).await {
         Ok(_outcome) => {
             let removed = policy::removed(&history, revision);
             tracing::info!(revision, removed, "history was compacted");
@@ -92,7 +92,7 @@ async fn compact(worker: &Worker, settings: &CompactionSettings) -> bool {
         // A client was faster.
         Err(_) if status.compacted() >= revision => true,
         Err(refused) => {
-            tracing::warn!(error = refused.message(), "compaction failed");
+            tracing::warn!(error = refused.to_string(), "compaction failed");
             false
         }
     }

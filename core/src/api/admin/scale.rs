@@ -59,5 +59,6 @@ fn pods(context: &Context) -> Vec<pb::PodMember> {
 pub(super) async fn remove(worker: &Worker, id: u64) -> Result<pb::RemoveMemberResponse, Status> {
     let request = MembersRequest { kind: Kind::Remove.into(), id, ..MembersRequest::default() };
     let line = Actor::local("RemoveMember").changes(members::subject(&request));
-    line.ended(members::change(worker, request, None).await).map(|_| pb::RemoveMemberResponse {})
+    line.ended(members::change(worker, request, None).await)?;
+    Ok(pb::RemoveMemberResponse {})
 }

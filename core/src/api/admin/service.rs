@@ -11,18 +11,17 @@ use pb::admin_server::Admin;
 use tonic::{Request, Response, Status};
 
 use super::alarm::Alarms;
-use super::clients;
 use super::compaction::{self, FROM_COMMAND, Sidecar};
 use super::drain::drain;
 use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
 use super::requests::Requests;
-use super::scale;
+use super::{clients, scale};
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
 use crate::api::usage::quotas;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
 use crate::replica::MemberStatus;
 
@@ -130,7 +129,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::CompactResponse>, Status> {
         let pb::CompactRequest { revision, physical } = request.into_inner();
         let worker = self.worker()?;
-        worker.propose(Command::Compact { revision }).await?;
+        worker.propose(Command::Compact { revision }, ProposeOptions::default()).await?;
         if physical && !worker.context.replica.reclaim.wait(revision).await {
             return Err(Status::unavailable("metastore: core is stopping; try again later"));
         }
@@ -213,7 +212,7 @@ impl Admin for AdminService {
         }
         let change = AuthChange::ResetRoot { password: PasswordHash(hash) };
         let line = Actor::local("SetRootPassword").changes(audit::subject(&change));
-        line.ended(worker.propose(Command::Auth(change)).await)?;
+        line.ended(worker.propose(Command::Auth(change), ProposeOptions::default()).await)?;
         Ok(Response::new(pb::SetRootPasswordResponse {}))
     }
 

@@ -15,8 +15,7 @@ impl AdminService {
     /// The context, once this member knows the newest attempt.
     async fn current(&self) -> Result<&Context, Status> {
         let worker = self.worker()?;
-        worker.linearize().await.map_err(|status| {
-            let why = status.message();
+        worker.linearize().await.map_err(|why| {
             Status::unavailable(format!("this member does not reach its cluster's leader ({why})"))
         })?;
         Ok(&worker.context)

@@ -3,19 +3,18 @@
 use std::sync::OnceLock;
 
 use futures_util::{StreamExt, future, stream};
-use metastore_domain::auth::Caller;
 use metastore_domain::machine::marks;
 use metastore_domain::undo::{BATCH_KEYS, Deletion, DeletionKind, Key, Scope, Write};
 use metastore_domain::usage::names::shown;
-use metastore_domain::{Command, Response as Applied, Revision};
+use metastore_domain::{Command, Rejection, Response as Applied, Revision};
 use metastore_messages::admin as pb;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
 use crate::api::auth::audit::Actor;
-use crate::api::status;
+use crate::api::error::RequestError;
 use crate::api::worker::read_pools::on_pool;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::replica::Unreadable;
 
 /// These proposals take no permits, so they must leave most of the queue to clients.
@@ -71,7 +70,8 @@ impl pb::undo_server::Undo for AdminService {
         let mut line = Actor::local("Undo").changes(subject);
         let (mut response, result) = write(worker, writes).await;
         line.add_to_subject(&format!(", written: {}", response.written));
-        response.failure = line.ended(result).err().map(|it| it.message().to_owned());
+        response.has_no_space = matches!(result, Err(RequestError::Rejected(Rejection::NoSpace)));
+        response.failure = line.ended(result).err().map(|error| error.to_string());
         Ok(Response::new(response))
     }
 
@@ -158,9 +158,9 @@ fn check_writes(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), 
 async fn write(
     worker: &Worker,
     writes: Vec<pb::UndoWrite>,
-) -> (pb::UndoWriteResponse, Result<(), Status>) {
+) -> (pb::UndoWriteResponse, Result<(), RequestError>) {
     let failure = &OnceLock::new();
-    let fail = |status: Status| drop(failure.set(status));
+    let fail = |error: RequestError| drop(failure.set(error));
     // One at a time, because a write may wait here, and must not be overtaken.
     let admit = |pb::UndoWrite { key, value, mod_revision }| async move {
         let is_put = value.is_some();
@@ -169,10 +169,10 @@ async fn write(
         Some((key, is_put, command, reservation))
     };
     let propose = |(key, is_put, command, reservation)| async move {
-        let proposed =
-            worker.propose_reserved(None, None, Caller::Member, command, Some(reservation));
-        let (result, revision) = proposed.await.map_err(fail).ok()?;
-        Some((key, is_put, result.map_err(status::rejected).map_err(fail).ok()?, revision))
+        let options =
+            ProposeOptions { in_prefixes: Some(reservation), ..ProposeOptions::default() };
+        let (applied, revision) = worker.propose(command, options).await.map_err(fail).ok()?;
+        Some((key, is_put, applied, revision))
     };
     let writes = stream::iter(writes).take_while(|_| future::ready(failure.get().is_none()));
     let mut outcomes = writes.filter_map(admit).map(propose).buffered(IN_FLIGHT).boxed();

@@ -77,8 +77,8 @@ impl Change {
         self.subject += text;
     }
 
-    pub fn ended<T>(mut self, result: Result<T, Status>) -> Result<T, Status> {
-        self.outcome = result.as_ref().err().map(|status| status.message().to_owned());
+    pub fn ended<T, E: Clone + Into<Status>>(mut self, result: Result<T, E>) -> Result<T, E> {
+        self.outcome = result.as_ref().err().map(|error| error.clone().into().message().to_owned());
         result
     }
 }

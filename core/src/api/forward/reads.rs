@@ -4,12 +4,14 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::route::{self, Kind, RETRY, Source};
+use crate::api::error::RequestError;
 use crate::api::source::{Connected, SourceError};
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::worker::call::Call;
 use crate::api::worker::request_timeout;
 use crate::api::worker::state::Worker;
+use crate::replica::Unavailable;
 
 /// Waits until the store has every write that this cluster or its source has acknowledged.
 pub async fn linearize(call: &Call) -> Result<(), Status> {
@@ -24,11 +26,11 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
     // Boxed, so that it does not make the future of every read larger.
     let outcome = Box::pin(catch_up(&call.worker)).await;
     call.record.pass(Stage::Linear);
-    outcome
+    Ok(outcome?)
 }
 
 /// [`linearize`] without a call.
-pub async fn catch_up(worker: &Worker) -> Result<(), Status> {
+pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
     let (context, link) = (&worker.context, &worker.context.following.link);
     while !route::is_read_only(context) {
         if let Some(revision) = ask(worker, async |it: Source| link.revision(&it).await).await? {
@@ -43,18 +45,18 @@ pub async fn catch_up(worker: &Worker) -> Result<(), Status> {
 }
 
 /// Waits until this member has applied a revision of the source.
-pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), Status> {
+pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestError> {
     let status = &worker.context.replica.status;
     let applied = worker.until_revision(revision, || status.visible_revision());
     let waiting = request_timeout::wait(status, worker.context.request_timeout(), applied);
-    waiting.await.map_err(|_elapsed| status::TIMED_OUT.into())
+    waiting.await.map_err(|_elapsed| Unavailable::TimedOut.into())
 }
 
 /// Makes a call at the source until it succeeds. `None`: this cluster has to respond itself.
 pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     worker: &Worker,
     call: impl Fn(Source) -> F,
-) -> Result<Option<T>, Status> {
+) -> Result<Option<T>, RequestError> {
     if !route::forwards(&worker.context) {
         return Ok(None);
     }
@@ -79,5 +81,5 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
         Ok(None)
     };
     let asked = timeout(worker.context.request_timeout(), Box::pin(asking)).await;
-    asked.map_err(|_elapsed| status::TIMED_OUT)?
+    asked.map_err(|_elapsed| Unavailable::TimedOut)?
 }

@@ -2,11 +2,10 @@
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
-use metastore_domain::Command;
-use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
 use metastore_domain::effects::Response;
 use metastore_domain::take_over::Phase;
+use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -14,12 +13,14 @@ use tonic::Status;
 
 use super::route::{self, Kind, RETRY, UNREACHABLE};
 use super::{reads, recording, requests, responses};
+use crate::api::error::RequestError;
 use crate::api::source::{Incoming, Unanswered};
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::replica::Unavailable;
 
 const HELD: &str = "the take-over from the source has not finished";
 
@@ -53,7 +54,7 @@ impl Written {
 
 /// Checks the caller's rights, and executes a command in this cluster or at its source. Not
 /// `async`, and the rare case is boxed, so that the future of a write stays small.
-pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Written, Status>> {
+pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Written, RequestError>> {
     let here = |command| call.propose(command).map_ok(|(it, revision)| Written::Here(it, revision));
     if !call.worker.context.settings().follow.forward {
         return Either::Left(here(command));
@@ -67,7 +68,7 @@ pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Writt
             }
             match here(command.clone()).await {
                 // A hand-over has come first in the log.
-                Err(refusal) if refusal.message() == status::USERS_AT_SOURCE.text => {}
+                Err(RequestError::Rejected(Rejection::Standby)) => {}
                 written => return written,
             }
         }
@@ -80,20 +81,21 @@ pub async fn write_as_member(
     worker: &Worker,
     deadline: Option<Instant>,
     command: Command,
-) -> Result<(), Status> {
+) -> Result<(), RequestError> {
     if deadline.is_none()
         && route::forwards(&worker.context)
         && let Some(incoming) = send(worker, None, &command).await?
     {
         return reads::reach(worker, incoming.revision).await;
     }
-    let (outcome, _revision) =
-        worker.propose_until(deadline, None, Caller::Member, command).await?;
-    outcome.map(drop).map_err(status::rejected)
+    worker
+        .propose(command, ProposeOptions { deadline, ..ProposeOptions::default() })
+        .await
+        .map(drop)
 }
 
 /// `None`: this cluster has taken over, and the source has not executed the command.
-async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Status> {
+async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, RequestError> {
     let worker = &*call.worker;
     call.authorize_write(command).await?;
     if matches!(command, Command::LeaseRevoke { .. } | Command::Compact { .. }) {
@@ -122,7 +124,7 @@ async fn send(
     worker: &Worker,
     deadline: Option<Instant>,
     command: &Command,
-) -> Result<Option<Incoming>, Status> {
+) -> Result<Option<Incoming>, RequestError> {
     let (context, status) = (&worker.context, &worker.context.replica.status);
     let until = Instant::now() + context.request_timeout();
     let until = deadline.map_or(until, |it| it.min(until));
@@ -141,14 +143,15 @@ async fn send(
                 worker.linearize().await?;
                 let is_held = status.take_over_is(Phase::Fencing) || !status.is_standby();
                 if !is_held && std::mem::replace(&mut was_refused, true) {
-                    return Err(error);
+                    return Err(error.into());
                 }
             }
+            Err(Unanswered::NoSpace) => return Err(Rejection::NoSpace.into()),
             Err(Unanswered::Failed(error)) => {
                 if error.code() == tonic::Code::Unavailable {
                     context.following.link.suspected.notify_one();
                 }
-                return Err(error);
+                return Err(error.into());
             }
             Err(Unanswered::NotExecuted) => {
                 context.following.link.suspected.notify_one();
@@ -157,17 +160,19 @@ async fn send(
         }
     }
     Err(match status.take_over_is(Phase::Fencing) {
-        true => status::unfit_to_write(HELD),
-        false if context.reaches_leader() => status::unfit_to_write(UNREACHABLE),
-        false => status::NO_LEADER.into(),
+        true => status::unfit_to_write(HELD).into(),
+        false if context.reaches_leader() => status::unfit_to_write(UNREACHABLE).into(),
+        false => Unavailable::NoLeader.into(),
     })
 }
 
 /// Follows a compaction at once, so that the client cannot read the history after the response.
 /// If that fails, the leader finds the compaction by itself.
 async fn compact(worker: &Worker, revision: i64) {
-    let followed = worker.propose(Command::Follow(Follow::Compact { revision })).await;
+    let followed = worker
+        .propose(Command::Follow(Follow::Compact { revision }), ProposeOptions::default())
+        .await;
     if followed.is_err() && !worker.context.replica.status.is_standby() {
-        let _tried = worker.propose(Command::Compact { revision }).await;
+        let _tried = worker.propose(Command::Compact { revision }, ProposeOptions::default()).await;
     }
 }

@@ -92,7 +92,7 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
 async fn linearizable_read(worker: &Worker) -> Result<(), String> {
     match worker.context.read_failure() {
         Some(why) => Err(why),
-        None => worker.linearize().await.map_err(|status| status.message().to_owned()),
+        None => worker.linearize().await.map_err(|error| error.to_string()),
     }
 }
 

@@ -9,14 +9,16 @@ use metastore_domain::lease::expiry::Checkpointed;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::peer::LeaseRequest;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{Code, Status};
+use tonic::Code;
 
 use super::client;
+use crate::api::error::RequestError;
 use crate::api::status;
+use crate::api::transport::peer_errors;
 use crate::api::worker::context::Context;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
-use crate::replica::Unreadable;
+use crate::replica::{Unavailable, Unreadable};
 
 /// The pause before a member asks again, while there is no leader.
 const RETRY: Duration = Duration::from_millis(50);
@@ -33,7 +35,7 @@ pub async fn ask(
     caller: &Caller,
     id: i64,
     renew: bool,
-) -> Result<Option<(i64, i64)>, Status> {
+) -> Result<Option<(i64, i64)>, RequestError> {
     let context = &worker.context;
     let until = Instant::now() + context.request_timeout();
     loop {
@@ -53,14 +55,18 @@ pub async fn ask(
                     let response = response.into_inner();
                     return Ok((response.granted > 0).then_some((response.granted, response.left)));
                 }
-                Ok(Err(refused)) if REFUSALS.contains(&refused.code()) || is_standby(&refused) => {
-                    return Err(refused);
-                }
-                _ => {}
+                Ok(Err(refused)) => match peer_errors::decode(refused) {
+                    standby @ RequestError::Rejected(Rejection::Standby) => return Err(standby),
+                    RequestError::Other(status) if REFUSALS.contains(&status.code()) => {
+                        return Err(status.into());
+                    }
+                    _ => {}
+                },
+                Err(_late) => {}
             }
         }
         if Instant::now() > until {
-            return Err(status::NO_LEADER.into());
+            return Err(Unavailable::NoLeader.into());
         }
         sleep(RETRY).await;
     }
@@ -94,13 +100,11 @@ fn renewing_member(context: &Context) -> u64 {
     }
 }
 
-/// Whether the leader has refused because this cluster has handed over.
-pub fn is_standby(refusal: &Status) -> bool {
-    refusal.message() == status::STANDBY_WRITE.text
-}
-
 /// Answers another member, which may not have applied a revocation yet. [`may_answer`] must hold.
-pub async fn answer(worker: &Worker, request: LeaseRequest) -> Result<Option<(i64, i64)>, Status> {
+pub async fn answer(
+    worker: &Worker,
+    request: LeaseRequest,
+) -> Result<Option<(i64, i64)>, RequestError> {
     let LeaseRequest { id, renew, client } = request;
     let (context, caller) = (&worker.context, client::from_wire(client.as_ref()));
     let need = if renew { Need::Lease(Access::Write, id) } else { Need::User };
@@ -118,7 +122,11 @@ pub async fn answer(worker: &Worker, request: LeaseRequest) -> Result<Option<(i6
 }
 
 /// Answers from the leases of this member. Only a leader reports that a lease has ended.
-async fn ask_here(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, i64)>, Status> {
+async fn ask_here(
+    worker: &Worker,
+    id: i64,
+    renew: bool,
+) -> Result<Option<(i64, i64)>, RequestError> {
     // Checked after the renewal, which the cluster that has taken over would not know of.
     let is_primary = || !worker.context.replica.status.is_standby();
     if let Some(found) = renew_or_read(worker, id, renew).await?.filter(|_| is_primary()) {
@@ -127,22 +135,22 @@ async fn ask_here(worker: &Worker, id: i64, renew: bool) -> Result<Option<(i64, 
     // The grant or a take-over may be applied at another member, and not here yet.
     worker.linearize().await?;
     if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
-        return Err(status::NO_LEADER.into());
+        return Err(Unavailable::NoLeader.into());
     }
     let found = renew_or_read(worker, id, renew).await?;
-    if is_primary() { Ok(found) } else { Err(status::STANDBY_WRITE.into()) }
+    if is_primary() { Ok(found) } else { Err(Rejection::Standby.into()) }
 }
 
 async fn renew_or_read(
     worker: &Worker,
     id: i64,
     renew: bool,
-) -> Result<Option<(i64, i64)>, Status> {
+) -> Result<Option<(i64, i64)>, RequestError> {
     let leases = &worker.context.replica.leases;
     if leases.is_being_revoked(id) {
         worker.linearize().await?;
         if !leases.may_renew(clock::monotonic_ms()) {
-            return Err(status::NO_LEADER.into());
+            return Err(Unavailable::NoLeader.into());
         }
     }
     if !renew {
@@ -152,9 +160,11 @@ async fn renew_or_read(
         match leases.renew(id, clock::monotonic_ms()) {
             Ok(renewed) => return Ok(renewed.map(|ttl| (ttl, ttl))),
             Err(Checkpointed) => {
-                worker.propose(Command::LeaseCheckpoint(vec![(id, 0)])).await?;
+                worker
+                    .propose(Command::LeaseCheckpoint(vec![(id, 0)]), ProposeOptions::default())
+                    .await?;
                 if !leases.may_renew(clock::monotonic_ms()) {
-                    return Err(status::NO_LEADER.into());
+                    return Err(Unavailable::NoLeader.into());
                 }
             }
         }

@@ -21,15 +21,16 @@ use tonic::{Code, Status};
 
 use super::client;
 use crate::api::auth::audit::Actor;
+use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::transport::{
     RESPONSE_TIMEOUT, call_with_timeout, handshake, have_same_address, is_of_transport,
-    may_be_of_original, was_never_sent,
+    may_be_of_original, peer_errors, was_never_sent,
 };
 use crate::api::worker::context::Context;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
-use crate::replica::{Follower, Input, Role};
+use crate::replica::{Follower, Input, Role, Unavailable};
 
 /// The pause before the next leader is asked.
 const RETRY: Duration = Duration::from_millis(50);
@@ -43,7 +44,7 @@ pub async fn change(
     worker: &Worker,
     mut request: MembersRequest,
     deadline: Option<Instant>,
-) -> Result<MembersResponse, Status> {
+) -> Result<MembersResponse, RequestError> {
     let context = &worker.context;
     if matches!(request.kind(), Kind::Add | Kind::Join) && request.id == 0 {
         // The id is chosen before the retries, so that they add only one member.
@@ -78,13 +79,15 @@ pub async fn change(
             let result = timeout_at(until, leader.members(request.clone())).await;
             match result {
                 Ok(Ok(response)) => Ok(response.into_inner()),
-                Ok(Err(error)) if was_never_sent(&error) => Err(status::NO_LEADER.into()),
-                Ok(Err(error)) if is_of_transport(&error) => Err(status::CONNECTION_LOST.into()),
-                Ok(Err(error)) => Err(error),
-                Err(_late) => Err(status::TIMED_OUT.into()),
+                Ok(Err(error)) if was_never_sent(&error) => Err(Unavailable::NoLeader.into()),
+                Ok(Err(error)) if is_of_transport(&error) => {
+                    Err(Unavailable::ConnectionLost.into())
+                }
+                Ok(Err(error)) => Err(peer_errors::decode(error)),
+                Err(_late) => Err(Unavailable::TimedOut.into()),
             }
         } else {
-            Err(status::NO_LEADER.into())
+            Err(Unavailable::NoLeader.into())
         };
         match result {
             // An earlier attempt made the change, but its response was lost.
@@ -92,8 +95,10 @@ pub async fn change(
                 return Ok(members_response(context, request.id));
             }
             Err(refused) if Instant::now() < until && is_retryable(&refused) => {
-                may_be_done |=
-                    ![status::NOT_LEADER.text, status::NO_LEADER.text].contains(&refused.message());
+                may_be_done |= !matches!(
+                    refused,
+                    RequestError::NotLeader | RequestError::Unavailable(Unavailable::NoLeader)
+                );
                 // The other kinds take effect once. A second update could undo a later one.
                 if may_be_done && request.kind() == Kind::Update {
                     return Err(refused);
@@ -101,8 +106,11 @@ pub async fn change(
                 sleep(RETRY).await;
             }
             // These would claim that the change has not been made.
-            Err(refused) if may_be_done && (is_retryable(&refused) || is_unhealthy(&refused)) => {
-                return Err(status::TIMED_OUT.into());
+            Err(refused)
+                if may_be_done
+                    && (is_retryable(&refused) || matches!(refused, RequestError::Unhealthy)) =>
+            {
+                return Err(Unavailable::TimedOut.into());
             }
             result => return result,
         }
@@ -142,29 +150,29 @@ pub fn subject(request: &MembersRequest) -> String {
 }
 
 /// Whether the error means that the change is made already: the member is gone, or is a voter.
-fn means_already_done(refused: &Status, kind: Kind) -> bool {
-    match kind {
-        Kind::Remove => refused.message() == status::MEMBER_NOT_FOUND.text,
-        Kind::Promote => refused.message() == status::NOT_LEARNER.text,
-        _ => false,
-    }
+fn means_already_done(refused: &RequestError, kind: Kind) -> bool {
+    matches!(
+        (kind, refused),
+        (Kind::Remove, RequestError::Rejected(Rejection::MemberNotFound))
+            | (Kind::Promote, RequestError::Rejected(Rejection::NotLearner))
+    )
 }
 
 /// Whether the error may come from a lost or changed leader, so that a retry may succeed.
-fn is_retryable(refused: &Status) -> bool {
-    refused.message() == status::NOT_LEADER.text
-        || refused.code() == Code::Unavailable && !is_unhealthy(refused)
-}
-
-fn is_unhealthy(refused: &Status) -> bool {
-    refused.message() == status::UNHEALTHY.text
+fn is_retryable(refused: &RequestError) -> bool {
+    match refused {
+        RequestError::NotLeader => true,
+        RequestError::Unavailable(unavailable) => *unavailable != Unavailable::Overloaded,
+        RequestError::Other(status) => status.code() == Code::Unavailable,
+        RequestError::Rejected(_) | RequestError::Unhealthy => false,
+    }
 }
 
 /// Makes the change. This member must lead.
 pub async fn change_as_leader(
     worker: &Worker,
     request: MembersRequest,
-) -> Result<MembersResponse, Status> {
+) -> Result<MembersResponse, RequestError> {
     let context = &worker.context;
     let deadline = request.expiry.map(|expiry| deadline_of(context, expiry)).transpose()?;
     if matches!(request.kind(), Kind::Add | Kind::Join) {
@@ -176,12 +184,12 @@ pub async fn change_as_leader(
     }
     // Each check must see the change before it.
     let one_at_a_time = timeout(context.request_timeout(), context.changing_members.lock()).await;
-    let _guard = one_at_a_time.map_err(|_late| status::TIMED_OUT)?;
+    let _guard = one_at_a_time.map_err(|_late| Unavailable::TimedOut)?;
     let Admitted { id, changes, replaces } = admit(context, &request).await?;
     if replaces {
         if !is_present {
             // The list has changed meanwhile. The caller asks again.
-            return Err(status::NOT_LEADER.into());
+            return Err(RequestError::NotLeader);
         }
         if context.replica.status.members().iter().any(|it| it.is_at(&request.peer_urls)) {
             tracing::warn!(
@@ -202,12 +210,13 @@ pub async fn change_as_leader(
 }
 
 /// When the member that has forwarded a request gives up.
-fn deadline_of(context: &Context, expiry: Expiry) -> Result<Instant, Status> {
+fn deadline_of(context: &Context, expiry: Expiry) -> Result<Instant, RequestError> {
     if expiry.term != context.replica.status.term() {
-        return Err(status::NOT_LEADER.into());
+        return Err(RequestError::NotLeader);
     }
     let left_ms = expiry.at.saturating_sub(clock::monotonic_ms());
-    let left = Duration::from_millis(u64::try_from(left_ms).map_err(|_late| status::TIMED_OUT)?);
+    let left =
+        Duration::from_millis(u64::try_from(left_ms).map_err(|_late| Unavailable::TimedOut)?);
     Ok(Instant::now() + left.min(context.request_timeout()))
 }
 
@@ -216,17 +225,18 @@ async fn propose(
     request: &MembersRequest,
     changes: Vec<MemberChange>,
     deadline: Option<Instant>,
-) -> Result<(), Status> {
+) -> Result<(), RequestError> {
     for change in changes {
         let caller = client::from_wire(request.client.as_ref());
         let command = Command::ChangeMember(change);
-        let (result, _) = worker.propose_until(deadline, None, caller, command).await?;
-        result.map_err(status::rejected)?;
+        worker
+            .propose(command, ProposeOptions { caller, deadline, ..ProposeOptions::default() })
+            .await?;
     }
     Ok(())
 }
 
-async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, Status> {
+async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, RequestError> {
     let (id, peer_urls) = (request.id, request.peer_urls.clone());
     let change = match request.kind() {
         Kind::Add => Request::Add { id, peer_urls, is_learner: request.is_learner },
@@ -234,7 +244,9 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
         Kind::Remove => Request::Remove { id },
         Kind::Update => Request::Update { id, peer_urls },
         Kind::Join => Request::Join(applicant(context, request)),
-        Kind::Unspecified => return Err(Status::invalid_argument("unknown change of members")),
+        Kind::Unspecified => {
+            return Err(Status::invalid_argument("unknown change of members").into());
+        }
     };
     // `MemberStatus` has the followers' progress of the last tick, and a learner may have caught up
     // since.
@@ -242,7 +254,7 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
     loop {
         let own = context.identity.member_id;
         let roster = context.replica.status.roster(own, |id| context.is_connected(id));
-        match roster.ok_or(status::NOT_LEADER)?.admit(change.clone()) {
+        match roster.ok_or(RequestError::NotLeader)?.admit(change.clone()) {
             Err(Refusal::LearnerBehind) if Instant::now() < until => sleep(RETRY).await,
             Err(refusal) => {
                 if refusal == Refusal::RemovesLeader {
@@ -264,24 +276,24 @@ fn applicant(context: &Context, request: &MembersRequest) -> Applicant {
     Applicant { id: request.id, peer_urls, incarnation: request.volume, is_wanted }
 }
 
-fn refused(refusal: Refusal, request: &MembersRequest) -> Status {
+fn refused(refusal: Refusal, request: &MembersRequest) -> RequestError {
     let urls = request.peer_urls.join(",");
     match refusal {
-        Refusal::Unhealthy => status::UNHEALTHY.into(),
+        Refusal::Unhealthy => RequestError::Unhealthy,
         Refusal::TooFewStarted => status::TOO_FEW_STARTED.into(),
-        Refusal::NotFound => status::MEMBER_NOT_FOUND.into(),
+        Refusal::NotFound => Rejection::MemberNotFound.into(),
         Refusal::LearnerBehind => status::LEARNER_NOT_READY.into(),
-        Refusal::RemovesLeader => status::NOT_LEADER.into(),
+        Refusal::RemovesLeader => RequestError::NotLeader,
         Refusal::NotAnnounced => Status::failed_precondition(format!(
             "the cluster has no member at {urls}; announce it: etcdctl member add NAME --peer-urls={urls}"
-        )),
+        )).into(),
         Refusal::Busy(other) => Status::failed_precondition(format!(
             "the member at {other} is joining, and new members join one at a time"
-        )),
-        Refusal::TooManyVoters => status::rejected(Rejection::TooManyVoters),
+        )).into(),
+        Refusal::TooManyVoters => Rejection::TooManyVoters.into(),
         Refusal::Alive(name) => Status::failed_precondition(format!(
             "the member {name} at the same URL is alive; give each member a URL of its own"
-        )),
+        )).into(),
     }
 }
 
@@ -318,7 +330,7 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
 }
 
 /// Transfers leadership to the voter that has most entries. Pods that are scaled away come last.
-pub async fn transfer_leadership(context: &Context) -> Result<(), Status> {
+pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> {
     let followers = context.replica.status.followers();
     let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
     let (status, settings) = (&context.replica.status, context.settings().clone());
@@ -329,13 +341,13 @@ pub async fn transfer_leadership(context: &Context) -> Result<(), Status> {
     };
     let rank = |it: &&Follower| (stays(it.id) != Some(false), it.matched);
     let next = followers.iter().filter(can_lead).max_by_key(rank);
-    transfer(context, next.ok_or(status::UNHEALTHY)?.id).await
+    transfer(context, next.ok_or(RequestError::Unhealthy)?.id).await
 }
 
 /// Transfers leadership to `to`, and waits until that member leads.
-pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
+pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
     let until = Instant::now() + context.settings().raft.election_timeout;
-    context.replica.inbox.put(Input::Transfer { to }).map_err(status::unavailable)?;
+    context.replica.inbox.put(Input::Transfer { to })?;
     while context.replica.status.leader() != to {
         if Instant::now() > until {
             return Err(status::TRANSFER_TOO_LONG.into());
@@ -346,12 +358,12 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), Status> {
 }
 
 /// Makes this member the leader.
-pub async fn ask_for_leadership(context: &Context) -> Result<(), Status> {
+pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
     let (status, member_id) = (&context.replica.status, context.identity.member_id);
     let asking = async {
         if status.leader() != member_id {
-            let mut leader = context.peers.client(status.leader()).ok_or(status::NO_LEADER)?;
-            leader.lead(LeadRequest { member_id }).await?;
+            let mut leader = context.peers.client(status.leader()).ok_or(Unavailable::NoLeader)?;
+            leader.lead(LeadRequest { member_id }).await.map_err(peer_errors::decode)?;
         }
         while status.role() != Role::Leader {
             sleep(RETRY).await;
@@ -364,7 +376,7 @@ pub async fn ask_for_leadership(context: &Context) -> Result<(), Status> {
 }
 
 /// A new member dials each listed URL, so a cluster of copies first has to remove the originals.
-fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), Status> {
+fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), RequestError> {
     let former = context.peers.former_urls();
     let (members, settings) = (context.replica.status.members(), context.settings());
     let others = members.iter().filter(|it| it.id != context.identity.member_id);
@@ -379,21 +391,22 @@ fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), 
     Err(Status::failed_precondition(format!(
         "the leader has a new URL and may be a copy, and the member {id:x} is not connected to it; \
          start that member, or run etcdctl member remove {id:x}"
-    )))
+    ))
+    .into())
 }
 
 /// Checks that the applicant answers at one of its peer URLs.
-async fn check_present(request: &MembersRequest) -> Result<(), Status> {
+async fn check_present(request: &MembersRequest) -> Result<(), RequestError> {
     let mut why = String::new();
     for url in request.peer_urls.iter().take(URLS_MAX) {
         why = match handshake(url, Introduction::default()).await {
             Ok(response) if response.volume == request.volume => return Ok(()),
             Ok(_other) => "another process answers there".to_owned(),
-            Err(why) => why,
+            Err(error) => error.to_string(),
         };
     }
     let urls = request.peer_urls.join(",");
     Err(Status::failed_precondition(format!(
         "the leader does not reach the new member at {urls} ({why}); check its peer URLs and the firewall"
-    )))
+    )).into())
 }

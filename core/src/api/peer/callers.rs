@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
+use crate::api::transport::peer_errors;
 use crate::api::transport::peers::{OpenCall, Peer};
-use crate::api::transport::protocol::DUPLICATE;
 use crate::api::worker::context::Context;
 
 /// How often a handshake checks whether the link has reached its caller.
@@ -105,7 +105,7 @@ async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
                 "two processes run as the same member, and the second one is refused; stop it, and \
                  never start a copy of a data directory"
             );
-            Err(Status::permission_denied(format!("{DUPLICATE}, at {first}")))
+            Err(peer_errors::duplicate(&first))
         }
         _ => Ok(()),
     }

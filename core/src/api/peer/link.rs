@@ -6,21 +6,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metastore_messages::peer::peers_client::PeersClient;
-use metastore_messages::peer::{Frame, Hello, Introduction};
+use metastore_messages::peer::{Frame, Hello, Introduction, Reason};
 use metastore_settings::ListenUrl;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::link_log::{LinkLog, reason};
+use super::link_log::LinkLog;
 use super::moves::Attempts;
 use crate::api::transport::delivery::Delivery;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
-use crate::api::transport::known;
 use crate::api::transport::outbox::Frames;
 use crate::api::transport::peers::Peer;
-use crate::api::transport::protocol::{DUPLICATE, PROTOCOL, REMOVED, UNCONFIRMED};
+use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED};
 use crate::api::transport::reach::reach;
+use crate::api::transport::{known, peer_errors};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::replica::Input;
@@ -57,11 +57,12 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
         context.peers.set_due();
         context.telemetry.metrics.peers.disconnected(peer.id);
         let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
-        let why = reason(&ended);
-        if why.starts_with(REMOVED) && is_known(&context, peer.id, &url) {
+        let why = peer_errors::for_log(&ended);
+        let reason = peer_errors::reason(&ended);
+        if reason == Reason::Removed && is_known(&context, peer.id, &url) {
             context.replica.status.set_removed();
         }
-        if why.starts_with(DUPLICATE) && is_known(&context, peer.id, &url) {
+        if reason == Reason::Duplicate && is_known(&context, peer.id, &url) {
             // The first reason stays.
             drop(context.peers.duplicate.set(why.clone()));
         }
@@ -91,7 +92,7 @@ pub async fn ask_if_removed(context: Arc<Context>, url: String) {
     let hello = Hello { protocol: PROTOCOL, cluster_id, from, ..Hello::default() };
     let frames = tokio_stream::once(Frame { hello: Some(hello), packet: None });
     let refused = call_with_timeout(RESPONSE_TIMEOUT, client.packets(frames)).await;
-    if refused.is_err_and(|status| status.message().starts_with(REMOVED)) {
+    if refused.is_err_and(|status| peer_errors::reason(&status) == Reason::Removed) {
         context.replica.status.set_removed();
     }
 }

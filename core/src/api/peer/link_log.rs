@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use metastore_messages::peer::Reason;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::api::transport::protocol::REMOVED;
+use crate::api::transport::peer_errors;
 use crate::replica::MemberStatus;
-use crate::tls::Port;
 
 /// Longer than the restart of a member usually takes.
 const OUTAGE_LONG: Duration = Duration::from_secs(30);
@@ -42,7 +42,8 @@ impl LinkLog {
     /// A connection to the member `id` has ended, or an attempt has failed.
     pub(super) fn ended(&mut self, status: &MemberStatus, id: u64, url: &str, ended: &Status) {
         let Some(severity) = self.severity(ended, Instant::now()) else { return };
-        let (name, member, reason) = (status.name_of(id), format!("{id:x}"), reason(ended));
+        let (name, member, reason) =
+            (status.name_of(id), format!("{id:x}"), peer_errors::for_log(ended));
         match severity {
             Severity::Info => {
                 tracing::info!(name, member, url, reason, "no connection to another member");
@@ -65,30 +66,23 @@ impl LinkLog {
     /// `None`: the log has reported this outage, and there is nothing to add.
     fn severity(&mut self, ended: &Status, now: Instant) -> Option<Severity> {
         // The removal of this member has a line of its own.
-        if ended.message().starts_with(REMOVED) {
+        if peer_errors::reason(ended) == Reason::Removed {
             return None;
         }
         let is_first = self.lost_at.is_none();
         let is_long = now.duration_since(*self.lost_at.get_or_insert(now)) >= OUTAGE_LONG;
         let is_refused = matches!(
             ended.code(),
-            Code::PermissionDenied | Code::FailedPrecondition | Code::InvalidArgument
-        ) || ended.message().starts_with(Port::HANDSHAKE_FAILED);
+            Code::PermissionDenied
+                | Code::FailedPrecondition
+                | Code::InvalidArgument
+                | Code::Unauthenticated
+        );
         if !is_long && !is_refused {
             return is_first.then_some(Severity::Info);
         }
         let previous = self.warned.replace(ended.message().to_owned());
         (previous.as_deref() != Some(ended.message())).then_some(Severity::Warning)
-    }
-}
-
-/// Why a connection has ended. In its errors the other member calls itself "this member", which
-/// here would mean the wrong one.
-pub(super) fn reason(ended: &Status) -> String {
-    let text = ended.message();
-    match text.strip_prefix("this member ") {
-        Some(rest) if !text.starts_with(REMOVED) => format!("the other member {rest}"),
-        Some(_) | None => text.to_owned(),
     }
 }
 
@@ -127,7 +121,7 @@ mod tests {
     #[test]
     fn a_reason_names_the_right_member() {
         let stopping = Status::unavailable("this member is stopping");
-        assert_eq!(reason(&stopping), "the other member is stopping");
-        assert_eq!(reason(&Status::permission_denied(REMOVED)), REMOVED);
+        assert_eq!(peer_errors::for_log(&stopping), "the other member is stopping");
+        assert_eq!(peer_errors::for_log(&peer_errors::removed()), peer_errors::removed().message());
     }
 }

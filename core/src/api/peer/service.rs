@@ -30,17 +30,18 @@ use tonic::{Request, Response, Status, Streaming};
 use super::calls::{Call, Calls};
 use super::snapshot::Transfers;
 use super::{callers, disks};
+use crate::api::error::RequestError;
+use crate::api::inspection;
 use crate::api::leader::{leases, members};
-use crate::api::transport::known;
 use crate::api::transport::peers::readable;
 use crate::api::transport::pending::Caller;
-use crate::api::transport::protocol::{PROTOCOL, REMOVED, TOO_SMALL, UNCONFIRMED};
+use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED};
+use crate::api::transport::{known, peer_errors};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
-use crate::api::{inspection, status};
 use crate::clock;
 use crate::replica::inbox::packet_bytes;
-use crate::replica::{Input, Role, Withheld};
+use crate::replica::{Input, Role, Unavailable, Withheld};
 
 /// How often a call checks whether the consensus thread has taken the queued packets.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -86,7 +87,11 @@ fn caller<T>(request: &Request<T>) -> Result<&Arc<Caller>, Status> {
 /// Refuses a connection without a handshake. Members make such calls on the connection of their
 /// packets. If that connection was lost, the error makes the caller retry.
 fn check_handshake<T>(request: &Request<T>) -> Result<(), Status> {
-    if caller(request)?.has_handshake() { Ok(()) } else { Err(status::NO_LEADER.into()) }
+    if caller(request)?.has_handshake() {
+        Ok(())
+    } else {
+        Err(peer_errors::encode(Unavailable::NoLeader.into()))
+    }
 }
 
 impl PeerService {
@@ -151,7 +156,7 @@ impl PeerService {
     /// Refuses only removed members. This member may not know yet that the caller was added.
     fn check_member(&self, id: u64) -> Result<(), Status> {
         match self.worker()?.context.replica.status.removed().contains(&id) {
-            true => Err(Status::permission_denied(REMOVED)),
+            true => Err(peer_errors::removed()),
             false => Ok(()),
         }
     }
@@ -248,14 +253,14 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     // Only the leader sends: a follower's data may be stale or wrong. Without a leader any member
     // sends, because the election may need the caller's vote, and the caller needs data to vote.
     if status.role() != Role::Leader && status.leader() != 0 && !from_any_member {
-        return Err(status::NOT_LEADER.into());
+        return Err(peer_errors::encode(RequestError::NotLeader));
     }
     let needed = context.replica.quota.physical_bytes().unsigned_abs();
     // A nearly full volume has no free space at all, not even for the data of an empty store.
     if needed >= room_bytes {
         let [data, kept] = [needed, kept_bytes].map(|bytes| bytes.div_ceil(1 << 20));
-        return Err(Status::failed_precondition(format!(
-            "{TOO_SMALL}: it needs {} MiB of free space, {data} MiB for the data and \
+        return Err(peer_errors::volume_too_small(&format!(
+            "it needs {} MiB of free space, {data} MiB for the data and \
              {kept} MiB that must stay free; expand the volume, or, if it has old data of this member, empty the data \
              directory: then the member starts without data",
             data + kept
@@ -294,12 +299,12 @@ impl Peers for PeerService {
         let request = request.into_inner();
         // A member that joins does not know the leader.
         let response = if request.kind() == Kind::Join {
-            members::change(self.worker()?, request, None).await?
+            members::change(self.worker()?, request, None).await
         } else {
             has_handshake?;
-            members::change_as_leader(self.worker()?, request).await?
+            members::change_as_leader(self.worker()?, request).await
         };
-        Ok(Response::new(response))
+        response.map(Response::new).map_err(peer_errors::encode)
     }
 
     async fn lead(
@@ -307,7 +312,9 @@ impl Peers for PeerService {
         request: Request<pb::LeadRequest>,
     ) -> Result<Response<pb::LeadResponse>, Status> {
         check_handshake(&request)?;
-        members::transfer(&self.worker()?.context, request.get_ref().member_id).await?;
+        members::transfer(&self.worker()?.context, request.get_ref().member_id)
+            .await
+            .map_err(peer_errors::encode)?;
         Ok(Response::new(pb::LeadResponse {}))
     }
 
@@ -457,7 +464,8 @@ impl Peers for PeerService {
         if !leases::may_answer(&worker.context, clock::monotonic_ms()).await {
             return Err(Status::failed_precondition("this member does not lead"));
         }
-        let found = leases::answer(worker, request.into_inner()).await?;
+        let found =
+            leases::answer(worker, request.into_inner()).await.map_err(peer_errors::encode)?;
         let (granted, left) = found.unwrap_or_default();
         Ok(Response::new(pb::LeaseResponse { granted, left }))
     }

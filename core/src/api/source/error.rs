@@ -39,7 +39,7 @@ impl From<SourceError> for Fault {
     fn from(error: SourceError) -> Self {
         match error {
             SourceError::Unavailable(sentence) | SourceError::Lost(sentence) => {
-                Self::taken(sentence)
+                Self::unavailable(sentence)
             }
             SourceError::Refused(sentence) => Self::setting(sentence),
         }

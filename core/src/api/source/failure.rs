@@ -20,6 +20,8 @@ pub(super) enum CallFailure {
     Refused(Refusal),
     /// The connection or the stream has ended, so the outcome is unknown.
     Lost,
+    /// The source has no space. That is no refusal, because etcd also reports it after a write.
+    NoSpace,
     /// Any other error, or a timeout. The outcome counts as unknown.
     Other,
 }
@@ -52,13 +54,19 @@ impl CallFailure {
             Self::NotSent
         } else if is_of_transport(status) {
             Self::Lost
+        } else if status::NO_SPACE.is(status) {
+            Self::NoSpace
         } else {
-            let is_it = |(known, _): &(StaticStatus, Refusal)| {
-                known.code == status.code() && known.text == status.message()
-            };
-            refusals().find(is_it).map_or(Self::Other, |(_, refusal)| Self::Refused(refusal))
+            let known = refusals().find(|(known, _)| known.is(status));
+            known.map_or(Self::Other, |(_, refusal)| Self::Refused(refusal))
         }
     }
+}
+
+/// Whether the source has the service of a call, but not its method. etcd responds "unknown
+/// service" where an older metastore responds this.
+pub(super) fn lacks_only_method(status: &Status) -> bool {
+    status.message().starts_with("unknown method /")
 }
 
 /// The refusal that a watcher's `cancel_reason` names.

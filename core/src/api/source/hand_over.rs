@@ -13,6 +13,7 @@ use tonic::{Code, Request, Response};
 use super::client::{RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
 use super::connect::Access;
 use super::error::{SourceError, Unchanged};
+use super::failure;
 
 /// What serves at a URL.
 #[derive(Debug)]
@@ -76,9 +77,8 @@ impl SourceClient {
     pub async fn check_for(&self, check_for: u64) -> Result<Described, SourceError> {
         let send = async |channel, it| match Client::new(channel).describe(it).await {
             Ok(response) => Ok(response.map(Described::Metastore)),
-            // etcd responds "unknown service".
             Err(it) if it.code() == Code::Unimplemented => {
-                let is_older = it.message().starts_with("unknown method /");
+                let is_older = failure::lacks_only_method(&it);
                 Ok(Response::new(if is_older { Described::Older } else { Described::Etcd }))
             }
             Err(other) => Err(other),

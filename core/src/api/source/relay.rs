@@ -28,6 +28,8 @@ pub enum Unanswered {
     NotExecuted,
     /// The source has refused it, as it does during and after a take-over. It may be sent again.
     Fenced(Status),
+    /// The source has no space. etcd may have executed the write nevertheless.
+    NoSpace,
     /// The error is for the client. The source may have executed the write.
     Failed(Status),
 }
@@ -62,6 +64,7 @@ impl SourceClient {
                     Unanswered::NotExecuted
                 }
                 CallFailure::Refused(Fenced) => Unanswered::Fenced(for_client),
+                CallFailure::NoSpace => Unanswered::NoSpace,
                 CallFailure::Lost => Unanswered::Failed(status::CONNECTION_LOST.into()),
                 CallFailure::Refused(_) | CallFailure::Other => Unanswered::Failed(for_client),
             }

@@ -21,9 +21,9 @@ use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Response, Status};
 
-use super::names;
+use super::names::{self, DialError, DialFailure};
 use super::protocol::WINDOW;
-use crate::tls::{self, Connection, Side, Socket};
+use crate::tls::{self, ConnectError as TlsError, Connection, Side, Socket};
 
 /// The error for a host that answers, and has no process at the port.
 const REFUSED: &str = "connection refused";
@@ -37,8 +37,8 @@ const PING: Duration = Duration::from_secs(5);
 /// The longest response to a single call, for example a part of a file.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
-/// Connects to the member at `url`. The error says why that has failed, without the URL.
-pub async fn dial(url: &str) -> Result<PeersClient<Channel>, String> {
+/// Connects to the member at `url`.
+pub async fn dial(url: &str) -> Result<PeersClient<Channel>, DialError> {
     dial_at(url, None).await.map(|dialled| dialled.client)
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Dialled {
 }
 
 /// As [`dial`]. With `address`, the URL's host is not looked up; TLS still verifies it.
-pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialled, String> {
+pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialled, DialError> {
     let reached = Arc::<OnceLock<SocketAddr>>::default();
     // tonic would make a handshake of its own for `https`, with credentials that never change.
     let connector = Connector {
@@ -68,7 +68,10 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
         .keep_alive_timeout(PING)
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(connector).await;
-    let channel = channel.map_err(|error| cause::root(&error).to_string())?;
+    let channel = channel.map_err(|error| {
+        let root = cause::root(&error);
+        root.downcast_ref::<DialError>().cloned().unwrap_or_else(|| root.to_string().into())
+    })?;
     let client = PeersClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     Ok(Dialled { client, address: reached.get().copied() })
 }
@@ -88,9 +91,9 @@ pub(crate) fn authority(url: &str) -> &str {
 
 /// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
 /// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
-pub async fn handshake(url: &str, me: Introduction) -> Result<Introduction, String> {
+pub async fn handshake(url: &str, me: Introduction) -> Result<Introduction, DialError> {
     let response = call_with_timeout(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
-    response.map_err(|status| status.message().to_owned())
+    response.map_err(|status| status.message().to_owned().into())
 }
 
 /// Waits for the response to a call. Pings are no bound: a process whose disk hangs, or a proxy,
@@ -137,17 +140,17 @@ struct Connector {
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<Connection>;
-    type Error = String;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, String>> + Send>>;
+    type Error = DialError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, DialError>> + Send>>;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), String>> {
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), DialError>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let (has_tls, address, reached) = (self.has_tls, self.address, Arc::clone(&self.reached));
         if self.is_unix {
-            return Box::pin(async move { connect_unix(&uri).await.map(TokioIo::new) });
+            return Box::pin(async move { Ok(TokioIo::new(connect_unix(&uri).await?)) });
         }
         Box::pin(async move {
             let socket = open(&uri, address).await?;
@@ -157,15 +160,21 @@ impl Service<Uri> for Connector {
     }
 }
 
-async fn secure(uri: &Uri, socket: Socket, has_tls: bool) -> Result<Connection, String> {
+async fn secure(uri: &Uri, socket: Socket, has_tls: bool) -> Result<Connection, DialError> {
     if !has_tls {
         return Ok(Connection::plain(socket));
     }
-    let port = tls::port(Side::Peer).ok_or(
+    let port = tls::port(Side::Peer).ok_or_else(|| {
         "the URL has https://, and this member has no files for TLS between members; set \
-         METASTORE_PEER_CERT_FILE, METASTORE_PEER_KEY_FILE and METASTORE_PEER_TRUSTED_CA_FILE",
-    )?;
-    port.connect(uri.host().unwrap_or_default(), socket).await
+         METASTORE_PEER_CERT_FILE, METASTORE_PEER_KEY_FILE and METASTORE_PEER_TRUSTED_CA_FILE"
+            .to_owned()
+    })?;
+    port.connect(uri.host().unwrap_or_default(), socket).await.map_err(|error| match error {
+        TlsError::Handshake(_) => {
+            DialError { failure: DialFailure::TlsHandshake, text: error.to_string() }
+        }
+        TlsError::Local(text) => text.into(),
+    })
 }
 
 /// The authority is the name of a file in the working directory.
@@ -181,7 +190,7 @@ async fn connect_unix(uri: &Uri) -> Result<Connection, String> {
     }
 }
 
-pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, String> {
+pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
     let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
     let by_address = address.map(|it| SocketAddr::new(it, port).to_string());
     let name = names::resolve(&by_address.unwrap_or_else(|| format!("{host}:{port}"))).await?;
@@ -199,7 +208,9 @@ pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, S
         };
     }
     Err(match name.error {
-        Some(error) => format!("{error}; at its last known address: {why}"),
-        None => why,
+        Some(error) => {
+            DialError { text: format!("{error}; at its last known address: {why}"), ..error }
+        }
+        None => why.into(),
     })
 }

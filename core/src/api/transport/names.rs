@@ -12,9 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tonic::Status;
 
-/// The beginning of the error of a failed look-up.
-pub const UNRESOLVED: &str = "the name does not resolve";
 /// A dead name server costs 5 s for each search domain, and a pod has several.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time the last known addresses are used. The look-up goes on, for the next caller.
@@ -25,17 +24,50 @@ const NAMES_MAX: usize = 64;
 /// The resolver of the system is one for the process, and so is this list. The key is `host:port`.
 static NAMES: LazyLock<Mutex<HashMap<String, watch::Sender<Name>>>> = LazyLock::new(Mutex::default);
 
+/// Why a connection cannot be made. The text does not name the URL.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{text}")]
+pub struct DialError {
+    pub failure: DialFailure,
+    pub text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DialFailure {
+    /// The name server says that the name does not exist.
+    UnknownName,
+    /// The name server has failed.
+    Unresolved,
+    TlsHandshake,
+    Other,
+}
+
+impl From<String> for DialError {
+    fn from(text: String) -> Self {
+        Self { failure: DialFailure::Other, text }
+    }
+}
+
+impl From<DialError> for Status {
+    fn from(DialError { failure, text }: DialError) -> Self {
+        match failure {
+            DialFailure::TlsHandshake => Self::unauthenticated(text),
+            _ => Self::unavailable(text),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Name {
     /// From the last look-up that has succeeded.
     pub addresses: Vec<SocketAddr>,
     /// Why the last look-up has failed.
-    pub error: Option<String>,
+    pub error: Option<DialError>,
     is_pending: bool,
 }
 
 /// Finds at least one address for `host:port`.
-pub(super) async fn resolve(authority: &str) -> Result<Name, String> {
+pub(super) async fn resolve(authority: &str) -> Result<Name, DialError> {
     if let Ok(address) = authority.parse() {
         return Ok(Name { addresses: vec![address], ..Name::default() });
     }
@@ -47,7 +79,7 @@ pub(super) async fn resolve(authority: &str) -> Result<Name, String> {
     match name.error {
         _ if !name.addresses.is_empty() => Ok(name),
         Some(error) if !is_late => Err(error),
-        _ => Err(format!("{UNRESOLVED}: timeout after {LOOKUP_TIMEOUT:?}; check the name servers")),
+        _ => Err(unresolved(&format!("timeout after {LOOKUP_TIMEOUT:?}; check the name servers"))),
     }
 }
 
@@ -94,13 +126,14 @@ fn comparable<'u>(one: &'u str, other: &'u str) -> Option<(&'u str, &'u str)> {
     both.filter(|(one, other)| one.rsplit(':').next() == other.rsplit(':').next())
 }
 
-/// Whether the error of a connection says that the name does not exist, and not that the name
-/// server has failed. The standard library has only the text of `getaddrinfo`'s error; these are
-/// glibc's and musl's.
-pub fn is_unknown_name(error: &str) -> bool {
-    ["Name or service not known", "No address associated with", "Name does not resolve"]
-        .iter()
-        .any(|text| error.contains(text))
+/// The standard library has only the text of `getaddrinfo`'s error. These are glibc's and musl's
+/// for a name that does not exist.
+fn unresolved(cause: &str) -> DialError {
+    let unknown =
+        ["Name or service not known", "No address associated with", "Name does not resolve"];
+    let is_unknown = unknown.iter().any(|text| cause.contains(text));
+    let failure = if is_unknown { DialFailure::UnknownName } else { DialFailure::Unresolved };
+    DialError { failure, text: format!("the name does not resolve: {cause}") }
 }
 
 /// Begins a look-up, unless one is under way.
@@ -155,7 +188,7 @@ fn finish(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
         name.is_pending = false;
         match found {
             Ok(addresses) => (name.addresses, name.error) = (addresses, None),
-            Err(error) => name.error = Some(format!("{UNRESOLVED}: {error}")),
+            Err(error) => name.error = Some(unresolved(&error.to_string())),
         }
     });
 }

@@ -4,12 +4,6 @@
 pub(crate) const PROTOCOL: u32 = 1;
 /// The HTTP/2 flow-control window of one connection, in bytes.
 pub const WINDOW: u32 = 16 << 20;
-/// The prefix of the error with which peers refuse a member that was removed from the cluster.
-pub(crate) const REMOVED: &str = "this member was removed from the cluster";
-/// The prefix of the error with which peers refuse a second process with the id of a member.
-pub(crate) const DUPLICATE: &str = "another process runs as this member";
-/// The beginning of the refusal of a snapshot that does not fit on the receiver's volume.
-pub const TOO_SMALL: &str = "the volume of this member is too small";
 /// Why a member without a configured peer URL has no connections.
 pub const UNCONFIRMED: &str = "the member has no configured peer URL and may be a copy, so it waits for \
      another member to call it at its stored URL; start the other members, and check that they list it; \

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::dial::{Dialled, RESPONSE_TIMEOUT, authority, call_with_timeout, dial_at};
-use super::names;
+use super::names::{self, DialError};
 use super::peers::Peer;
 
 /// The name is tried alone for this time, as in RFC 8305. Also the pause between attempts.
@@ -65,8 +65,8 @@ async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
 }
 
 /// A host that hangs still accepts connections.
-async fn meet(dialled: Result<Dialled, String>) -> Result<Reached, Status> {
-    let mut dialled = dialled.map_err(Status::unavailable)?;
+async fn meet(dialled: Result<Dialled, DialError>) -> Result<Reached, Status> {
+    let mut dialled = dialled?;
     let call = dialled.client.meet(Introduction::default());
     let introduction = call_with_timeout(RESPONSE_TIMEOUT, call).await?;
     Ok((dialled, introduction))

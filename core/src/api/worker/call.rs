@@ -16,9 +16,10 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::context::Context;
-use super::state::Worker;
+use super::state::{ProposeOptions, Worker};
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::{Credentials, Remote};
+use crate::api::error::RequestError;
 use crate::api::limits::Connection;
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
@@ -177,22 +178,18 @@ impl Call {
 
     /// Checks the caller's rights, replicates a command and waits until it is applied. Returns its
     /// response, and the newest revision at that moment.
-    pub async fn propose(&self, command: Command) -> Result<(Response, i64), Status> {
+    pub async fn propose(&self, command: Command) -> Result<(Response, i64), RequestError> {
         let caller = self.authorize_write(&command).await?;
         let is_about_users = matches!(command, Command::Auth(_));
-        let (result, revision) =
-            self.worker.propose_for(Some(&self.record), caller, command).await?;
-        let response = result.map_err(|rejection| match rejection {
-            Rejection::Auth(error @ (AuthError::Denied | AuthError::OldRevision)) => {
-                self.refuse(error)
+        match self.worker.propose(command, ProposeOptions::for_call(&self.record, caller)).await {
+            Err(RequestError::Rejected(Rejection::Auth(error)))
+                if !is_about_users
+                    || matches!(error, AuthError::Denied | AuthError::OldRevision) =>
+            {
+                Err(self.refuse(error).into())
             }
-            Rejection::Auth(error) if !is_about_users => self.refuse(error),
-            Rejection::Standby if self.worker.context.settings().follow.forward => {
-                status::USERS_AT_SOURCE.into()
-            }
-            rejection => status::rejected(rejection),
-        })?;
-        Ok((response, revision))
+            outcome => outcome,
+        }
     }
 
     /// Waits for a task that proposes for this call, and that must handle the outcome even if the
@@ -208,7 +205,7 @@ impl Call {
     pub async fn linearize(&self) -> Result<(), Status> {
         let outcome = self.worker.linearize().await;
         self.record.pass(Stage::Linear);
-        outcome
+        Ok(outcome?)
     }
 
     /// Whether the client wants an error when this member knows no leader.

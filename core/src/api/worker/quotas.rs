@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::state::Worker;
-use crate::api::limits::{Share, TooMany};
+use crate::api::error::RequestError;
+use crate::api::limits::Share;
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::replica::Reader;
@@ -33,7 +34,7 @@ impl Worker {
         &self,
         call: Option<&CallRecord>,
         command: &Command,
-    ) -> Result<Reservation, Status> {
+    ) -> Result<Reservation, RequestError> {
         let member = &self.context.replica.status;
         let lists = Arc::clone(&member.quotas.lists());
         if is_near_trial(&lists, command) {
@@ -59,13 +60,13 @@ impl Worker {
                 sleep(pause).await;
                 pause = PAUSE_MAX.min(pause * 2);
             } else if !refusal.is_full {
-                return Err(status::too_many(TooMany { again_after: Duration::from_secs(1) }));
+                return Err(status::overloaded().into());
             } else if !is_current && let Ok(_memory) = self.memory_to_wait(call, command) {
                 self.catch_up().await?;
                 is_current = true;
             } else {
                 refusal.record(&lists);
-                return Err(status::rejected(Rejection::NoSpace));
+                return Err(Rejection::NoSpace.into());
             }
         }
     }

@@ -21,6 +21,7 @@ use super::read_rounds::{Joined, WaitingReads};
 use super::request_timeout;
 use super::waiting::Waiting;
 use super::watchers::watching::Watching;
+use crate::api::error::RequestError;
 use crate::api::limits::Permit;
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
@@ -49,6 +50,31 @@ pub struct Worker {
     /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
     pub finite_calls: AtomicUsize,
     is_stopping: tokio::sync::watch::Sender<bool>,
+}
+
+/// For whom a command is proposed. By default, the member proposes it for itself.
+#[derive(Debug)]
+pub struct ProposeOptions<'c> {
+    /// The command is applied only if this caller then has the right.
+    pub caller: Caller,
+    /// Only a command with a call waits for a permit.
+    pub call: Option<&'c CallRecord>,
+    /// The command does not enter the log after this time.
+    pub deadline: Option<Instant>,
+    /// This is set if the quotas by prefix have been checked already.
+    pub in_prefixes: Option<Reservation>,
+}
+
+impl Default for ProposeOptions<'_> {
+    fn default() -> Self {
+        Self { caller: Caller::Member, call: None, deadline: None, in_prefixes: None }
+    }
+}
+
+impl<'c> ProposeOptions<'c> {
+    pub fn for_call(call: &'c CallRecord, caller: Caller) -> Self {
+        Self { caller, call: Some(call), deadline: call.deadline, in_prefixes: None }
+    }
 }
 
 impl Worker {
@@ -164,68 +190,39 @@ impl Worker {
         }
     }
 
-    /// Replicates a command of the member itself, and waits until it is applied. Returns its
-    /// response, and the newest revision at that moment.
-    pub async fn propose(&self, command: Command) -> Result<(Response, i64), Status> {
-        let (result, revision) = self.propose_for(None, Caller::Member, command).await?;
-        Ok((result.map_err(status::rejected)?, revision))
-    }
-
-    /// Replicates a command that is applied only if `caller` then has the right. Only a `call`
-    /// waits for a permit.
-    pub fn propose_for(
+    /// Replicates a command, and waits until it is applied. Returns its response, and the newest
+    /// revision at that moment. Dropping the future withdraws the proposal.
+    ///
+    /// A command for which there is no space is refused here, so that it takes no space in the log.
+    pub async fn propose(
         &self,
-        call: Option<&CallRecord>,
-        caller: Caller,
         command: Command,
-    ) -> impl Future<Output = Result<(Result<Response, Rejection>, i64), Status>> {
-        self.propose_until(call.and_then(|call| call.deadline), call, caller, command)
-    }
-
-    /// Like [`Self::propose_for`]; the command does not enter the log after `deadline`. A command
-    /// for which there is no space is refused here, so that it takes no space in the raft log.
-    /// Dropping the future withdraws the proposal.
-    pub fn propose_until(
-        &self,
-        deadline: Option<Instant>,
-        call: Option<&CallRecord>,
-        caller: Caller,
-        command: Command,
-    ) -> impl Future<Output = Result<(Result<Response, Rejection>, i64), Status>> {
-        self.propose_reserved(deadline, call, caller, command, None)
-    }
-
-    /// Like [`Self::propose_until`]. `in_prefixes` is set if the caller has checked the quotas.
-    pub(crate) async fn propose_reserved(
-        &self,
-        deadline: Option<Instant>,
-        call: Option<&CallRecord>,
-        caller: Caller,
-        command: Command,
-        in_prefixes: Option<Reservation>,
-    ) -> Result<(Result<Response, Rejection>, i64), Status> {
+        mut options: ProposeOptions<'_>,
+    ) -> Result<(Response, i64), RequestError> {
         let ReplicaHandles { status, quota, .. } = &self.context.replica;
         if status.is_standby() && command.needs_primary() {
-            return Ok((Err(Rejection::Standby), status.visible_revision()));
+            return Err(Rejection::Standby.into());
         }
         if status.has_alarms() && command.grows() {
-            Alarms::new(status.alarms()).refuse_growth().map_err(status::rejected)?;
+            Alarms::new(status.alarms()).refuse_growth()?;
         }
-        // Before the space of the store is reserved: a full prefix must not raise the alarm.
-        let in_prefixes = match in_prefixes.or_else(|| self.reserve_in_ample_prefixes(&command)) {
-            Some(reservation) => reservation,
-            None => Box::pin(self.reserve_in_prefixes(call, &command)).await?,
-        };
+        // Prefixes come before the store, because a full prefix must not raise the alarm.
+        if options.in_prefixes.is_none() {
+            options.in_prefixes = Some(match self.reserve_in_ample_prefixes(&command) {
+                Some(reservation) => reservation,
+                None => Box::pin(self.reserve_in_prefixes(options.call, &command)).await?,
+            });
+        }
         if let Err(cause) = quota.reserve_growth(&command) {
             if cause == AlarmCause::Disk && status.is_spare() {
-                return Err(status::unfit_to_write(Unfit::DiskFull));
+                return Err(status::unfit_to_write(Unfit::DiskFull).into());
             }
             // Rare waits are boxed, so that they do not make the future of every write larger.
             Box::pin(self.raise_no_space(cause)).await;
-            return Err(status::rejected(Rejection::NoSpace));
+            return Err(Rejection::NoSpace.into());
         }
         let needed = self.bytes_for_deletes(&command).await?;
-        self.replicate(deadline, call, caller, command, (needed, in_prefixes)).await
+        self.replicate(command, options, needed).await
     }
 
     /// The first refused request proposes the alarm NOSPACE, and returns its error after that. The
@@ -237,8 +234,7 @@ impl Worker {
         while !replica.status.has_alarm(AlarmKind::NoSpace) && Instant::now() < until {
             if let Some((command, _proposing)) = replica.quota.alarm_to_raise(cause) {
                 // If this fails, the next refused request tries again.
-                let _tried =
-                    self.replicate(None, None, Caller::Member, command, <_>::default()).await;
+                let _tried = self.replicate(command, ProposeOptions::default(), 0).await;
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -248,7 +244,7 @@ impl Worker {
     /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and
     /// for the history that it writes. History is not counted while there is space to delete every
     /// key.
-    async fn bytes_for_deletes(&self, command: &Command) -> Result<u64, Status> {
+    async fn bytes_for_deletes(&self, command: &Command) -> Result<u64, RequestError> {
         if !command.removes() {
             return Ok(0);
         }
@@ -260,7 +256,7 @@ impl Worker {
             // The command may delete many keys, and each is read.
             let command = command.clone();
             let counting = tokio::task::spawn_blocking(move || quota.bytes_to_delete(&command));
-            counting.await.map_err(|_stopping| Status::from(status::STOPPED))?
+            counting.await.map_err(|_stopping| Unavailable::Stopping)?
         } else {
             quota.bytes_to_delete(command)
         };
@@ -269,31 +265,29 @@ impl Worker {
     }
 
     /// Refuses a delete for which the disk has no space, and asks the sidecar for a compaction.
-    fn no_space(&self) -> Status {
+    fn no_space(&self) -> RequestError {
         self.context.replica.status.space.note_refusal(clock::monotonic_ms());
-        status::rejected(Rejection::NoSpace)
+        Rejection::NoSpace.into()
     }
 
     /// Proposes a command and waits for its outcome. `needed` bytes of the disk, and the space in
     /// its prefixes, are reserved until then.
     async fn replicate(
         &self,
-        deadline: Option<Instant>,
-        call: Option<&CallRecord>,
-        caller: Caller,
         command: Command,
-        (needed, in_prefixes): (u64, Reservation),
-    ) -> Result<(Result<Response, Rejection>, i64), Status> {
+        ProposeOptions { caller, call, deadline, in_prefixes }: ProposeOptions<'_>,
+        needed: u64,
+    ) -> Result<(Response, i64), RequestError> {
         let context = &self.context;
         let (replica, metrics) = (&context.replica, &context.telemetry.metrics);
         let permit = match call {
             Some(call) => Some(self.permit(call, &command).await?),
             None => None,
         };
-        let mut ticket = self.proposals.issue((permit, in_prefixes));
+        let mut ticket = self.proposals.issue((permit, in_prefixes.unwrap_or_default()));
         if call.is_some_and(|call| !call.proposes(ticket.counter)) {
             self.proposals.withdraw(ticket.counter);
-            return Err(status::unavailable(Unavailable::TimedOut));
+            return Err(Unavailable::TimedOut.into());
         }
         if needed > 0 && !replica.quota.reserve_deletes(ticket.counter, needed) {
             self.proposals.withdraw(ticket.counter);
@@ -318,7 +312,7 @@ impl Worker {
                 if let Some(call) = call {
                     call.written(times);
                 }
-                return Ok((result, revision));
+                return Ok((result?, revision));
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
             Ok(None) => Unavailable::Stopping,
@@ -332,17 +326,20 @@ impl Worker {
         if let Some(call) = call {
             call.pass(Stage::NoOutcome);
         }
-        Err(status::unavailable(unavailable))
+        Err(unavailable.into())
     }
 
     /// Queues a proposal for the consensus thread.
-    fn submit(&self, proposal: Proposal, deadline: Option<Instant>) -> Result<Pending<'_>, Status> {
+    fn submit(
+        &self,
+        proposal: Proposal,
+        deadline: Option<Instant>,
+    ) -> Result<Pending<'_>, Unavailable> {
         let (replica, counter) = (&self.context.replica, proposal.id.counter);
         let input = Input::Propose(proposal, request_timeout::call_times(deadline));
-        let is_idle = replica.inbox.add(input).map_err(|unavailable| {
+        let is_idle = replica.inbox.add(input).inspect_err(|_unavailable| {
             self.proposals.withdraw(counter);
             replica.status.space.release([counter].into_iter());
-            status::unavailable(unavailable)
         })?;
         if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
             let is_waking = Arc::clone(&self.is_waking);
@@ -407,7 +404,7 @@ impl Worker {
     }
 
     /// Like [`Self::linearize`], but a member that cannot ask a leader goes on with what it has.
-    pub async fn catch_up(&self) -> Result<(), Status> {
+    pub async fn catch_up(&self) -> Result<(), RequestError> {
         let status = &self.context.replica.status;
         if status.leader() == 0 || status.unfit().is_some() || self.context.readiness.is_stalled() {
             Ok(())
@@ -417,26 +414,26 @@ impl Worker {
     }
 
     /// Waits until the store has every write that was acknowledged before this call.
-    pub async fn linearize(&self) -> Result<(), Status> {
+    pub async fn linearize(&self) -> Result<(), RequestError> {
         let status = &self.context.replica.status;
         if status.reads_are_linear() {
             return Ok(());
         }
         if let Some(why) = status.unfit() {
-            return Err(status::unfit(why));
+            return Err(status::unfit(why).into());
         }
         self.read_index().await
     }
 
     /// Asks the leader for its commit index, and waits until that is applied.
-    pub async fn read_index(&self) -> Result<(), Status> {
+    pub async fn read_index(&self) -> Result<(), RequestError> {
         let context = &self.context;
         let replica = &context.replica;
         let ended = self.join_read_round();
         let ended = request_timeout::wait(&replica.status, context.request_timeout(), ended).await;
         ended.map_err(|_elapsed| {
             context.telemetry.metrics.read_indexes_slow.inc();
-            status::unavailable(Unavailable::TimedOut)
+            Unavailable::TimedOut.into()
         })
     }
 

@@ -59,7 +59,9 @@ fn check(settings: &Settings) -> Result<(), Fault> {
         Phase::Finished => print_line(&text::finished(&state)),
         Phase::Fencing | Phase::Settling => {
             print_notes(&state, state.notes.len().saturating_sub(1));
-            return Err(Fault::taken("a take-over is under way; to wait for it, omit --check"));
+            return Err(Fault::unavailable(
+                "a take-over is under way; to wait for it, omit --check",
+            ));
         }
         Phase::Unspecified | Phase::Undone => {
             print_last_attempt(&state);
@@ -119,7 +121,7 @@ fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Re
     let until = Instant::now() + FENCING_TIMEOUT;
     let unfinished = |why: &str| {
         complain(NAME, why);
-        Fault::taken(
+        Fault::unavailable(
             "the take-over has not finished; the standby continues it as soon as it has a leader, so \
              run the command again; until then, the source may refuse writes",
         )
@@ -129,10 +131,12 @@ fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Re
         printed = state.notes.len();
         match state.phase() {
             Phase::Finished => break,
-            Phase::Unspecified => return Err(Fault::taken("this cluster has handed over again")),
+            Phase::Unspecified => {
+                return Err(Fault::unavailable("this cluster has handed over again"));
+            }
             Phase::Undone => {
                 complain(NAME, &format!("the take-over was undone: {}", state.cause));
-                return Err(Fault::taken(text::undone(&state)));
+                return Err(Fault::unavailable(text::undone(&state)));
             }
             Phase::Fencing if Instant::now() > until => {
                 return Err(unfinished("writes are still held; the leader's log gives the reason"));
@@ -179,7 +183,7 @@ fn confirm(given: &str, id: u64) -> Result<(), Fault> {
 
 fn refuse_obstacles(plan: &pb::TakeOverPlan) -> Result<(), Fault> {
     plan.obstacles.iter().for_each(|obstacle| complain(NAME, obstacle));
-    let refusal = || Fault::taken("the take-over cannot begin, and nothing was changed");
+    let refusal = || Fault::unavailable("the take-over cannot begin, and nothing was changed");
     if plan.obstacles.is_empty() { Ok(()) } else { Err(refusal()) }
 }
 
@@ -197,5 +201,5 @@ fn call<T>(
 ) -> Result<T, Fault> {
     let socket = &settings.admin.socket;
     let called = admin_call::call_service(socket, CALL_TIMEOUT, |it| call(TakeOverClient::new(it)));
-    called.map_err(|error| Fault::taken(error.sentence(socket)))
+    called.map_err(|error| Fault::unavailable(error.sentence(socket)))
 }

@@ -41,7 +41,7 @@ impl Undo {
             let core = Running { socket: &settings.admin.socket, scope };
             let report = shown(|progress| self.run(&settings, &core, progress))?;
             print_result(&report, self.json, Report::text)?;
-            report.failure().map_or(Ok(()), |failure| Err(Fault::taken(failure)))
+            report.failure().map_or(Ok(()), |failure| Err(Fault::unavailable(failure)))
         })
     }
 
@@ -54,7 +54,9 @@ impl Undo {
         // A core that does not respond fails the command before a long download.
         let state = core.state()?;
         if self.apply && state.is_standby {
-            return Err(Fault::taken("this cluster is a standby; run the command at its source"));
+            return Err(Fault::unavailable(
+                "this cluster is a standby; run the command at its source",
+            ));
         }
         let mut report = Report::new(&core.scope.prefix, self.selection(), self.limit as usize);
         (report.applied, report.revision) = (self.apply, state.revision);
@@ -86,7 +88,7 @@ impl Undo {
         }
         // The deletes would succeed, and the keys that replace them would not.
         if state.has_alarm && report.has_puts() {
-            return Err(Fault::taken(
+            return Err(Fault::unavailable(
                 "an alarm refuses puts, so nothing was written; see `etcdctl alarm list`",
             ));
         }
@@ -122,13 +124,11 @@ impl Undo {
         // One check at the end suffices, because a key that was deleted and created again has
         // another create revision.
         sleep(wait);
-        puts.check(core, report).map_err(|fault| Fault {
-            detail: format!(
-                "all keys were written, but the check that they stay has failed: {}; run the command \
-                 again without --apply",
-                fault.detail
-            ),
-            ..fault
+        puts.check(core, report).map_err(|mut fault| {
+            fault
+                .detail
+                .insert_str(0, "all keys were written, but the check that they stay has failed: ");
+            fault.with_remedy("run the command again without --apply")
         })
     }
 
@@ -153,9 +153,9 @@ impl Undo {
         // Each write is guarded, so these pages need not show one moment.
         let now = |from| match core.page(from, 0)? {
             (Some(page), _) => Ok(counted(page)),
-            (None, _) => {
-                Err(Fault::taken("a compaction has interrupted a read; run the command again"))
-            }
+            (None, _) => Err(Fault::unavailable(
+                "a compaction has interrupted a read; run the command again",
+            )),
         };
         pair(&core.scope.prefix, [&then, &now], |then, now| {
             if let Some(then) = &then {

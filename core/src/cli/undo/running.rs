@@ -95,6 +95,6 @@ impl Running<'_> {
         // A page ends with a whole value, however large.
         let client = |channel| UndoClient::new(channel).max_decoding_message_size(usize::MAX);
         admin_call::call_service(self.socket, CALL_TIMEOUT, |channel| call(client(channel)))
-            .map_err(|none| Fault::taken(none.sentence(self.socket)))
+            .map_err(|none| Fault::unavailable(none.sentence(self.socket)))
     }
 }

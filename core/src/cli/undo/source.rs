@@ -35,18 +35,20 @@ impl Undo {
     }
 
     /// For a fault of a source that the operator has not named.
-    pub(super) fn naming_other_backups(&self, mut fault: Fault) -> Fault {
-        if self.from.is_none() && fault.kind == FaultKind::Corrupt {
-            fault.detail += "; for other backups, such as those before a restore, use --from";
+    pub(super) fn naming_other_backups(&self, fault: Fault) -> Fault {
+        if self.from.is_none() && matches!(fault.kind, FaultKind::Corrupt | FaultKind::NoBackup) {
+            return fault
+                .with_remedy("for other backups, such as those before a restore, use --from");
         }
         fault
     }
 }
 
 /// By default, the chart gives core neither access to the backups nor space for a copy.
-pub(super) fn naming_the_chart(mut fault: Fault) -> Fault {
+pub(super) fn naming_the_chart(fault: Fault) -> Fault {
     if scratch::is_in_pod() {
-        fault.detail += "; with the chart, set backup.allowUndo=true and use --scratch /scratch";
+        return fault
+            .with_remedy("with the chart, set backup.allowUndo=true and use --scratch /scratch");
     }
     fault
 }

@@ -1,9 +1,8 @@
 //! Sends the writes of a plan to core, in batches.
 
-use metastore_core::api::status;
 use metastore_core::restore::{Progress, Stage};
+use metastore_domain::Fault;
 use metastore_domain::undo::BATCH_KEYS;
-use metastore_domain::{Fault, Rejection};
 use metastore_messages::admin::{UndoWrite, UndoWriteRequest};
 use metastore_messages::words::count;
 use prost::Message;
@@ -33,15 +32,15 @@ pub(super) fn write(
         progress(Progress { stage: Stage::Writing, done, total });
         let are_puts = writes.iter().any(|write| write.value.is_some());
         let response = core.write(UndoWriteRequest { writes, ..empty.clone() });
-        let response = response.map_err(|fault| unfinished(&fault.detail, report))?;
+        let response = response.map_err(|fault| unfinished(&fault.message(), false, report))?;
         response.conflicts.iter().for_each(|key| report.conflicts.add(key));
         report.written += response.written;
         report.revision = response.revision;
         if let Some(failure) = response.failure {
-            return Err(unfinished(&failure, report));
+            return Err(unfinished(&failure, response.has_no_space, report));
         }
         report.is_unconfirmed |= are_puts && response.written > response.puts.len() as u64;
-        puts.add(response.puts).map_err(|fault| unfinished(&fault.detail, report))?;
+        puts.add(response.puts).map_err(|fault| unfinished(&fault.message(), false, report))?;
     }
 }
 
@@ -59,9 +58,9 @@ fn batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
     Ok(writes)
 }
 
-fn unfinished(why: &str, report: &Report) -> Fault {
+fn unfinished(why: &str, has_no_space: bool, report: &Report) -> Fault {
     let (written, all) = (count(report.written), count(report.to_write));
-    Fault::taken(if why == status::rejected(Rejection::NoSpace).message() {
+    Fault::unavailable(if has_no_space {
         format!(
             "stopped after {written} of {all} writes: {why}; raise the prefix's limit in \
              METASTORE_PREFIX_QUOTAS or clear the alarm, and run the command again"

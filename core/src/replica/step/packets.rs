@@ -10,7 +10,7 @@ use metastore_domain::Fault;
 use metastore_messages::peer::{Entry, Forwarded, LateMember, Packet, ReadIndex};
 
 use super::replica::Replica;
-use crate::disk::faults::{cause, damaged};
+use crate::disk::faults::damaged;
 use crate::raft::wire::Refused;
 use crate::raft::{EntryData, RaftStatus, Role, payload};
 use crate::replica::cluster::checksums::SECTIONS_MAX;
@@ -33,7 +33,7 @@ impl Replica {
         self.delays.heard(from, self.now_ms);
         let is_member = self.membership.members.contains_key(&from);
         if let Err(fault) = packet.messages.iter().flat_map(|it| &it.entries).try_for_each(read) {
-            refuse(from, "entry", cause(&fault), outputs);
+            refuse(from, "entry", fault.cause(), outputs);
             return Ok(());
         }
         if let Some(lacks_space) = packet.lacks_space.filter(|_| is_member) {
@@ -165,7 +165,7 @@ impl Replica {
             payload: it.payload.clone(),
         };
         if let Err(fault) = forwarded.iter().try_for_each(|it| payload::check(&data(it))) {
-            refuse(from, "proposal", cause(&fault), outputs);
+            refuse(from, "proposal", fault.cause(), outputs);
             return;
         }
         let leadership = self.leadership.get_or_insert_default();

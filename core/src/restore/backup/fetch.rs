@@ -14,7 +14,7 @@ use metastore_domain::{Fault, FaultKind};
 use super::log::{Log, Observer};
 use super::source::{BackupSource, Command, fault, retrying};
 use crate::disk::directories::remove_if_exists;
-use crate::disk::faults::{cause, io_fault};
+use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
 use crate::restore::progress::{Progress, Stage};
 use crate::store::Store;
@@ -153,7 +153,7 @@ impl NewStore<'_, '_> {
     ) -> metastore_backups::Result<T> {
         step(self).map_err(|fault| {
             let kind = if is_damage(&fault) { ErrorKind::Damaged } else { ErrorKind::Local };
-            let error = metastore_backups::Error::new(kind, cause(&fault));
+            let error = metastore_backups::Error::new(kind, fault.cause());
             self.fault = Some(fault).filter(|_| kind == ErrorKind::Local);
             error
         })

@@ -98,10 +98,14 @@ pub fn download(url: &str, to: &Path, progress: &dyn Fn(Progress)) -> Result<(),
 pub fn fault(error: Error) -> Fault {
     let kind = match error.kind {
         ErrorKind::Usage | ErrorKind::Ambiguous => FaultKind::Setting,
-        ErrorKind::Unavailable | ErrorKind::Refused | ErrorKind::BadListing => FaultKind::Taken,
+        ErrorKind::Unavailable | ErrorKind::Refused | ErrorKind::BadListing => {
+            FaultKind::Unavailable
+        }
+        ErrorKind::Encrypted => FaultKind::Encrypted,
+        ErrorKind::NoBackup => FaultKind::NoBackup,
         ErrorKind::Missing | ErrorKind::Damaged => FaultKind::Corrupt,
         ErrorKind::NoSpace => FaultKind::Full,
         ErrorKind::Local => FaultKind::Unusable,
     };
-    Fault { kind, detail: error.message }
+    Fault::new(kind, error.message)
 }

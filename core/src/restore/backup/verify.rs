@@ -9,7 +9,6 @@ use metastore_messages::file_modes;
 use super::fetch::{Fetch, Fetched, is_damage};
 use super::source::{BackupSource, fault, retrying};
 use crate::disk::directories::remove_if_exists;
-use crate::disk::faults::cause;
 use crate::restore::progress::Progress;
 use crate::restore::temporary::Temporary;
 
@@ -81,13 +80,9 @@ fn verify_all(
                 verified.proofs.push(proof);
             }
             Err(fault) if archives.len() == 1 => return Err(fault),
-            Err(fault)
-                if fault.kind == FaultKind::Setting && fault.detail.contains("encrypted") =>
-            {
-                locked.push((archive, fault));
-            }
+            Err(fault) if fault.kind == FaultKind::Encrypted => locked.push((archive, fault)),
             Err(fault) => {
-                faults.push((fault.kind, format!("{}: {}", archive.location(), cause(&fault))));
+                faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
             }
         }
     }
@@ -102,7 +97,7 @@ fn verify_all(
                 verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
             }
             false => {
-                faults.push((fault.kind, format!("{}: {}", archive.location(), cause(&fault))));
+                faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
             }
         }
     }
@@ -111,7 +106,7 @@ fn verify_all(
         verified.proofs.iter().map(|it| format!("cluster {:x} is verified", it.fetched.cluster_id));
     let details =
         faults.into_iter().map(|(_, detail)| detail).chain(verified.warnings).chain(passed);
-    Err(Fault { kind, detail: details.collect::<Vec<_>>().join("; ") })
+    Err(Fault::new(kind, details.collect::<Vec<_>>().join("; ")))
 }
 
 fn verify_one(
@@ -160,5 +155,5 @@ fn record(archive: &Archive, fault: Fault) -> Fault {
         }
         Err(error) => format!("the sidecars cannot be told ({error}), so run"),
     };
-    Fault::corrupt(format!("{}; {next} `metastore-sidecar backup --full`", cause(&fault)))
+    Fault::corrupt(format!("{}; {next} `metastore-sidecar backup --full`", fault.cause()))
 }

@@ -33,11 +33,11 @@ pub(super) fn download(
         check_space(scratch.path, total)?;
         let file = File::create_new(path).map_err(|error| io_fault(path, "create", &error))?;
         let progress = |done| scratch.report(Stage::Downloading, done, total);
-        download.save(&file, path, &progress).await.map_err(|mut fault| {
-            if fault.kind == FaultKind::Taken {
-                fault.detail += "; the snapshot is incomplete, so run the command again";
+        download.save(&file, path, &progress).await.map_err(|fault| match fault.kind {
+            FaultKind::Unavailable => {
+                fault.with_remedy("the snapshot is incomplete, so run the command again")
             }
-            fault
+            _ => fault,
         })?;
         let bump = if to_follow { client.check_primary().await? } else { None };
         Ok((client.cluster_id, bump))

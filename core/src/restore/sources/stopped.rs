@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use metastore_domain::Fault;
+use metastore_domain::{Fault, FaultKind};
 use metastore_messages::data_dir::etcd_members;
 
 use super::loaded::{Loaded, Origin, OriginKind};
@@ -34,7 +34,11 @@ pub(super) fn is_at(path: &Path) -> bool {
 /// Warns if the log has entries that only other members can judge.
 pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let lock = path.join(Name::Lock);
-    let _lock = lock.exists().then(|| open_stopped(&lock, "core")).transpose()?;
+    let locked = lock.exists().then(|| open_stopped(&lock, "core")).transpose();
+    let _lock = locked.map_err(|fault| match fault.kind {
+        FaultKind::InUse => Fault { kind: FaultKind::CoreIsRunning, ..fault },
+        _ => fault,
+    })?;
     let (cluster, member) = identity(path)?;
     let log = scratch.path.join(Name::Log);
     copy(&path.join(Name::State), &scratch.state(), scratch)?;

@@ -9,7 +9,6 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::api::Context;
-use crate::disk::faults::cause;
 use crate::replica::Level;
 use crate::server::threads::spawn;
 
@@ -55,10 +54,10 @@ async fn check(context: &Context) -> bool {
                 _ => "it replaces them with those of a healthy member; check the disk",
             };
             tracing::error!(
-                damage = cause(&fault),
+                damage = fault.cause(),
                 "the files of this member are damaged, and {remedy}: docs/operations/recovery.md, \"Damaged data\""
             );
-            Some(cause(&fault).to_owned())
+            Some(fault.cause())
         }
         Err(fault) => {
             tracing::error!("cannot verify the files of this member, core tries again: {fault}");

@@ -159,7 +159,7 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
 }
 
 async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
-    let response = transport::handshake(url, me).await?;
+    let response = transport::handshake(url, me).await.map_err(|error| error.text)?;
     // Ignores incomplete responses: a member that has just begun to listen has no incarnation yet,
     // and an older version does not send `agreed_members`.
     let is_whole =

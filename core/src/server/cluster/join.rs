@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::members_request::Kind;
-use metastore_messages::peer::{MembersRequest, MembersResponse};
+use metastore_messages::peer::{MembersRequest, MembersResponse, Reason};
 use metastore_settings::Settings;
 use tonic::Status;
 
 use super::relocation;
 use super::resync::{self, BESIDE_SNAPSHOT, Source};
-use crate::api::status;
-use crate::api::transport::{call_with_timeout, dial};
+use super::transfer::FetchError;
+use crate::api::transport::{call_with_timeout, dial, peer_errors};
 use crate::server::open::{self, Opening, Roster};
 use crate::store::columns::FORMAT;
 use crate::store::directory::Identity;
@@ -28,7 +28,7 @@ pub(crate) async fn join(
     opening: &Opening,
     roster: &Roster,
     urls: &[String],
-) -> Result<(), String> {
+) -> Result<(), FetchError> {
     let Opening { settings, directory, status, .. } = opening;
     let incarnation = directory.incarnation().map_err(|fault| fault.to_string())?.number;
     let request = |peer_urls: &[String]| MembersRequest {
@@ -46,7 +46,7 @@ pub(crate) async fn join(
     let mut reasons = Vec::new();
     for (url, own) in urls.iter().flat_map(|url| own.iter().map(move |own| (url, own))) {
         let response = async {
-            let mut client = dial(url).await.map_err(Status::unavailable)?;
+            let mut client = dial(url).await?;
             call_with_timeout(JOIN_TIMEOUT, client.members(request(own))).await
         };
         match response.await {
@@ -55,13 +55,13 @@ pub(crate) async fn join(
         }
     }
     reasons.dedup();
-    Err(reasons.join("; "))
+    Err(reasons.join("; ").into())
 }
 
 /// Why the member at `url` has not let this one join.
 fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
     let text = refusal.message();
-    if [status::NO_LEADER.text, status::UNHEALTHY.text].contains(&text) {
+    if matches!(peer_errors::reason(refusal), Reason::NoLeader | Reason::Unhealthy) {
         let remedy = match settings.pod {
             Some(_) => {
                 "a majority must be connected; if most volumes are lost, set the chart's recoverFrom: \
@@ -79,7 +79,7 @@ fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
 
 /// Creates this member's data from the leader's snapshot. If this fails, or if the process ends,
 /// complete files stay, and the next attempt gets the rest.
-async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Result<(), String> {
+async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Result<(), FetchError> {
     let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
     let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
     Failpoint::JoinAccepted.reach();
@@ -98,5 +98,5 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     let source = Source::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
     let peeked = source.get(settings, request, begins, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
-    open::adopt(opening, peeked, &identity).map_err(|fault| fault.to_string())
+    open::adopt(opening, peeked, &identity).map_err(|fault| fault.to_string().into())
 }

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use metastore_domain::Fault;
 use tokio::time::{Instant, sleep};
-use tonic::Status;
 
 use super::{repair, resync};
-use crate::api::Context;
 use crate::api::leader::members;
+use crate::api::{Context, RequestError};
 use crate::clock;
 use crate::replica::Role;
 use crate::server::poll;
@@ -73,9 +72,9 @@ pub(crate) async fn transfer_leadership(context: &Context) {
     if is_alone || context.replica.status.role() != Role::Leader {
         return;
     }
-    if let Err(status) = transfer_after_large_change(context).await {
+    if let Err(error) = transfer_after_large_change(context).await {
         tracing::warn!(
-            error = status.message(),
+            error = error.to_string(),
             "the leadership transfer failed, so the other members hold an election"
         );
     }
@@ -84,7 +83,7 @@ pub(crate) async fn transfer_leadership(context: &Context) {
 /// A follower takes over only when it has applied all entries, and the cluster takes no writes
 /// during a transfer. So this waits for the end of a large delete, which the followers apply at
 /// about the same time, and tries again for one that is slower.
-async fn transfer_after_large_change(context: &Context) -> Result<(), Status> {
+async fn transfer_after_large_change(context: &Context) -> Result<(), RequestError> {
     let status = &context.replica.status;
     // Raft gives a transfer up after an election timeout, and ignores another request until then.
     let pause = context.settings().raft.election_timeout / 2;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use metastore_domain::auth::Caller;
 use metastore_domain::cluster::links::FormerUrls;
 use metastore_domain::cluster::member::is_among;
 use metastore_domain::cluster::membership::MemberChange;
@@ -17,7 +16,7 @@ use tokio::time::sleep;
 use super::relocation;
 use crate::api::peer::reach_at;
 use crate::api::transport::is_local;
-use crate::api::{Context, Worker};
+use crate::api::{Context, ProposeOptions, RequestError, Worker};
 use crate::server::poll;
 use crate::store::directory::{Directory, Incarnation, Name};
 
@@ -104,8 +103,8 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
         let mut is_taken = false;
         if !peer_urls.is_empty() && !is_listed(&peer_urls) {
             let command = Command::ChangeMember(MemberChange::Update { id, peer_urls });
-            let outcome = worker.propose_for(None, Caller::Member, command).await;
-            is_taken = matches!(outcome, Ok((Err(Rejection::PeerUrlExists), _)));
+            let outcome = worker.propose(command, ProposeOptions::default()).await;
+            is_taken = matches!(outcome, Err(RequestError::Rejected(Rejection::PeerUrlExists)));
         }
         if is_taken && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(

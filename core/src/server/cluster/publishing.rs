@@ -10,8 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{catch_up, own_urls};
-use crate::api::Worker;
-use crate::api::status;
+use crate::api::{ProposeOptions, Worker, status};
 use crate::replica::Unfit;
 use crate::server::poll;
 use crate::server::running::Running;
@@ -71,16 +70,15 @@ pub(crate) async fn prepare_to_serve(
     let peer_urls = settings.member.advertise_peer_urls.clone();
     if settings.pod.is_some() && !status.members().iter().all(|it| it.peer_urls == peer_urls) {
         let update = Command::ChangeMember(MemberChange::Update { id, peer_urls });
-        if let Err(refused) = worker.propose(update).await {
-            tracing::warn!(error = refused.message(), "cannot publish the peer URL of this pod");
+        if let Err(refused) = worker.propose(update, ProposeOptions::default()).await {
+            tracing::warn!(error = refused.to_string(), "cannot publish the peer URL of this pod");
         }
     }
     let Some(command) = command else { return Ok(()) };
-    let published = worker.propose(command).await;
-    published.map(drop).map_err(|status| {
+    let published = worker.propose(command, ProposeOptions::default()).await;
+    published.map(drop).map_err(|error| {
         Fault::unusable(format!(
-            "cannot publish this member's name and client URLs: {}; start core again",
-            status.message()
+            "cannot publish this member's name and client URLs: {error}; start core again"
         ))
     })
 }
@@ -116,9 +114,12 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
         pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
     }
     while let Some(command) = command.clone()
-        && let Err(status) = worker.propose(command).await
+        && let Err(error) = worker.propose(command, ProposeOptions::default()).await
     {
-        tracing::debug!(error = status.message(), "the member's client URLs are not published yet");
+        tracing::debug!(
+            error = error.to_string(),
+            "the member's client URLs are not published yet"
+        );
         sleep(PUBLISH_RETRY).await;
     }
     while worker.context.replica.status.unfit() == Some(Unfit::Joining) {

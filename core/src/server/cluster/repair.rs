@@ -25,7 +25,6 @@ use super::relocation::{snapshot_sources, urls_of_others};
 use super::resync::{self, listed_urls};
 use crate::api::Context;
 use crate::api::leader::members;
-use crate::disk::faults::cause;
 use crate::replica::{MemberStatus, Role};
 use crate::server::open::{self, Opening};
 use crate::store::directory::Name;
@@ -136,7 +135,7 @@ pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
         return Err(fault);
     }
     tracing::error!(
-        damage = cause(&fault),
+        damage = fault.cause(),
         "the files of this member are damaged; it restarts and replaces them with a snapshot of a healthy member; \
          check the disk"
     );

@@ -24,11 +24,10 @@ use tokio::time::{Instant, sleep};
 
 use super::block_check;
 use super::relocation::{is_called, snapshot_sources, urls_of_others};
-use super::transfer::{fetch, report_damage};
+use super::transfer::{FetchError, fetch, report_damage};
 use crate::api::Context;
 use crate::api::transport::{UNCONFIRMED, may_be_of_original};
 use crate::clock;
-use crate::disk::faults::cause;
 use crate::disk::volume::free_bytes;
 use crate::raft::LogStore;
 use crate::raft::log::files::FileLog;
@@ -84,11 +83,11 @@ impl Source {
         request: FilesRequest,
         begins: impl FnOnce(),
         is_lost: impl Future<Output = ()>,
-    ) -> Result<(Applied, Vec<Member>), String> {
+    ) -> Result<(Applied, Vec<Member>), FetchError> {
         let request = FilesRequest { from_any_member: self.had_bytes.is_some(), ..request };
         let got = tokio::select! {
             got = get(settings, &self.urls, request, begins) => got,
-            () = is_lost => Err("the sender is silent, and another member leads".to_owned()),
+            () = is_lost => Err("the sender is silent, and another member leads".to_owned().into()),
         };
         let incoming = Incoming::of(&settings.member.data_dir);
         if got.is_err() && self.had_bytes.is_some_and(|had| incoming.received_bytes() <= had) {
@@ -105,7 +104,7 @@ async fn get(
     urls: &[String],
     request: FilesRequest,
     begins: impl FnOnce(),
-) -> Result<(Applied, Vec<Member>), String> {
+) -> Result<(Applied, Vec<Member>), FetchError> {
     let incoming = &Incoming::of(&settings.member.data_dir);
     let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
     Failpoint::SnapshotReceived.reach();
@@ -116,13 +115,13 @@ async fn get(
         Ok(()) => {
             let (bytes, took_ms) = (incoming.received_bytes(), began.elapsed().as_millis());
             tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
-            peek(incoming, settings).await
+            Ok(peek(incoming, settings).await?)
         }
         Err(fault) if fault.is_damaged_store() => {
             let url = sender.url;
             tracing::error!(
                 url,
-                damage = cause(&fault),
+                damage = fault.cause(),
                 "the snapshot of another member is damaged, and is not installed; if this repeats, check the \
                  disks of both members, and run etcdctl move-leader"
             );
@@ -130,9 +129,9 @@ async fn get(
             discard(incoming).await;
             // A sender of an earlier version would send the same files again at once.
             sleep(RETRY).await;
-            Err(format!("the snapshot from {url} is damaged"))
+            Err(format!("the snapshot from {url} is damaged").into())
         }
-        Err(fault) => Err(fault.to_string()),
+        Err(fault) => Err(fault.to_string().into()),
     }
 }
 
@@ -208,7 +207,7 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));
     let is_lost = another_leads(context, sender.map_or(leader.id, |peer| peer.id));
-    source.get(&settings, request, || {}, is_lost).await?;
+    source.get(&settings, request, || {}, is_lost).await.map_err(|error| error.text)?;
     incoming.mark(Name::Complete).map_err(|fault| fault.to_string())
 }
 
@@ -322,7 +321,7 @@ pub(super) async fn get_newer(
         let why = match get(settings, std::slice::from_ref(url), request.clone(), || {}).await {
             Ok((new, _)) if new.index >= applied_min => return Ok(()),
             Ok(_older) => format!("{url}: the member has not applied all entries yet"),
-            Err(why) => why,
+            Err(error) => error.text,
         };
         if !reasons.contains(&why) {
             reasons.push(why);

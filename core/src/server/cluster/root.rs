@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::api::auth::audit::Actor;
 use crate::api::inspection::ROOT_PASSWORD_LOCKS_OUT;
 use crate::api::worker::users::Unready;
-use crate::api::{Worker, status};
+use crate::api::{ProposeOptions, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -72,12 +72,17 @@ async fn add(worker: &Worker, password: &Secret) -> Result<(), Status> {
     }
     let hash = worker.context.auth.passwords.hash(password.expose().to_owned()).await;
     let password = PasswordHash(hash.map_err(status::password)?);
-    worker.propose(Command::Auth(AuthChange::AddRoot { password: password.clone() })).await?;
+    worker
+        .propose(
+            Command::Auth(AuthChange::AddRoot { password: password.clone() }),
+            ProposeOptions::default(),
+        )
+        .await?;
     // All members of a new cluster propose this, each with a salt of its own. One of them wins.
     let tables = worker.context.replica.status.auth();
     if tables.user(ROOT).is_some_and(|root| root.password == Some(password)) {
         let subject = "user 'root', and auth is on".to_owned();
-        Actor::local("METASTORE_ROOT_PASSWORD").changes(subject).ended(Ok(()))?;
+        Actor::local("METASTORE_ROOT_PASSWORD").changes(subject).ended(Ok::<_, Status>(()))?;
     }
     Ok(())
 }

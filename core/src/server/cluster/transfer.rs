@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_messages::failpoints::Failpoint;
-use metastore_messages::peer::{FilePart, FilesRequest, Received, Table};
+use metastore_messages::peer::{FilePart, FilesRequest, Reason, Received, Table};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
 use crate::api::peer::FILES_KEPT;
-use crate::api::transport::{call_with_timeout, dial};
+use crate::api::transport::{call_with_timeout, dial, peer_errors};
 use crate::disk::faults::io_fault;
 use crate::store::directory::{Name, Record};
 use crate::store::snapshot::tables;
@@ -36,6 +36,23 @@ pub(crate) struct Sender {
     pub url: String,
     /// The origin of its data (`store/snapshot/origin.rs`).
     pub origin: u64,
+}
+
+/// Why a snapshot has not arrived.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub(crate) struct FetchError {
+    pub text: String,
+    /// A sender has refused, because the snapshot would not fit on this member's volume.
+    pub lacks_space: bool,
+    /// A sender has refused to resume. Other errors may come from a broken connection.
+    is_final: bool,
+}
+
+impl From<String> for FetchError {
+    fn from(text: String) -> Self {
+        Self { text, lacks_space: false, is_final: false }
+    }
 }
 
 /// The files that have arrived so far.
@@ -61,10 +78,9 @@ pub(super) async fn fetch(
     request: FilesRequest,
     directory: &Path,
     begins: impl FnOnce(),
-) -> Result<Sender, String> {
-    let text = |status: Status| status.message().to_owned();
+) -> Result<Sender, FetchError> {
     let request = FilesRequest { wants_tables: directory.exists(), ..request };
-    let (mut url, mut parts) = ask(urls, &request).await.map_err(text)?;
+    let (mut url, mut parts) = ask(urls, &request).await?;
     begins();
     let has = Received::default();
     let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
@@ -73,14 +89,14 @@ pub(super) async fn fetch(
     while !files.take(&url, &mut parts).await.map_err(|why| format!("{url}: {why}"))? {
         if files.has == had {
             if Instant::now() > until {
-                return Err(format!("{url}: each connection ends before any data has come"));
+                return Err(format!("{url}: each connection ends before any data has come").into());
             }
             sleep(RETRY).await;
         } else {
             (had, until) = (files.has.clone(), Instant::now() + FILES_KEPT);
         }
         let rest = FilesRequest { has: Some(files.has.clone()), ..request.clone() };
-        (url, parts) = ask_again(urls, &rest, until).await.map_err(text)?;
+        (url, parts) = ask_again(urls, &rest, until).await?;
     }
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|error| files.fault("sync", &error))?;
@@ -95,7 +111,7 @@ pub(super) async fn report_damage(url: &str, request: FilesRequest) {
 }
 
 async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, Status> {
-    let mut client = dial(url).await.map_err(Status::unavailable)?;
+    let mut client = dial(url).await?;
     call_with_timeout(PART_TIMEOUT, client.files(request)).await
 }
 
@@ -104,21 +120,21 @@ async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, S
 async fn ask(
     urls: &[String],
     request: &FilesRequest,
-) -> Result<(String, Streaming<FilePart>), Status> {
-    let (mut code, mut reasons) = (Code::Unavailable, Vec::new());
+) -> Result<(String, Streaming<FilePart>), FetchError> {
+    let mut error = FetchError::from(String::new());
+    let mut reasons = Vec::new();
     let mut tried = HashSet::new();
     for url in urls.iter().filter(|url| tried.insert(*url)) {
         match call(url, request.clone()).await {
             Ok(parts) => return Ok((url.clone(), parts)),
             Err(status) => {
-                if is_final(&status) {
-                    code = status.code();
-                }
+                error.is_final |= matches!(status.code(), Code::NotFound | Code::PermissionDenied);
+                error.lacks_space |= peer_errors::reason(&status) == Reason::VolumeTooSmall;
                 reasons.push(format!("{} (at {url})", status.message()));
             }
         }
     }
-    Err(Status::new(code, reasons.join("; ")))
+    Err(FetchError { text: reasons.join("; "), ..error })
 }
 
 /// Asks for the rest while the sender keeps it.
@@ -126,18 +142,13 @@ async fn ask_again(
     urls: &[String],
     request: &FilesRequest,
     until: Instant,
-) -> Result<(String, Streaming<FilePart>), Status> {
+) -> Result<(String, Streaming<FilePart>), FetchError> {
     loop {
         match ask(urls, request).await {
-            Err(status) if !is_final(&status) && Instant::now() < until => sleep(RETRY).await,
+            Err(error) if !error.is_final && Instant::now() < until => sleep(RETRY).await,
             result => return result,
         }
     }
-}
-
-/// Whether the sender has refused to resume. Other errors may come from a broken connection.
-fn is_final(status: &Status) -> bool {
-    matches!(status.code(), Code::NotFound | Code::PermissionDenied)
 }
 
 impl Files<'_> {

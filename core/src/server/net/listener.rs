@@ -83,11 +83,11 @@ pub(crate) fn listen(
             let _entered = runtime.enter();
             acceptor.files.extend(socket.take_file());
             let listener = socket.begin().map_err(|error| match error.kind() {
-                std::io::ErrorKind::AddrInUse => Fault::taken(format!(
+                std::io::ErrorKind::AddrInUse => Fault::in_use(format!(
                     "another process listens on the client port; stop it, or set {variable} to \
                      another port"
                 )),
-                _ => Fault::taken(format!("cannot listen for clients: {error}")),
+                _ => Fault::in_use(format!("cannot listen for clients: {error}")),
             })?;
             let intake =
                 Arc::new(Intake { threads: threads.clone(), handshakes, has_plain, serves });

@@ -106,7 +106,7 @@ pub(crate) fn bind(
             let place = Place::File(path.to_owned());
             if !share(&mut bound, &place, url) {
                 let (socket, file) = bind_file(path).map_err(|why| {
-                    Fault::taken(format!("{}: {why}, or set {variable} to another path", url.text))
+                    Fault::in_use(format!("{}: {why}, or set {variable} to another path", url.text))
                 })?;
                 bound.push(Bound::new(socket, place, url, Some(file)));
             }
@@ -128,7 +128,7 @@ pub(crate) fn bind(
                     format!("set {variable} to another address or port"),
                 ),
             };
-            Fault::taken(format!("{}: {why}; {remedy}", url.text))
+            Fault::in_use(format!("{}: {why}; {remedy}", url.text))
         })?;
     }
     Ok(bound)

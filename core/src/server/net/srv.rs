@@ -51,7 +51,7 @@ pub(crate) async fn discover(
 /// As in etcd, one of the two names may fail.
 async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result<Records, Fault> {
     let resolver = Resolver::builder_tokio().and_then(|it| it.build()).map_err(|error| {
-        Fault::taken(format!("cannot ask DNS: {error}; check /etc/resolv.conf"))
+        Fault::unavailable(format!("cannot ask DNS: {error}; check /etc/resolv.conf"))
     })?;
     let (mut records, mut failures) = (Records::new(), Vec::new());
     for (scheme, name) in discovery.records() {
@@ -79,7 +79,7 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
         }
     }
     if !(1..=RECORDS_MAX).contains(&records.len()) {
-        return Err(Fault::taken(format!(
+        return Err(Fault::unavailable(format!(
             "DNS lists {} members ({}); add one SRV record for each member, or correct \
              METASTORE_DISCOVERY_SRV",
             records.len(),

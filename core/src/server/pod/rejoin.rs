@@ -14,7 +14,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::survey::survey;
-use crate::disk::faults::{cause, is_damage};
 use crate::replica::{Level, MemberStatus};
 use crate::server::open::Opening;
 use crate::store::directory::{self, Aside};
@@ -38,7 +37,7 @@ pub(crate) fn after(
 ) -> Result<(), Fault> {
     let reason = match &settings.pod {
         Some(_) if status.is_removed() => Rejoin::Removed,
-        Some(pod) if pod.auto_rejoin && is_damage(&fault) && !has_tried => Rejoin::Damaged,
+        Some(pod) if pod.auto_rejoin && fault.needs_restore() && !has_tried => Rejoin::Damaged,
         _ => return Err(fault),
     };
     if Aside::of(&settings.member.data_dir).request(reason).is_err() {
@@ -46,7 +45,7 @@ pub(crate) fn after(
     }
     match reason {
         Rejoin::Damaged => tracing::error!(
-            damage = cause(&fault),
+            damage = fault.cause(),
             "the data of this member is damaged; it restarts, and joins again if the others have a quorum; check the disk"
         ),
         _ => {

@@ -9,7 +9,7 @@ use metastore_settings::PodSettings;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::transport::{UNRESOLVED, handshake, is_unknown_name};
+use crate::api::transport::{DialError, DialFailure, handshake};
 
 /// Seven pods may vote, and a StatefulSet that is scaled too far may give two more a turn.
 const ORDINALS: u32 = 9;
@@ -36,12 +36,14 @@ pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     siblings
 }
 
-fn sibling(name: &str, url: &str, response: Result<Introduction, String>) -> Sibling {
+fn sibling(name: &str, url: &str, response: Result<Introduction, DialError>) -> Sibling {
     let response = match response {
         Ok(response) => response,
-        Err(why) if is_unknown_name(&why) => return Sibling::Absent,
-        Err(why) if why.starts_with(UNRESOLVED) => return Sibling::Unresolved(why),
-        Err(why) => return Sibling::Unreachable(why),
+        Err(DialError { failure: DialFailure::UnknownName, .. }) => return Sibling::Absent,
+        Err(DialError { failure: DialFailure::Unresolved, text }) => {
+            return Sibling::Unresolved(text);
+        }
+        Err(DialError { text, .. }) => return Sibling::Unreachable(text),
     };
     let Introduction { cluster_id, is_leader, agreed, peer_urls, .. } = response;
     if response.volume == 0 {

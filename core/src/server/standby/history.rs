@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{Failure, Session};
+use crate::api::RequestError;
 use crate::api::source::{ANY_KEY, Past};
 use crate::api::standby::NEW_COPY;
 
@@ -136,7 +137,7 @@ impl History {
         let reader = context.replica.reader.clone();
         let hashing =
             context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
-        let (own, _newest) = hashing.await?;
+        let (own, _newest) = hashing.await.map_err(RequestError::from)?;
         let is_equal = own.hash == theirs.hash;
         // Without a live key, the hash depends on which compacted rows each side still has.
         Ok((is_equal || own.has_live_keys).then_some(Comparison { revision, is_equal }))

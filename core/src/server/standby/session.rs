@@ -5,14 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_domain::command::Follow;
 use metastore_domain::standby::Stop;
-use metastore_domain::{Command, Fault, Revision, Version};
+use metastore_domain::{Command, Fault, Rejection, Revision, Version};
 use metastore_messages::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep};
-use tonic::Status;
 
 use crate::api::source::{ANY_KEY, Access, Described, Past, SourceClient, SourceError, Token};
 use crate::api::standby::NEW_COPY;
-use crate::api::{Context, Worker, status};
+use crate::api::{Context, ProposeOptions, RequestError, Worker};
+use crate::replica::Unavailable;
 
 /// A member that takes longer for a read is replaced. An election there takes up to 2 seconds.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,13 +37,13 @@ pub(super) enum Failure {
     Local(String),
 }
 
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        match status.message() {
-            text if text == status::OUT_OF_ORDER.text => Self::Outdated,
-            // The thread ends in a moment.
-            text if text == status::STOPPED.text => Self::Outdated,
-            text => Self::Local(format!("the standby cannot apply a change: {text}")),
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        match error {
+            // A member that is stopping ends this thread in a moment.
+            RequestError::Rejected(Rejection::OutOfOrder)
+            | RequestError::Unavailable(Unavailable::Stopping) => Self::Outdated,
+            other => Self::Local(format!("the standby cannot apply a change: {other}")),
         }
     }
 }
@@ -198,7 +198,11 @@ impl<'w> Session<'w> {
     }
 
     pub(super) async fn propose(&self, follow: Follow) -> Result<(), Failure> {
-        Ok(self.worker.propose(Command::Follow(follow)).await.map(drop)?)
+        Ok(self
+            .worker
+            .propose(Command::Follow(follow), ProposeOptions::default())
+            .await
+            .map(drop)?)
     }
 }
 

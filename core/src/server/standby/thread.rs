@@ -17,7 +17,7 @@ use super::{forwarding, revisions, role, take_over, users};
 use crate::api::leader::members;
 use crate::api::source::Connected;
 use crate::api::standby::{self, Task};
-use crate::api::{Context, Worker};
+use crate::api::{Context, ProposeOptions, Worker};
 use crate::replica::{Phase, Role};
 use crate::server::{poll, threads};
 
@@ -156,7 +156,7 @@ async fn follow(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
         let Next { stop, pause } = retry.after(context, Task::Revisions, &failure, urls.len());
         if let Some(stop) = stop {
             // If this fails, the next session finds the same reason.
-            let _tried = worker.propose(Command::Follow(stop)).await;
+            let _tried = worker.propose(Command::Follow(stop), ProposeOptions::default()).await;
         }
         sleep(pause).await;
     }

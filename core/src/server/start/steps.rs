@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep};
 
 use super::restores::Attempts;
 use super::{explain, facts};
-use crate::api::transport::TOO_SMALL;
 use crate::disk::write_probe;
 use crate::format1;
 use crate::replica::Phase;
@@ -187,12 +186,12 @@ impl Start {
             Some(pod) => pods.iter().map(|at| pod.url_of(*at)).collect(),
             None => self.responses.with_data.clone(),
         };
-        let Err(why) = join::join(&self.opening, &self.roster, &urls).await else { return };
-        let mut why = format!("this member cannot join the cluster: {why}");
+        let Err(error) = join::join(&self.opening, &self.roster, &urls).await else { return };
+        let mut why = format!("this member cannot join the cluster: {error}");
         if let Some((pod, (replicas, _))) = pod.zip(self.known.siblings.as_ref()) {
             why = discovery::with_replicas(why, pod, replicas);
         }
-        if settings.pod.is_some() && why.contains(TOO_SMALL) {
+        if settings.pod.is_some() && error.lacks_space {
             rejoin::free_space(Aside::of(&settings.member.data_dir)).await;
         }
         self.wait(why).await;
@@ -322,7 +321,7 @@ pub(crate) async fn take_with_retry<T>(take: impl Fn() -> Result<T, Fault>) -> R
     let until = Instant::now() + TAKEN_TIMEOUT;
     loop {
         match take() {
-            Err(fault) if fault.kind == FaultKind::Taken && Instant::now() < until => {
+            Err(fault) if fault.kind == FaultKind::InUse && Instant::now() < until => {
                 sleep(TAKEN_RETRY).await;
             }
             taken => return taken,

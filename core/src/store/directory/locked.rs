@@ -95,7 +95,7 @@ impl Directory {
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Err(Errno::WOULDBLOCK) => {
                 let path = path.display();
-                return Err(Fault::taken(format!(
+                return Err(Fault::in_use(format!(
                     "{path}: another process uses this data directory; stop it, or set \
                      METASTORE_DATA_DIR to another directory"
                 )));
@@ -333,6 +333,6 @@ mod tests {
     fn a_second_process_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let _first = Directory::take(dir.path()).unwrap();
-        assert_eq!(Directory::take(dir.path()).unwrap_err().kind, FaultKind::Taken);
+        assert_eq!(Directory::take(dir.path()).unwrap_err().kind, FaultKind::InUse);
     }
 }

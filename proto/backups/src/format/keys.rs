@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::digest;
 use super::names::Id;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 const PRIVATE: &str = "age-secret-key-";
 
@@ -130,14 +130,20 @@ impl Identities {
     pub(crate) fn decrypt(&self, object: &str, encrypted: &[u8]) -> Result<Vec<u8>> {
         let remedy = "name its private key with --identity or METASTORE_BACKUP_IDENTITY_FILE";
         if self.0.is_empty() {
-            return Err(Error::usage(format!("{object} is encrypted: {remedy}")));
+            return Err(Error::new(
+                ErrorKind::Encrypted,
+                format!("{object} is encrypted: {remedy}"),
+            ));
         }
         let keys = self.0.iter().map(|key| key.as_ref() as &dyn age::Identity);
         let reader = age::Decryptor::new_buffered(encrypted).and_then(|it| it.decrypt(keys));
         let mut reader = reader.map_err(|error| match error {
             age::DecryptError::NoMatchingKeys => {
                 let remedy = "add the private key of that time to the identity file";
-                Error::usage(format!("{object} is encrypted to another key: {remedy}"))
+                Error::new(
+                    ErrorKind::Encrypted,
+                    format!("{object} is encrypted to another key: {remedy}"),
+                )
             }
             error => Error::damaged(object, error),
         })?;
@@ -175,7 +181,7 @@ mod tests {
         let mut encrypted = recipients.encrypt(b"a value".to_vec()).unwrap();
         assert_eq!(identities.decrypt("it", &encrypted).unwrap(), b"a value");
         for wrong in [other, Identities::default()] {
-            assert_eq!(wrong.decrypt("it", &encrypted).unwrap_err().kind, ErrorKind::Usage);
+            assert_eq!(wrong.decrypt("it", &encrypted).unwrap_err().kind, ErrorKind::Encrypted);
         }
         *encrypted.last_mut().unwrap() ^= 1;
         assert_eq!(identities.decrypt("it", &encrypted).unwrap_err().kind, ErrorKind::Damaged);

@@ -208,7 +208,7 @@ impl Repository {
     }
 
     fn no_backup(&self) -> Error {
-        Error::new(ErrorKind::Missing, format!("{} has no backup", self.location()))
+        Error::new(ErrorKind::NoBackup, format!("{} has no backup", self.location()))
     }
 
     /// The clusters that have backups, the newest first. Fails if there is none.

@@ -289,7 +289,7 @@ fn a_manifest_that_cannot_be_read_stops_retention() {
 fn of_several_clusters_one_must_be_named() {
     let (repository, plain) = (repository(), Recipients::default());
     repository.put_used_token("once", &UsedToken::default()).unwrap();
-    assert_eq!(repository.only_archive().unwrap_err().kind, ErrorKind::Missing);
+    assert_eq!(repository.only_archive().unwrap_err().kind, ErrorKind::NoBackup);
     back_up(&repository.archive(0xa), &plain, 2, &[]);
     assert_eq!(repository.only_archive().unwrap().cluster_id(), 0xa);
     back_up(&repository.archive(0xb), &plain, 1, &[]);

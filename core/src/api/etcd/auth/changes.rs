@@ -7,12 +7,13 @@ use metastore_domain::auth::Auth;
 use metastore_domain::command::{Access, AuthChange, ENDED_USER, PasswordHash, Permission};
 use metastore_domain::machine::level::LEVEL_AUTH;
 use metastore_domain::rejection::AuthError;
-use metastore_domain::{Command, KeyRange};
+use metastore_domain::{Command, KeyRange, Rejection};
 use metastore_messages::etcdserverpb as pb;
 use tonic::Status;
 
 use super::login::NAME_BYTES_MAX;
 use crate::api::auth::{audit, passwords};
+use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
@@ -43,7 +44,13 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
         }
         call.worker.check_level(LEVEL_AUTH).await?;
     }
-    Ok(call.propose(Command::Auth(change)).await?.1)
+    let forwards = call.worker.context.settings().follow.forward;
+    match call.propose(Command::Auth(change)).await {
+        Err(RequestError::Rejected(Rejection::Standby)) if forwards => {
+            Err(status::USERS_AT_SOURCE.into())
+        }
+        outcome => Ok(outcome?.1),
+    }
 }
 
 /// An empty password gets a hash that nothing matches. Operators give one to users that have a

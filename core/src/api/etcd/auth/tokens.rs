@@ -16,7 +16,7 @@ use crate::api::status;
 use crate::api::telemetry::log_throttle::LogThrottle;
 use crate::api::telemetry::record::CallRecord;
 use crate::api::worker::call::Call;
-use crate::api::worker::state::Worker;
+use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
 
 /// Users are spread over 16 queues by their names, so a flood of logins delays few other users. A
@@ -58,8 +58,8 @@ async fn attempt(
     let token = simple::generate();
     let hash = simple::hash(token.as_bytes()).ok_or_else(status::unexpected)?;
     let command = Command::Tokens(TokenChange::Issue { hash, user: user.to_owned(), issued_at });
-    let (result, _) = worker.propose_for(Some(record), Caller::Member, command).await?;
-    let Response::Evictions(evictions) = result.map_err(status::rejected)? else {
+    let options = ProposeOptions::for_call(record, Caller::Member);
+    let (Response::Evictions(evictions), _) = worker.propose(command, options).await? else {
         return Ok(Some(token));
     };
     evict(worker, user, evictions).await;
@@ -69,7 +69,9 @@ async fn attempt(
 
 /// If a proposal fails, a later login chooses its token again.
 async fn evict(worker: &Worker, user: &str, Evictions { due, has_forced_one }: Evictions) {
-    let ends = due.into_iter().map(|hash| worker.propose(Command::Tokens(TokenChange::end(hash))));
+    let ends = due.into_iter().map(|hash| {
+        worker.propose(Command::Tokens(TokenChange::end(hash)), ProposeOptions::default())
+    });
     let ended = join_all(ends).await.into_iter().filter(Result::is_ok).count();
     let evicted = &worker.context.telemetry.metrics.auth_tokens_evicted;
     evicted.inc_by(ended as u64 + u64::from(has_forced_one));

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::keys as lease_keys;
 use super::renewals::Renewals;
+use crate::api::error::RequestError;
 use crate::api::forward::{self, Source, Written};
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
@@ -118,8 +119,8 @@ async fn ask(
             return if renew { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
         }
         match leases::ask(worker, caller, id, renew).await {
-            Err(refusal) if leases::is_standby(&refusal) => Box::pin(worker.linearize()).await?,
-            found => return found,
+            Err(RequestError::Rejected(Rejection::Standby)) => Box::pin(worker.linearize()).await?,
+            found => return Ok(found?),
         }
     }
 }

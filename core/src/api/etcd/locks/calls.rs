@@ -6,11 +6,12 @@ use bytes::Bytes;
 use metastore_domain::command::Txn;
 use metastore_domain::effects::Response;
 use metastore_domain::lease::locks::Place;
-use metastore_domain::{Command, KeyRange, Version};
+use metastore_domain::{Command, KeyRange, Rejection, Version};
 use metastore_messages::etcdserverpb as pb;
 use tokio::time::sleep_until;
 use tonic::{Code, Status};
 
+use crate::api::error::RequestError;
 use crate::api::etcd::lease;
 use crate::api::forward::{self, Written};
 use crate::api::status;
@@ -31,12 +32,20 @@ const NAME_COPIES: usize = 8;
 /// An error as these services send it. As in etcd, an error of the store keeps its text and gets
 /// the code Unknown. Errors after which a client should try again keep their code.
 pub(super) fn uncoded(error: Status) -> Status {
-    let is_of_store = match error.code() {
-        Code::ResourceExhausted => error.message() == status::NO_SPACE.text,
-        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Internal => false,
-        _ => true,
-    };
-    if is_of_store { Status::unknown(error.message()) } else { error }
+    use Code::{Cancelled, DeadlineExceeded, Internal, ResourceExhausted, Unavailable};
+    match error.code() {
+        Unavailable | DeadlineExceeded | Cancelled | Internal | ResourceExhausted => error,
+        _ => Status::unknown(error.message()),
+    }
+}
+
+/// Executes a command. A lack of space is an error of the store, although it has the code of a
+/// rate limit.
+pub(super) async fn write(call: &Call, command: Command) -> Result<Written, Status> {
+    forward::write(call, command).await.map_err(|error| match error {
+        RequestError::Rejected(Rejection::NoSpace) => Status::unknown(error.to_string()),
+        other => other.into(),
+    })
 }
 
 /// Refuses a command whose keys and values take `bytes`, if that is more than a request may have.
@@ -52,12 +61,12 @@ pub(super) async fn lease_or_new(call: &Call, lease: i64) -> Result<i64, Status>
     }
     let id = lease::random_id();
     let ttl = DEFAULT_TTL.max(call.worker.context.min_lease_ttl());
-    forward::write(call, Command::LeaseGrant { id, ttl }).await.map(|_granted| id)
+    write(call, Command::LeaseGrant { id, ttl }).await.map(|_granted| id)
 }
 
 /// Returns whether the compares have succeeded, and the revision.
 pub(super) async fn propose(call: &Call, txn: Txn) -> Result<(bool, i64), Status> {
-    let written = forward::write(call, Command::Txn(txn)).await?;
+    let written = write(call, Command::Txn(txn)).await?;
     let revision = written.revision();
     match written {
         Written::Here(Response::Txn(response), _) => Ok((response.succeeded, revision)),

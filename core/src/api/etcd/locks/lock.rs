@@ -9,10 +9,10 @@ use tonic::Status;
 
 use super::calls::{self, uncoded};
 use super::waiter::{self, Granted, Request};
+use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::{forward, status};
 
 pub async fn lock(call: Call, request: pb::LockRequest) -> Result<EncodedResponse, Status> {
     let pb::LockRequest { name, lease } = request;
@@ -31,7 +31,7 @@ pub async fn unlock(call: Call, request: pb::UnlockRequest) -> Result<EncodedRes
     }
     calls::check_size(&call, request.key.len()).map_err(uncoded)?;
     let command = Command::DeleteRange(commands::delete(request.key));
-    let revision = forward::write(&call, command).await.map_err(uncoded)?.revision();
+    let revision = calls::write(&call, command).await.map_err(uncoded)?.revision();
     let header = Some(header::at(&call.worker.context, revision));
     Ok(EncodedResponse::of(&pb::UnlockResponse { header }))
 }

@@ -14,12 +14,13 @@ use tonic::{Code, Status};
 
 use super::calls;
 use super::cleanup::Queued;
+use crate::api::error::RequestError;
 use crate::api::forward::{self, Written};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::worker::call::Call;
 use crate::api::worker::queues::Registration;
-use crate::replica::{Kept, Slices, Taken};
+use crate::replica::{Kept, Slices, Taken, Unavailable};
 
 /// A call that wants to be the first of a queue.
 pub(super) struct Request {
@@ -128,7 +129,7 @@ async fn put(
 ) -> Result<(Queued, Found, i64), Status> {
     let (kept, value) = (call.worker.context.replica.reader.keep(), value.unwrap_or_default());
     let txn = commands::enter(&key, value.clone(), lease);
-    let written = forward::write(&call, Command::Txn(txn)).await?;
+    let written = calls::write(&call, Command::Txn(txn)).await?;
     let revision = written.revision();
     let existing = match written {
         Written::Here(Response::Txn(response), _) if response.succeeded => None,
@@ -196,7 +197,7 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
             tokio::select! {
                 linear = Box::pin(forward::catch_up(&call.worker)) => match linear {
                     // The call waits on while there is no quorum.
-                    Err(error) if error.message() == status::TIMED_OUT.text => continue,
+                    Err(RequestError::Unavailable(Unavailable::TimedOut)) => continue,
                     linear => linear?,
                 },
                 () = registration.woken() => continue,

@@ -7,6 +7,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::api::http::response::{json_bytes, retry_after};
+use crate::api::wire::json::requests::INVALID_JSON;
 
 fn http_status(code: Code) -> StatusCode {
     match code {
@@ -53,7 +54,9 @@ pub(in crate::api) fn response(status: &Status, is_stream: bool) -> Response<Bod
     if let Some(millis) = pushback.and_then(|it| it.to_str().ok()?.parse().ok()) {
         headers.insert(header::RETRY_AFTER, retry_after(std::time::Duration::from_millis(millis)));
     }
-    for (name, value) in metadata.iter().filter(|(name, _)| *name != header::CONTENT_TYPE) {
+    for (name, value) in
+        metadata.iter().filter(|(name, _)| *name != header::CONTENT_TYPE && *name != INVALID_JSON)
+    {
         if let Ok(name) = HeaderName::try_from(format!("grpc-metadata-{name}")) {
             headers.append(name, value.clone());
         }

@@ -104,7 +104,7 @@ impl Route {
     pub(super) fn ends_stream(&self, error: &Status) -> bool {
         match self.rpc.kind {
             Kind::Unary => false,
-            Kind::ServerStream => !error.message().starts_with(INVALID_JSON),
+            Kind::ServerStream => !error.metadata().contains_key(INVALID_JSON),
             Kind::BidiStream => true,
         }
     }

@@ -8,8 +8,8 @@ use super::schema::Schema;
 use super::to_protobuf;
 use crate::api::wire::framing::too_long;
 
-/// How the error for a request that cannot be read begins.
-pub const INVALID_JSON: &str = "metastore: invalid JSON";
+/// This key in an error's metadata marks a request that cannot be read. Clients never see it.
+pub const INVALID_JSON: &str = "metastore-invalid-json";
 /// What the names of fields and the blanks of one request may take.
 const NAMES_BYTES: usize = 64 << 10;
 
@@ -137,5 +137,7 @@ impl Scan {
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Status {
-    Status::invalid_argument(format!("{INVALID_JSON}: {reason}"))
+    let mut status = Status::invalid_argument(format!("metastore: invalid JSON: {reason}"));
+    status.metadata_mut().insert(INVALID_JSON, 1.into());
+    status
 }

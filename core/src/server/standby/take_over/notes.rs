@@ -5,7 +5,7 @@ use metastore_domain::command::Follow;
 use metastore_domain::take_over::{Cause, Change, Phase};
 
 use crate::api::standby::Task;
-use crate::api::{Worker, take_over};
+use crate::api::{ProposeOptions, Worker, take_over};
 use crate::server::standby::session::Failure;
 
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ impl Notes<'_> {
 
     pub(super) async fn propose(self, change: Change) -> Result<(), Failure> {
         let command = Command::Follow(Follow::TakeOver { attempt: self.attempt, change });
-        Ok(self.worker.propose(command).await.map(drop)?)
+        Ok(self.worker.propose(command, ProposeOptions::default()).await.map(drop)?)
     }
 
     pub(super) async fn undo(self, cause: Cause) -> Result<(), Failure> {

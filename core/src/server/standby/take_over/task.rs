@@ -111,11 +111,8 @@ async fn prepare<'w, 'l>(
     members: &mut Members<'w>,
     leases: &'l Mutex<Leases>,
 ) -> Result<(TakeOverPlan, Survey<'w>, MutexGuard<'l, Leases>), String> {
-    ask_for_leadership(&members.worker.context).await.map_err(|status| {
-        format!(
-            "this member cannot become the leader ({}); run the command at the leader",
-            status.message()
-        )
+    ask_for_leadership(&members.worker.context).await.map_err(|error| {
+        format!("this member cannot become the leader ({error}); run the command at the leader")
     })?;
     let (plan, survey) = checks::plan(members, true).await?;
     if !plan.obstacles.is_empty() {

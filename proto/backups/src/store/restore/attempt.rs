@@ -227,7 +227,7 @@ impl<'a> Attempt<'a> {
             let piece = piece.inspect_err(|error| {
                 let mut unusable = self.unusable.borrow_mut();
                 unusable.pieces.insert((recipients, hash.to_owned()));
-                unusable.keys.extend((error.kind == ErrorKind::Usage).then_some(recipients));
+                unusable.keys.extend((error.kind == ErrorKind::Encrypted).then_some(recipients));
             })?;
             lock.renew();
             target.write(file, &piece)?;

@@ -93,7 +93,7 @@ async fn end_renewals(worker: &Worker) -> Result<(), Status> {
 
 fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
     let (settings, status) = (worker.context.settings(), &worker.context.replica.status);
-    let (standby, hand_over) = (status.standby(), status.hand_over());
+    let (standby, hand_over) = (status.standby(), status.state().hand_over);
     let successor = |Successor { cluster_id, hand_overs }| pb::Successor { cluster_id, hand_overs };
     pb::Description {
         standby_of: standby.map_or(0, |it| it.source_cluster_id),

@@ -11,6 +11,7 @@ use metastore_settings::FollowSettings;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{Gauge, GaugeVec, Opts, TextEncoder};
+use tokio::sync::watch;
 
 use super::source::{Link, Token};
 use crate::clock;
@@ -72,7 +73,7 @@ pub struct Following {
     pub forwarded: Mutex<Forwarded>,
     /// The warning of a primary whose setting names another one.
     second_primary: Mutex<Option<String>>,
-    failures: Mutex<BTreeMap<Task, String>>,
+    failures: watch::Sender<BTreeMap<Task, String>>,
     successes: Mutex<BTreeMap<Task, u64>>,
 }
 
@@ -100,7 +101,10 @@ impl Following {
 
     /// Records and logs why a task fails, unless the reason is the same as before.
     pub fn fail(&self, task: Task, reason: &str) {
-        if self.failures.lock().insert(task, reason.to_owned()).as_deref() != Some(reason) {
+        let is_new = self.failures.send_if_modified(|failures| {
+            failures.insert(task, reason.to_owned()).as_deref() != Some(reason)
+        });
+        if is_new {
             tracing::warn!(
                 task = task.name(),
                 reason,
@@ -110,7 +114,17 @@ impl Following {
     }
 
     pub fn is_failing(&self, task: Task) -> bool {
-        self.failures.lock().contains_key(&task)
+        self.failures.borrow().contains_key(&task)
+    }
+
+    /// Returns when [`Self::is_failing`] has this result.
+    pub async fn until_failing_is(&self, task: Task, fails: bool) {
+        drop(
+            self.failures
+                .subscribe()
+                .wait_for(|failures| failures.contains_key(&task) == fails)
+                .await,
+        );
     }
 
     /// A number that changes whenever the task is found to work.
@@ -120,7 +134,7 @@ impl Following {
 
     pub fn succeed(&self, task: Task) {
         *self.successes.lock().entry(task).or_default() += 1;
-        if self.failures.lock().remove(&task).is_some() {
+        if self.failures.send_if_modified(|failures| failures.remove(&task).is_some()) {
             tracing::info!(task = task.name(), "a task of the standby works again");
         }
     }
@@ -145,14 +159,14 @@ impl Following {
     pub fn begin(&self) {
         *self.lag.lock() = Lag::since(clock::monotonic_ms());
         *self.forwarded.lock() = Forwarded::default();
-        self.failures.lock().clear();
+        self.failures.send_modify(BTreeMap::clear);
     }
 
     /// This member no longer copies the source.
     pub fn resign(&self) {
-        self.failures
-            .lock()
-            .retain(|task, _| matches!(task, Task::Lag | Task::Forwarding | Task::TakeOver));
+        self.failures.send_modify(|failures| {
+            failures.retain(|task, _| matches!(task, Task::Lag | Task::Forwarding | Task::TakeOver));
+        });
     }
 
     /// `None` for a primary.
@@ -162,7 +176,7 @@ impl Following {
             task: task.name().to_owned(),
             reason: reason.clone(),
         };
-        let failures = self.failures.lock().iter().map(failure).collect();
+        let failures = self.failures.borrow().iter().map(failure).collect();
         let lag = self.lag.lock();
         Some(pb::Standby {
             source_cluster_id: standby.source_cluster_id,

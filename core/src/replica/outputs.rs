@@ -30,8 +30,6 @@ pub struct Outputs {
     pub compacted: Option<i64>,
     /// Users or roles have changed, so watchers may have lost their rights.
     pub changed_rights: bool,
-    /// A take-over has entered another phase, for which requests may wait.
-    pub changed_role: bool,
     /// Packets to send, by the id of the receiving member.
     pub packets: BTreeMap<u64, Packet>,
     /// Members whose packets are not accepted: their connections are to be closed.

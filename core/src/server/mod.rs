@@ -20,7 +20,7 @@
 //! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/flushes.rs` | each second: measures the disk, flushes the store, allows log truncation |
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
 //! | `usage` | `maintenance/usage.rs` | scans the store for the heaviest prefixes |
-//! | `standby` | `standby/thread.rs` | in a standby: measures the lag, and on the leader copies the source |
+//! | `standby` | `standby/thread.rs` | only in a standby: measures the lag, and on the leader copies the source and takes over |
 //! | `traces` | `maintenance/traces.rs` | sends traces to a collector |
 //! | `files` | `api/peer/snapshot.rs` | sends a snapshot to another member; one thread for each transfer |
 //! | `snapshot` | `api/etcd/snapshot.rs` | sorts the rows and writes an etcd file for a client; one thread for each stream |
@@ -75,7 +75,6 @@ mod net;
 mod open;
 mod peers;
 mod pod;
-mod poll;
 mod run;
 mod running;
 mod signals;

@@ -185,11 +185,13 @@ fn assemble(
     (store, mut log): (Store, FileLog),
 ) -> Result<Opened, Fault> {
     let Opening { settings, directory, status, ballast, .. } = opening;
-    status.integrity.set_origin(origin::read(&directory.state()));
+    let origin = origin::read(&directory.state());
+    status.update(|state| state.origin = origin);
     directory.mark_used()?;
     private::tighten(directory.path());
     // A log that cannot be read may have them.
-    status.set_users_in_log(may_commit_users(&mut log).unwrap_or(true));
+    let has_users_in_log = may_commit_users(&mut log).unwrap_or(true);
+    status.update(|state| state.has_users_in_log = has_users_in_log);
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
     let inbox = Arc::new(Inbox::for_memory(queue_memory(settings)));
     let woken = Arc::clone(&inbox);

@@ -109,10 +109,10 @@ async fn follow(
     // Until then the list may be old, and a link may lead to a directory that a member has left.
     let mut was_caught_up = false;
     loop {
-        let has_caught_up = context.replica.status.has_caught_up();
+        let has_caught_up = context.replica.status.state().has_caught_up;
         let members = context.replica.status.members();
         if context.peers.take_due() || !Arc::ptr_eq(&members, &known) {
-            let removed = context.replica.status.removed();
+            let removed = Arc::clone(&context.replica.status.state().removed);
             let mut urls = context.view().urls_to_dial();
             urls.retain(|id, _| !removed.contains(id));
             for peer in context.peers.follow(urls, was_caught_up) {

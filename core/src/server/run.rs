@@ -223,7 +223,7 @@ const GRACE_WHEN_BEHIND: Duration = Duration::from_millis(500);
 async fn finish(running: Running, end: End, faulted: &mut mpsc::Receiver<Fault>) -> Option<Fault> {
     let context = Arc::clone(&running.workers.admin.context);
     let mut grace = context.settings().listen.shutdown_grace;
-    if end == End::Restart && context.replica.status.is_behind() {
+    if end == End::Restart && context.replica.status.state().is_behind {
         grace = grace.min(GRACE_WHEN_BEHIND);
     }
     let leave = async {

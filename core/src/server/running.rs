@@ -31,6 +31,7 @@ pub(super) struct Running {
     upkeep: Arc<Upkeep>,
     consensus: JoinHandle<()>,
     usage: JoinHandle<()>,
+    standby: tokio::task::JoinHandle<()>,
     store: Store,
 }
 
@@ -77,6 +78,7 @@ impl Running {
         let workers = serving::start(settings.listen.serving_threads, &context)?;
         let upkeep = upkeep::start(&context, store.clone(), freed_sender, faults.clone())?;
         let usage = usage::start(&context, store.clone(), workers.grpc.clone())?;
+        let standby = tokio::spawn(standby::supervise(Arc::clone(&workers.admin), faults.clone()));
         let (recovered, is_recovered) = watch::channel(false);
         let consensus = consensus::start(Consensus {
             replica,
@@ -88,9 +90,18 @@ impl Running {
             recovered,
             faults,
         })?;
-        standby::start(&workers.admin)?;
         let root_password = secrets.root_password.clone();
-        Ok(Self { workers, is_recovered, root_password, inbox, upkeep, consensus, usage, store })
+        Ok(Self {
+            workers,
+            is_recovered,
+            root_password,
+            inbox,
+            upkeep,
+            consensus,
+            usage,
+            standby,
+            store,
+        })
     }
 
     /// Waits for the requests under way, at most for `grace`, and for `without_clients`. Then
@@ -101,6 +112,7 @@ impl Running {
         self.workers.stop(grace).await;
         wait_for_stored_log(&context.replica.status).await;
         without_clients.await;
+        self.standby.abort();
         self.inbox.close();
         self.upkeep.stop();
         let ended = tokio::task::spawn_blocking(move || {

@@ -110,7 +110,7 @@ impl Checkpoints {
         };
         let failed = |fault: Fault| {
             if fault.is_damaged_store() {
-                status.integrity.request_check();
+                status.update(|state| state.is_check_requested = true);
             }
             Status::internal(format!("the checkpoint cannot be read: {}", fault.cause()))
         };
@@ -214,8 +214,8 @@ mod tests {
     #[test]
     fn data_that_is_damaged_or_differs_gets_into_no_backup() {
         let [healthy, damaged, different] = [(); 3].map(|()| MemberStatus::new());
-        damaged.integrity.set_damage(Some("a block".to_owned()));
-        different.set_different();
+        damaged.update(|state| state.damage = Some("a block".to_owned()));
+        different.update(|state| state.is_different = true);
         assert_eq!(healthy.distrust(), None);
         assert!(damaged.distrust().is_some() && different.distrust().is_some());
     }

@@ -115,7 +115,7 @@ impl Admin for AdminService {
             report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
             if let Some(consensus) = &mut report.consensus {
                 consensus.members = members(context);
-                let first = (!self.status.has_caught_up()).then(|| NO_READ_YET.to_owned());
+                let first = (!self.status.state().has_caught_up).then(|| NO_READ_YET.to_owned());
                 consensus.read_failure = context.read_failure().or(first).unwrap_or_default();
                 consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();
             }

@@ -185,7 +185,7 @@ fn conclude(
         }
         WriteError::Fault(fault) => {
             if fault.is_damaged_store() {
-                context.replica.status.integrity.request_check();
+                context.replica.status.update(|state| state.is_check_requested = true);
             }
             Status::internal(format!("metastore: {error}"))
         }

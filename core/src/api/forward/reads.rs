@@ -60,7 +60,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     if !route::forwards(&worker.context) {
         return Ok(None);
     }
-    let (status, link) = (&worker.context.replica.status, &worker.context.following.link);
+    let link = &worker.context.following.link;
     let asking = async {
         while let Some(source) = route::source(worker, Kind::Read).await? {
             let mut connected = link.subscribe();
@@ -70,7 +70,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
             let outcome = tokio::select! {
                 outcome = call(Source::clone(&source)) => outcome,
                 _replaced = connected.wait_for(is_replaced) => continue,
-                () = worker.until(|| !status.is_standby()) => break,
+                () = worker.context.until(|state| state.standby.is_none()) => break,
             };
             if let Ok(response) = outcome {
                 return Ok(Some(response));

@@ -40,13 +40,12 @@ pub(super) async fn source(worker: &Worker, kind: Kind) -> Result<Option<Source>
     let status = &worker.context.replica.status;
     let mut link = worker.context.following.link.subscribe();
     loop {
-        // In this order: the take-over ends together with the role.
-        let take_over = status.take_over();
-        let Some(standby) = status.standby() else { return Ok(None) };
-        if standby.stopped.is_some() || status.has_alarms() {
+        let state = Arc::clone(&status.state());
+        let Some(standby) = state.standby else { return Ok(None) };
+        if standby.stopped.is_some() || !state.alarms.is_empty() {
             return Err(status::NOT_FOLLOWING.into());
         }
-        let is_fencing = take_over.is_some_and(|it| it.phase == Phase::Fencing);
+        let is_fencing = state.take_over_is(Phase::Fencing);
         let connected = link.borrow_and_update().clone();
         match (connected, kind) {
             (_, Kind::Write) | (Connected::Failed, _) if is_fencing => {}
@@ -62,7 +61,7 @@ pub(super) async fn source(worker: &Worker, kind: Kind) -> Result<Option<Source>
         }
         tokio::select! {
             _changed = link.changed() => {}
-            () = worker.until(|| status.take_over() != take_over) => {}
+            () = worker.context.until(|now| now.take_over != state.take_over) => {}
         }
     }
 }

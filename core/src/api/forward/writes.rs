@@ -141,7 +141,8 @@ async fn send(
             // member has not seen yet, or which has just been undone.
             Err(Unanswered::Fenced(error)) => {
                 worker.linearize().await?;
-                let is_held = status.take_over_is(Phase::Fencing) || !status.is_standby();
+                let state = status.state();
+                let is_held = state.take_over_is(Phase::Fencing) || state.standby.is_none();
                 if !is_held && std::mem::replace(&mut was_refused, true) {
                     return Err(error.into());
                 }

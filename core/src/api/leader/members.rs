@@ -346,15 +346,10 @@ pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> 
 
 /// Transfers leadership to `to`, and waits until that member leads.
 pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
-    let until = Instant::now() + context.settings().raft.election_timeout;
+    let limit = context.settings().raft.election_timeout;
     context.replica.inbox.put(Input::Transfer { to })?;
-    while context.replica.status.leader() != to {
-        if Instant::now() > until {
-            return Err(status::TRANSFER_TOO_LONG.into());
-        }
-        sleep(Duration::from_millis(1)).await;
-    }
-    Ok(())
+    let transferred = timeout(limit, context.until(|state| state.leader == to)).await;
+    transferred.map_err(|_elapsed| status::TRANSFER_TOO_LONG.into())
 }
 
 /// Makes this member the leader.
@@ -365,9 +360,7 @@ pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
             let mut leader = context.peers.client(status.leader()).ok_or(Unavailable::NoLeader)?;
             leader.lead(LeadRequest { member_id }).await.map_err(peer_errors::decode)?;
         }
-        while status.role() != Role::Leader {
-            sleep(RETRY).await;
-        }
+        context.until(|state| state.role == Role::Leader).await;
         Ok(())
     };
     timeout(context.request_timeout(), asking)

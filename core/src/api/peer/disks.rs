@@ -50,7 +50,7 @@ pub async fn watch(context: Arc<Context>) {
             false => context.peers.get(id)?.disk_report(),
         };
         let reports: Vec<_> = context.voter_ids().into_iter().map(report).collect();
-        status.set_others_can_serve(Voters(&reports).can_serve());
+        status.update(|state| state.can_others_serve = Voters(&reports).can_serve());
         context.replica.leases.set_refusing(Voters(&reports).refuse_keep_alives());
         if Voters(&reports).are_stalled() {
             context.readiness.note_stalled_disks();

@@ -60,11 +60,12 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
         let why = peer_errors::for_log(&ended);
         let reason = peer_errors::reason(&ended);
         if reason == Reason::Removed && is_known(&context, peer.id, &url) {
-            context.replica.status.set_removed();
+            context.replica.status.update(|state| state.is_removed = true);
         }
         if reason == Reason::Duplicate && is_known(&context, peer.id, &url) {
             // The first reason stays.
             drop(context.peers.duplicate.set(why.clone()));
+            context.replica.status.notify();
         }
         *peer.trouble.lock() = why;
         log.ended(&context.replica.status, peer.id, &url, &ended);
@@ -93,7 +94,7 @@ pub async fn ask_if_removed(context: Arc<Context>, url: String) {
     let frames = tokio_stream::once(Frame { hello: Some(hello), packet: None });
     let refused = call_with_timeout(RESPONSE_TIMEOUT, client.packets(frames)).await;
     if refused.is_err_and(|status| peer_errors::reason(&status) == Reason::Removed) {
-        context.replica.status.set_removed();
+        context.replica.status.update(|state| state.is_removed = true);
     }
 }
 
@@ -138,6 +139,7 @@ async fn measure(
                 return Status::unavailable("the member has started since the connection was made");
             }
             peer.record_introduction(&response);
+            context.replica.status.notify();
             if response.is_overloaded {
                 context.readiness.note_overload();
             }
@@ -207,6 +209,7 @@ async fn stream_packets(
         return refusal;
     }
     peer.record_introduction(&response);
+    context.replica.status.notify();
     url.clone_into(&mut peer.url.lock());
     // A member that has just begun to listen does not know its incarnation yet.
     if response.volume != 0 && response.cluster_id == 0 {

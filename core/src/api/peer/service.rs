@@ -155,7 +155,7 @@ impl PeerService {
 
     /// Refuses only removed members. This member may not know yet that the caller was added.
     fn check_member(&self, id: u64) -> Result<(), Status> {
-        match self.worker()?.context.replica.status.removed().contains(&id) {
+        match self.worker()?.context.replica.status.state().removed.contains(&id) {
             true => Err(peer_errors::removed()),
             false => Ok(()),
         }
@@ -242,17 +242,18 @@ impl PeerService {
 fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Status> {
     let &pb::FilesRequest { room_bytes, kept_bytes, from_any_member, .. } = request;
     let (status, name) = (&context.replica.status, &context.settings().member.name);
-    if status.integrity.is_damaged() || status.is_different() {
+    let state = status.state();
+    if state.damage.is_some() || state.is_different {
         return Err(Status::unavailable(format!(
             "the files of {name} are damaged, and a healthy member must send the snapshot; the log of {name} says more"
         )));
     }
-    if status.integrity.is_check_requested() {
+    if state.is_check_requested {
         return Err(Status::unavailable(format!("{name} verifies its files before it sends them")));
     }
     // Only the leader sends: a follower's data may be stale or wrong. Without a leader any member
     // sends, because the election may need the caller's vote, and the caller needs data to vote.
-    if status.role() != Role::Leader && status.leader() != 0 && !from_any_member {
+    if state.role != Role::Leader && state.leader != 0 && !from_any_member {
         return Err(peer_errors::encode(RequestError::NotLeader));
     }
     let needed = context.replica.quota.physical_bytes().unsigned_abs();
@@ -278,7 +279,7 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
 /// The hash of this member's data at a revision.
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
     let replica = &context.replica;
-    let (reader, origin) = (replica.reader.clone(), replica.status.integrity.origin());
+    let (reader, origin) = (replica.reader.clone(), replica.status.state().origin);
     // Users first: the members begin at the same time, and end at different times.
     let hash = move || Ok((reader.auth_digest()?, reader.hash_kv(revision)?.0));
     let ((auth_changes, auth_hash), hashed) =
@@ -334,10 +335,11 @@ impl Peers for PeerService {
         let pb::HashRequest { revision, confirmed_origin } = request.into_inner();
         let context = &self.worker()?.context;
         if confirmed_origin != 0 {
-            let integrity = &context.replica.status.integrity;
-            if integrity.origin() == confirmed_origin {
-                integrity.set_origin(0);
-            }
+            context.replica.status.update(|state| {
+                if state.origin == confirmed_origin {
+                    state.origin = 0;
+                }
+            });
             return Ok(Response::new(pb::HashResponse::default()));
         }
         // This member may be behind the leader.
@@ -366,7 +368,7 @@ impl Peers for PeerService {
                 member = format!("{member_id:x}"),
                 "another member has got damaged files from this one, so this one verifies its files"
             );
-            context.replica.status.integrity.request_check();
+            context.replica.status.update(|state| state.is_check_requested = true);
             return Ok(Response::new(Box::pin(tokio_stream::empty())));
         }
         let transfers = &self.shared.transfers;
@@ -413,8 +415,9 @@ impl Peers for PeerService {
             response.is_waiting_to_stop = availability == Availability::Waiting;
             response.expects_copy = replica.status.withholds_data() == Some(Withheld::NeverWritten)
                 && !context.settings().follow.urls.is_empty();
-            let integrity = &replica.status.integrity;
-            (response.is_damaged, response.origin) = (integrity.is_damaged(), integrity.origin());
+            let state = replica.status.state();
+            response.is_damaged = state.damage.is_some();
+            response.origin = state.origin;
             if check_handshake(&request).is_ok() {
                 response.addresses = context.peers.addresses();
             }

@@ -111,7 +111,7 @@ impl Transfers {
         let call = Call { parts, has: Received::default(), wants_tables };
         let status = Arc::clone(&context.replica.status);
         let cost = TransferCost::new(Arc::clone(&status), clock::monotonic_ms());
-        let origin = match status.integrity.origin() {
+        let origin = match status.state().origin {
             0 => context.identity.member_id,
             origin => origin,
         };
@@ -166,7 +166,7 @@ impl Transfer {
             Ok(checkpoint) => self.serve_calls(call, checkpoint),
             Err(fault) => {
                 if fault.is_damaged_store() {
-                    status.integrity.request_check();
+                    status.update(|state| state.is_check_requested = true);
                 }
                 self.fail(&call, fault)
             }

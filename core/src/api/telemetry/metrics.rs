@@ -369,8 +369,8 @@ impl Gauges {
         self.connections.set(count(status.connections.load(Ordering::Relaxed)));
         self.set_aside_at.set(status.scale.get().set_aside_at.unwrap_or(0).cast_signed());
         self.auth.update(status);
-        self.was_different.set(i64::from(status.was_different()));
-        self.is_damaged.set(i64::from(status.integrity.is_damaged()));
+        self.was_different.set(i64::from(status.state().was_different));
+        self.is_damaged.set(i64::from(status.state().damage.is_some()));
     }
 }
 

@@ -37,7 +37,9 @@ use crate::api::transport::{Peer, Peers, member_list};
 use crate::api::usage::{self, Usage};
 use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
-use crate::replica::{Inbox, LeaseKeeper, MemberStatus, Phase, Proposer, Quota, Reader, Role};
+use crate::replica::{
+    Inbox, LeaseKeeper, MemberState, MemberStatus, Phase, Proposer, Quota, Reader, Role,
+};
 
 /// By how much a message may exceed `METASTORE_MAX_REQUEST_BYTES`, as in etcd.
 pub const MESSAGE_OVERHEAD: usize = 512 << 10;
@@ -192,6 +194,17 @@ impl Context {
         }
     }
 
+    /// Returns when `holds` does. It is checked again whenever [`MemberStatus::changed`] completes.
+    pub async fn until(&self, holds: impl Fn(&MemberState) -> bool) {
+        loop {
+            let changed = self.replica.status.changed();
+            if holds(&self.replica.status.state()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Whether this member is connected to `member`, and got a packet from it within two election
     /// timeouts.
     pub fn is_connected(&self, member: u64) -> bool {
@@ -231,7 +244,7 @@ impl Context {
     /// Whether a rollout may count on this member's vote.
     pub(crate) fn availability(&self) -> Availability {
         let status = &self.replica.status;
-        let takes_part = self.reaches_leader() && !status.is_behind();
+        let takes_part = self.reaches_leader() && !status.state().is_behind;
         match status.phase() {
             Phase::Serving if takes_part => Availability::Available,
             Phase::Draining if takes_part && status.scale.is_waiting() => Availability::Waiting,
@@ -396,7 +409,7 @@ impl Context {
             return None;
         }
         // Auth may have been enabled while this member was down.
-        let requires_users = status.auth().is_enabled() || !status.has_caught_up();
+        let requires_users = status.auth().is_enabled() || !status.state().has_caught_up;
         self.usage.public_report(settings.usage.public_depth(&settings.tls.client, requires_users))
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::context::Context;
-use super::readiness::TICK;
 use super::state::Worker;
 use crate::clock;
 use crate::replica::{Operation, Phase, Role};
@@ -19,9 +18,7 @@ impl Worker {
     /// Never returns.
     pub async fn probe_reads(self: Arc<Self>) {
         let Context { replica, readiness, .. } = &*self.context;
-        while replica.status.phase() != Phase::Serving {
-            sleep(TICK).await;
-        }
+        self.context.until(|state| state.phase == Phase::Serving).await;
         let pass = readiness.register();
         loop {
             if !replica.status.reads_are_linear() {

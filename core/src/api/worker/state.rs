@@ -119,7 +119,7 @@ impl Worker {
         }
     }
 
-    /// Makes the worker read its mail, and check the conditions of [`Self::until`].
+    /// Makes the worker read its mail.
     pub fn wake(&self) {
         self.mailbox.wake();
     }
@@ -170,23 +170,19 @@ impl Worker {
         self.dispatched.notify_waiters();
     }
 
-    /// Returns when `holds` does. It is checked after each change of the role or of a take-over.
-    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
-        loop {
-            let dispatched = self.dispatched.notified();
-            if holds() {
-                return;
-            }
-            dispatched.await;
-        }
-    }
-
     /// Returns when `current` has reached `revision`. Only the workers for gRPC may call this,
     /// because the others do not learn of new revisions.
     pub(crate) async fn until_revision(&self, revision: i64, current: impl Fn() -> i64) {
-        if current() < revision {
-            self.mailbox.expect(revision);
-            self.until(|| current() >= revision).await;
+        if current() >= revision {
+            return;
+        }
+        self.mailbox.expect(revision);
+        loop {
+            let dispatched = self.dispatched.notified();
+            if current() >= revision {
+                return;
+            }
+            dispatched.await;
         }
     }
 
@@ -214,7 +210,7 @@ impl Worker {
             });
         }
         if let Err(cause) = quota.reserve_growth(&command) {
-            if cause == AlarmCause::Disk && status.is_spare() {
+            if cause == AlarmCause::Disk && status.state().is_spare {
                 return Err(status::unfit_to_write(Unfit::DiskFull).into());
             }
             // Rare waits are boxed, so that they do not make the future of every write larger.

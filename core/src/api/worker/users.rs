@@ -57,7 +57,7 @@ impl Worker {
     /// A member that may not know the level. Once the cluster has it, all members do.
     fn unready(&self, required: u32) -> Option<Unready> {
         let (context, status) = (&self.context, &self.context.replica.status);
-        if status.level() >= required {
+        if status.state().level >= required {
             return None;
         }
         let (members, mut unknown) = (status.members(), None);

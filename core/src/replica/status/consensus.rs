@@ -17,25 +17,20 @@ const LATE_MAX: usize = 32;
 
 impl MemberStatus {
     pub fn role(&self) -> Role {
-        match self.consensus.role.load(Ordering::Relaxed) {
-            1 => Role::Candidate,
-            2 => Role::Leader,
-            3 => Role::Learner,
-            _ => Role::Follower,
-        }
+        self.state().role
     }
 
     pub fn term(&self) -> u64 {
-        self.consensus.term.load(Ordering::Relaxed)
+        self.state().term
     }
 
     /// 0: unknown.
     pub fn leader(&self) -> u64 {
-        self.consensus.leader.load(Ordering::Relaxed)
+        self.state().leader
     }
 
     pub fn leader_changes(&self) -> u64 {
-        self.consensus.leader_changes.load(Ordering::Relaxed)
+        self.state().leader_changes
     }
 
     pub fn commit_index(&self) -> u64 {
@@ -55,7 +50,8 @@ impl MemberStatus {
     /// this member's log has an entry of the current term.
     pub fn reported_commit(&self) -> Option<u64> {
         let (last_term, _) = self.log_end();
-        let has_reported = self.leader() != 0 && last_term == self.term();
+        let state = self.state();
+        let has_reported = state.leader != 0 && last_term == state.term;
         has_reported.then(|| self.leader_commit_index())
     }
 
@@ -96,10 +92,11 @@ impl MemberStatus {
     /// The facts for checking a membership change. `None` unless this member leads, and has applied
     /// all changes of members that its log has: until then its list may be old. `own` is its id.
     pub fn roster(&self, own: u64, is_connected: impl Fn(u64) -> bool) -> Option<Roster> {
-        if !self.consensus.has_roster.load(Ordering::Acquire) {
+        let state = self.state();
+        if !state.has_current_members {
             return None;
         }
-        let members = self.members().to_vec();
+        let members = state.members.to_vec();
         Some(Roster {
             leader: own,
             connected: members.iter().map(|it| it.id).filter(|id| is_connected(*id)).collect(),
@@ -107,10 +104,6 @@ impl MemberStatus {
             matched: self.followers().iter().map(|it| (it.id, it.matched)).collect(),
             commit: self.commit_index(),
         })
-    }
-
-    pub(in crate::replica) fn set_has_roster(&self, has_roster: bool) {
-        self.consensus.has_roster.store(has_roster, Ordering::Release);
     }
 
     /// The vacancy of an announced voter whose id this member may assign, if enough voters confirm
@@ -150,11 +143,12 @@ impl MemberStatus {
 
     /// The names of the members for which the cluster waited between `from_ms` and `to_ms`.
     pub fn late_members(&self, from_ms: i64, to_ms: i64) -> Vec<String> {
+        let members = self.members();
         let lists = self.contents.lists.lock();
         let ids =
             lists.late.iter().filter(|(late, until)| late.since_ms <= to_ms && *until >= from_ms);
         let ids: BTreeSet<_> = ids.map(|(late, _)| late.member).collect();
-        let name = |id: &u64| match lists.members.iter().find(|member| member.id == *id) {
+        let name = |id: &u64| match members.iter().find(|member| member.id == *id) {
             Some(member) if !member.name.is_empty() => member.name.clone(),
             _ => format!("{id:x}"),
         };
@@ -170,27 +164,15 @@ impl MemberStatus {
         self.consensus.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Publishes the raft state. `is_caught_up`: this member has applied all committed entries at
+    /// Publishes the indexes. `is_caught_up`: this member has applied all committed entries at
     /// least once since it became the leader, and no other member can have applied more.
-    pub(in crate::replica) fn set_raft_status(
+    pub(in crate::replica) fn set_indexes(
         &self,
         raft_status: &RaftStatus,
         applied: Applied,
         is_caught_up: bool,
     ) {
         let consensus = &self.consensus;
-        let role = match raft_status.role {
-            Role::Follower => 0,
-            Role::Candidate => 1,
-            Role::Leader => 2,
-            Role::Learner => 3,
-        };
-        consensus.role.store(role, Ordering::Relaxed);
-        consensus.term.store(raft_status.term, Ordering::Relaxed);
-        let before = consensus.leader.swap(raft_status.leader, Ordering::Relaxed);
-        if raft_status.leader != 0 && before != raft_status.leader {
-            consensus.leader_changes.fetch_add(1, Ordering::Relaxed);
-        }
         consensus.commit_index.store(raft_status.commit, Ordering::Relaxed);
         consensus.applied_index.store(applied.index, Ordering::Relaxed);
         // A write is acknowledged after it is applied. So the store of a sole voter has all
@@ -216,7 +198,8 @@ mod tests {
                 is_sole_voter: false,
                 leads_with_commit: false,
             };
-            status.set_raft_status(&raft_status, Applied { index, term }, false);
+            status.update(|state| (state.leader, state.term) = (leader, raft_status.term));
+            status.set_indexes(&raft_status, Applied { index, term }, false);
             status.set_log_end(term, index);
             status.reported_commit()
         };

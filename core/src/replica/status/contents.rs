@@ -1,6 +1,5 @@
 //! What is stored: numbers of keys and bytes, alarms, members, users and time marks.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,7 +9,7 @@ use metastore_domain::alarm::{Alarm, AlarmKind};
 use metastore_domain::auth::{Auth, Tables};
 use metastore_domain::cluster::member::Member;
 use metastore_domain::standby::Standby;
-use metastore_domain::take_over::{HandOver, Phase, TakeOver};
+use metastore_domain::take_over::{Phase, TakeOver};
 
 use super::MemberStatus;
 use super::numbers::Contents;
@@ -46,63 +45,41 @@ impl MemberStatus {
     }
 
     pub fn alarms(&self) -> Vec<Alarm> {
-        self.contents.lists.lock().alarms.clone()
+        self.state().alarms.clone()
     }
 
-    /// Whether any alarm is raised. Takes no lock, because each write calls it.
     pub fn has_alarms(&self) -> bool {
-        self.contents.has_alarms.load(Ordering::Acquire)
+        !self.state().alarms.is_empty()
     }
 
     pub fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.contents.lists.lock().alarms.iter().any(|alarm| alarm.kind == kind)
+        self.state().alarms.iter().any(|alarm| alarm.kind == kind)
     }
 
-    /// Takes no lock, because each request calls it.
     pub fn is_standby(&self) -> bool {
-        self.contents.is_standby.load(Ordering::Acquire)
+        self.state().standby.is_some()
     }
 
     pub fn standby(&self) -> Option<Standby> {
-        self.contents.lists.lock().standby
+        self.state().standby
     }
 
     /// The newest attempt of a take-over.
     pub fn take_over(&self) -> Option<TakeOver> {
-        self.contents.lists.lock().take_over
-    }
-
-    pub fn hand_over(&self) -> Option<HandOver> {
-        self.contents.lists.lock().hand_over
+        self.state().take_over
     }
 
     pub fn take_over_is(&self, phase: Phase) -> bool {
-        self.take_over().is_some_and(|it| it.phase == phase)
-    }
-
-    /// Whether no lease may expire here, because the source may renew it.
-    pub fn suspends_leases(&self) -> bool {
-        let lists = self.contents.lists.lock();
-        lists.standby.is_some() || lists.take_over.is_some_and(|it| it.phase == Phase::Settling)
-    }
-
-    /// The feature level of the cluster.
-    pub fn level(&self) -> u32 {
-        self.contents.level.load(Ordering::Relaxed)
+        self.state().take_over_is(phase)
     }
 
     pub fn members(&self) -> Arc<Vec<Member>> {
-        Arc::clone(&self.contents.lists.lock().members)
+        Arc::clone(&self.state().members)
     }
 
     /// The name of a member; empty if it is not listed, or has not started.
     pub fn name_of(&self, id: u64) -> String {
         self.members().iter().find(|it| it.id == id).map(|it| it.name.clone()).unwrap_or_default()
-    }
-
-    /// The ids of members that were removed.
-    pub fn removed(&self) -> Arc<BTreeSet<u64>> {
-        Arc::clone(&self.contents.lists.lock().removed)
     }
 
     /// Time marks, oldest first: the steady time, and the newest revision then.
@@ -123,32 +100,32 @@ impl MemberStatus {
     pub(in crate::replica) fn set_auth(&self, auth: &Auth) {
         if !Arc::ptr_eq(&self.auth(), &auth.tables) {
             self.contents.auth.store(Arc::clone(&auth.tables));
+            self.notify();
         }
         self.contents.tokens.store(auth.tokens.count(), Ordering::Relaxed);
     }
 
     /// Publishes the totals, role, alarms, members and time marks of the state machine.
     pub(in crate::replica) fn set_machine(&self, machine: &Machine) {
-        let (totals, contents) = (&machine.totals, &self.contents);
+        let totals = &machine.totals;
+        let contents = &self.contents;
         contents.keys.store(totals.live_rows, Ordering::Relaxed);
         contents.logical_bytes.store(totals.logical_bytes(), Ordering::Relaxed);
         contents.end_bytes.store(totals.end_bytes, Ordering::Relaxed);
         contents.kept_bytes.store(totals.dead.bytes - totals.forgotten.bytes, Ordering::Relaxed);
         contents.compacted_bytes.store(totals.forgotten.bytes, Ordering::Relaxed);
-        contents.level.store(machine.level(), Ordering::Relaxed);
-        let mut lists = contents.lists.lock();
-        (lists.standby, lists.take_over) = (machine.standby, machine.take_over);
-        lists.hand_over = machine.hand_over;
-        contents.is_standby.store(machine.standby.is_some(), Ordering::Release);
-        if lists.alarms != machine.alarms.all() {
-            lists.alarms = machine.alarms.all().to_vec();
-            contents.has_alarms.store(!lists.alarms.is_empty(), Ordering::Release);
-        }
-        let members = &machine.membership.members;
-        if !lists.members.iter().eq(members.values()) {
-            lists.members = Arc::new(members.values().cloned().collect());
-            lists.removed = Arc::new(machine.membership.removed.clone());
-        }
-        lists.marks = machine.marks.shared();
+        contents.lists.lock().marks = machine.marks.shared();
+        self.update(|state| {
+            state.level = machine.level();
+            state.standby = machine.standby;
+            state.take_over = machine.take_over;
+            state.hand_over = machine.hand_over;
+            machine.alarms.all().clone_into(&mut state.alarms);
+            let members = &machine.membership.members;
+            if !state.members.iter().eq(members.values()) {
+                state.members = Arc::new(members.values().cloned().collect());
+                state.removed = Arc::new(machine.membership.removed.clone());
+            }
+        });
     }
 }

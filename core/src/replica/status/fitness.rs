@@ -1,10 +1,7 @@
 //! Whether this member can serve clients although it runs, and if not, why.
 
-use std::sync::atomic::Ordering;
-
 use super::{MemberStatus, Operation};
 use crate::clock;
-use crate::raft::RaftStatus;
 
 /// A disk call that takes longer counts as hanging. Writes begin to time out soon after.
 const HANGS_MS: i64 = 5000;
@@ -46,18 +43,16 @@ impl MemberStatus {
     /// `None`: this member can serve, or no other one could. Takes no lock, because each RPC calls
     /// it.
     pub fn unfit(&self) -> Option<Unfit> {
-        let fitness = &self.fitness;
-        if !fitness.has_other_voters.load(Ordering::Relaxed) {
-            return None;
+        let state = self.state();
+        if !state.has_other_voters {
+            None
+        } else if state.is_joining {
+            Some(Unfit::Joining)
+        } else if state.refuses_for_space {
+            Some(Unfit::DiskFull)
+        } else {
+            (state.can_others_serve && self.disk_hangs()).then_some(Unfit::DiskHangs)
         }
-        if fitness.is_joining.load(Ordering::Relaxed) {
-            return Some(Unfit::Joining);
-        }
-        if fitness.is_aside.load(Ordering::Relaxed) {
-            return Some(Unfit::DiskFull);
-        }
-        let can_others_serve = fitness.can_others_serve.load(Ordering::Relaxed);
-        (can_others_serve && self.disk_hangs()).then_some(Unfit::DiskHangs)
     }
 
     /// Whether a disk call has taken so long that writes time out.
@@ -76,54 +71,14 @@ impl MemberStatus {
         clock::monotonic_ms() - since_us / 1000 > limit_ms
     }
 
-    /// See `Voters::can_serve` in `domain/src/cluster/disks.rs`.
-    pub fn set_others_can_serve(&self, can_serve: bool) {
-        self.fitness.can_others_serve.store(can_serve, Ordering::Relaxed);
-    }
-
     /// `None` if this member serves data. Takes no lock, because each RPC calls it.
     pub fn withholds_data(&self) -> Option<Withheld> {
-        let fitness = &self.fitness;
-        if fitness.is_never_written.load(Ordering::Acquire) {
+        let state = self.state();
+        if state.is_never_written {
             return Some(Withheld::NeverWritten);
         }
-        let may_have_old_rights = !self.has_caught_up()
-            && (self.auth().is_used() || fitness.has_users_in_log.load(Ordering::Relaxed));
+        let may_have_old_rights =
+            !state.has_caught_up && (state.has_users_in_log || self.auth().is_used());
         may_have_old_rights.then_some(Withheld::OldRights)
-    }
-
-    pub fn set_never_written(&self, is_never_written: bool) {
-        self.fitness.is_never_written.store(is_never_written, Ordering::Release);
-    }
-
-    /// This process has applied everything that a leader had committed at some time after its
-    /// start.
-    pub fn set_caught_up(&self) {
-        self.fitness.has_caught_up.store(true, Ordering::Release);
-    }
-
-    pub fn has_caught_up(&self) -> bool {
-        self.fitness.has_caught_up.load(Ordering::Acquire)
-    }
-
-    /// At the start, the log contained a change of users that was not known to be committed.
-    pub fn set_users_in_log(&self, has_users: bool) {
-        self.fitness.has_users_in_log.store(has_users, Ordering::Relaxed);
-    }
-
-    /// Whether the cluster can do without this member (`replica/cluster/spares.rs`).
-    pub fn is_spare(&self) -> bool {
-        self.fitness.is_spare.load(Ordering::Relaxed)
-    }
-
-    /// `is_aside`: it refuses clients for lack of space. Returns whether that was so before.
-    pub(in crate::replica) fn set_spare(&self, is_spare: bool, is_aside: bool) -> bool {
-        self.fitness.is_spare.store(is_spare, Ordering::Relaxed);
-        self.fitness.is_aside.swap(is_aside, Ordering::Relaxed)
-    }
-
-    pub(in crate::replica) fn set_voting(&self, raft_status: &RaftStatus, is_joining: bool) {
-        self.fitness.is_joining.store(is_joining, Ordering::Relaxed);
-        self.fitness.has_other_voters.store(!raft_status.is_sole_voter, Ordering::Relaxed);
     }
 }

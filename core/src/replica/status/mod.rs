@@ -1,7 +1,8 @@
-//! What other threads see of this member: numbers and short lists that they read without waiting.
+//! What other threads see of this member, and read without waiting.
 //!
-//! All threads share one [`MemberStatus`]. `numbers.rs` has its fields; the getter and the setter
-//! of a value are together in the file of their subject.
+//! All threads share one [`MemberStatus`]. What changes rarely is one immutable [`MemberState`]
+//! (`state.rs`), for whose changes a task can wait. Counters and revisions are atomics:
+//! `numbers.rs` declares them, and each has its getter and its setter in the file of its subject.
 //!
 //! | thread | publishes |
 //! |---|---|
@@ -20,7 +21,6 @@ mod contents;
 pub(super) mod delays;
 mod disk;
 mod fitness;
-mod integrity;
 mod liveness;
 mod numbers;
 mod process;
@@ -29,10 +29,11 @@ pub(super) mod reservations;
 mod revisions;
 pub(super) mod scale;
 mod sent_snapshots;
+mod state;
 mod stored_log;
 mod time;
 
 pub use fitness::{Unfit, Withheld};
 pub use liveness::Operation;
 pub use numbers::MemberStatus;
-pub use process::Phase;
+pub use state::{MemberState, Phase};

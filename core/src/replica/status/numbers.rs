@@ -1,38 +1,34 @@
 //! The fields of [`MemberStatus`]. Each group is written and read by the functions of one file
 //! beside this one.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{
-    AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering,
-};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
-use arc_swap::ArcSwap;
-use metastore_domain::alarm::Alarm;
+use arc_swap::{ArcSwap, Guard};
 use metastore_domain::auth::Tables;
-use metastore_domain::cluster::member::Member;
 use metastore_domain::kv::tally::{OperationCounts, Tally};
-use metastore_domain::standby::Standby;
-use metastore_domain::take_over::{HandOver, TakeOver};
 use metastore_domain::vacancy::Vacancy;
 use metastore_messages::peer::Progress;
 use parking_lot::Mutex;
+use tokio::sync::futures::Notified;
 
+use super::state::{MemberState, Published};
 use crate::raft::Follower;
 use crate::replica::deadline::LeaderClock;
 use crate::replica::status::delays::Late;
-use crate::replica::status::integrity::Integrity;
 use crate::replica::status::quotas::PrefixQuotas;
 use crate::replica::status::reservations::SpaceReservations;
 use crate::replica::status::scale::Scale;
 use crate::replica::status::sent_snapshots::SentSnapshots;
 use crate::replica::status::stored_log::StoredLog;
 
-/// The state of this member that threads share. Most numbers have one writer, and two numbers need
-/// not be from the same moment. Only the revisions are ordered: `writing` is never behind what a
-/// reader of rows can see, and `visible` is never ahead of it.
+/// What the threads of this member share: its [`MemberState`], and counters. Two counters need not
+/// be from the same moment. Only the revisions are ordered: `writing` is never behind what a reader
+/// of rows can see, and `visible` is never ahead of it.
 #[derive(Debug, Default)]
 pub struct MemberStatus {
+    state: Published,
     pub(super) revisions: Revisions,
     pub(super) consensus: Consensus,
     pub(super) contents: Contents,
@@ -40,14 +36,12 @@ pub struct MemberStatus {
     pub(super) process: Process,
     pub(super) liveness: Liveness,
     pub(super) disk: Disk,
-    pub(super) fitness: Fitness,
 
     /// Space on the disk that proposals have reserved.
     pub space: SpaceReservations,
     pub quotas: PrefixQuotas,
     pub sent_snapshots: SentSnapshots,
     pub stored_log: StoredLog,
-    pub integrity: Integrity,
     pub scale: Scale,
     pub watch_streams: AtomicUsize,
     pub watchers: AtomicUsize,
@@ -94,12 +88,7 @@ pub(super) struct Revisions {
 
 #[derive(Debug, Default)]
 pub(super) struct Consensus {
-    pub(super) role: AtomicU8,
-    pub(super) has_roster: AtomicBool,
-    pub(super) term: AtomicU64,
     pub(super) voted_term: AtomicU64,
-    pub(super) leader: AtomicU64,
-    pub(super) leader_changes: AtomicU64,
     pub(super) commit_index: AtomicU64,
     pub(super) leader_commit_index: AtomicU64,
     pub(super) applied_index: AtomicU64,
@@ -118,9 +107,6 @@ pub(super) struct Contents {
     /// Bytes of history that can be read, and of all that was ever compacted.
     pub(super) kept_bytes: AtomicI64,
     pub(super) compacted_bytes: AtomicI64,
-    pub(super) has_alarms: AtomicBool,
-    pub(super) is_standby: AtomicBool,
-    pub(super) level: AtomicU32,
     pub(super) lists: Mutex<Lists>,
     pub(super) auth: ArcSwap<Tables>,
     pub(super) tokens: AtomicUsize,
@@ -129,12 +115,6 @@ pub(super) struct Contents {
 /// Lists that change rarely.
 #[derive(Debug, Default)]
 pub(super) struct Lists {
-    pub(super) alarms: Vec<Alarm>,
-    pub(super) standby: Option<Standby>,
-    pub(super) take_over: Option<TakeOver>,
-    pub(super) hand_over: Option<HandOver>,
-    pub(super) members: Arc<Vec<Member>>,
-    pub(super) removed: Arc<BTreeSet<u64>>,
     pub(super) vacancy: Option<Vacancy>,
     /// The replication progress of the other members, from when this member last was the leader.
     pub(super) followers: Vec<Follower>,
@@ -155,7 +135,6 @@ pub(super) struct Time {
 
 #[derive(Debug, Default)]
 pub(super) struct Process {
-    pub(super) phase: AtomicU8,
     pub(super) replay_done: AtomicU64,
     pub(super) replay_total: AtomicU64,
     /// On the monotonic clock, like all fields below whose names end with `_at` or `_since`.
@@ -164,11 +143,6 @@ pub(super) struct Process {
     pub(super) fault: Mutex<String>,
     pub(super) warnings: Mutex<Vec<String>>,
     pub(super) waiting: Mutex<String>,
-    pub(super) is_removed: AtomicBool,
-    pub(super) is_behind: AtomicBool,
-    pub(super) is_different: AtomicBool,
-    pub(super) was_different: AtomicBool,
-    pub(super) has_diverged: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -203,18 +177,6 @@ pub(super) struct Disk {
     pub(super) reclaiming_since: AtomicI64,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Fitness {
-    pub(super) has_other_voters: AtomicBool,
-    pub(super) is_joining: AtomicBool,
-    pub(super) is_spare: AtomicBool,
-    pub(super) is_aside: AtomicBool,
-    pub(super) can_others_serve: AtomicBool,
-    pub(super) has_caught_up: AtomicBool,
-    pub(super) has_users_in_log: AtomicBool,
-    pub(super) is_never_written: AtomicBool,
-}
-
 impl MemberStatus {
     /// The status of a member that has not opened its store.
     pub fn new() -> Self {
@@ -224,5 +186,25 @@ impl MemberStatus {
         status.revisions.compacted.store(-1, Ordering::Relaxed);
         status.disk.reclaiming_since.store(-1, Ordering::Relaxed);
         status
+    }
+
+    /// Do not keep the result across an `await`.
+    pub fn state(&self) -> Guard<Arc<MemberState>> {
+        self.state.load()
+    }
+
+    /// Publishes the changed state, and wakes those that wait for it.
+    pub fn update<T>(&self, change: impl FnOnce(&mut MemberState) -> T) -> T {
+        self.state.update(change)
+    }
+
+    /// Completes at the next change of the state or of the users, or at [`Self::notify`].
+    pub fn changed(&self) -> Notified<'_> {
+        self.state.changes.notified()
+    }
+
+    /// Wakes those whose condition also depends on something beside the state.
+    pub fn notify(&self) {
+        self.state.changes.notify_waiters();
     }
 }

@@ -3,37 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use super::MemberStatus;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[repr(u8)]
-pub enum Phase {
-    #[default]
-    Starting = 1,
-    Opening = 2,
-    Replaying = 3,
-    Serving = 4,
-    Draining = 5,
-    Faulted = 6,
-    Migrating = 7,
-    Restoring = 8,
-}
+use super::state::Phase;
 
 impl MemberStatus {
     pub fn phase(&self) -> Phase {
-        match self.process.phase.load(Ordering::Acquire) {
-            2 => Phase::Opening,
-            3 => Phase::Replaying,
-            4 => Phase::Serving,
-            5 => Phase::Draining,
-            6 => Phase::Faulted,
-            7 => Phase::Migrating,
-            8 => Phase::Restoring,
-            _ => Phase::Starting,
-        }
+        self.state().phase
     }
 
     pub fn set_phase(&self, phase: Phase) {
-        self.process.phase.store(phase as u8, Ordering::Release);
+        self.update(|state| state.phase = phase);
     }
 
     /// While the log is replayed: the entries that are applied, and all that have to be. During a
@@ -67,61 +45,20 @@ impl MemberStatus {
         what.clone_into(&mut self.process.waiting.lock());
     }
 
-    /// Whether another member has reported that this one was removed from the cluster.
-    pub fn is_removed(&self) -> bool {
-        self.process.is_removed.load(Ordering::Relaxed)
-    }
-
-    pub fn set_removed(&self) {
-        self.process.is_removed.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the leader does not have the log entries any more that this member needs next.
-    pub fn is_behind(&self) -> bool {
-        self.process.is_behind.load(Ordering::Relaxed)
-    }
-
-    pub fn set_behind(&self, is_behind: bool) {
-        self.process.is_behind.store(is_behind, Ordering::Relaxed);
-    }
-
-    /// Whether a majority of the members has other data than this one.
-    pub fn is_different(&self) -> bool {
-        self.process.is_different.load(Ordering::Relaxed)
-    }
-
-    pub fn set_different(&self) {
-        self.process.is_different.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether a majority of the members has another history. Then the log of this member is as
-    /// wrong as its data.
-    pub fn has_diverged(&self) -> bool {
-        self.process.has_diverged.load(Ordering::Relaxed)
-    }
-
     /// Why the data of this member must not get into a backup or a client's snapshot.
     pub fn distrust(&self) -> Option<&'static str> {
-        if self.integrity.is_damaged() {
+        let state = self.state();
+        if state.damage.is_some() {
             return Some("the files of this member are damaged; see docs/operations/recovery.md");
         }
-        (self.is_different() || self.has_diverged())
+        (state.is_different || state.has_diverged)
             .then_some("the data of this member differs from the majority's, and is being replaced")
-    }
-
-    pub(in crate::replica) fn set_diverged(&self) {
-        self.process.has_diverged.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether this member has installed a snapshot because its data differed from the majority's.
-    pub fn was_different(&self) -> bool {
-        self.process.was_different.load(Ordering::Relaxed)
     }
 
     /// Records that this member's data differed from the majority's, and warns the operator. The
     /// warning stays after the repair, because the disk or the memory may be faulty.
     pub fn set_was_different(&self) {
-        self.process.was_different.store(true, Ordering::Relaxed);
+        self.update(|state| state.was_different = true);
         self.warn(
             "the data of this member was damaged or differed from the majority's, and was replaced; check its \
              disk and its memory, and start it again"
@@ -131,7 +68,7 @@ impl MemberStatus {
 
     /// What an operator should know of the settings and the machine, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
-        let damage = self.integrity.damage().map(|damage| {
+        let damage = self.state().damage.as_ref().map(|damage| {
             format!("the files of this member are damaged: {damage}; see docs/operations/recovery.md, \"Damaged data\"")
         });
         self.process.warnings.lock().iter().cloned().chain(damage).collect()

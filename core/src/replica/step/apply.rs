@@ -220,8 +220,9 @@ impl Replica {
                 self.set_time();
             }
             Mutation::Auth(row) => outputs.changed_rights |= matches!(**row, Row::Switch(_)),
-            Mutation::SetTakeOver(_) | Mutation::SetHandOver(_) => outputs.changed_role = true,
-            Mutation::SetLive { .. }
+            Mutation::SetTakeOver(_)
+            | Mutation::SetHandOver(_)
+            | Mutation::SetLive { .. }
             | Mutation::SetValue { .. }
             | Mutation::RemoveLive { .. }
             | Mutation::RemoveLiveRange { .. }

@@ -19,7 +19,7 @@ impl Replica {
         if raft_status.leader == 0 {
             return;
         }
-        let origin = self.status.integrity.origin();
+        let origin = self.status.state().origin;
         for section in self.own_sums.take_unsent(raft_status.term, raft_status.leader) {
             if raft_status.role == Role::Leader {
                 self.compare((self.config.member, origin), section, outputs);
@@ -97,7 +97,7 @@ impl Replica {
     /// The leader reports that this member's data was wrong at the entry `at`. It repeats the
     /// report until this member confirms that it has installed a snapshot.
     pub(super) fn handle_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
-        if self.status.was_different() && at <= self.applied_at_open {
+        if self.status.state().was_different && at <= self.applied_at_open {
             outputs.packet_to(leader).different_at = at;
         } else {
             outputs.is_different = true;

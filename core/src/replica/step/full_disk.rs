@@ -22,8 +22,12 @@ impl Replica {
             self.update_spares(raft_status, followers);
         }
         let is_spare = self.is_spare(raft_status);
-        let is_aside = lacks_space && (is_spare || self.spares.drops_entries(self.now_ms));
-        match (self.status.set_spare(is_spare, is_aside), is_aside) {
+        let refuses = lacks_space && (is_spare || self.spares.drops_entries(self.now_ms));
+        let has_refused = self.status.update(|state| {
+            state.is_spare = is_spare;
+            std::mem::replace(&mut state.refuses_for_space, refuses)
+        });
+        match (has_refused, refuses) {
             (false, true) => tracing::error!(
                 "the disk of this member is full, so it refuses clients; free space or expand the volume, and it \
                  catches up by itself"
@@ -33,7 +37,7 @@ impl Replica {
             }
             _ => {}
         }
-        if is_aside
+        if refuses
             && self.leads()
             && !self.driver.is_transferring()
             && let Some(next) = self.survey(raft_status.term).and_then(Survey::successor)
@@ -84,7 +88,7 @@ impl Replica {
         }
         let bytes =
             COPIES * message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
-        if self.status.is_spare() {
+        if self.status.state().is_spare {
             return self.status.space.reserve_following(bytes);
         }
         // The quorum needs this member, so it takes new entries at any cost. What it has missed may

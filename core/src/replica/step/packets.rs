@@ -100,7 +100,7 @@ impl Replica {
     /// another history. If that is the history of a majority, this member must adopt it.
     fn handle_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
         if has_majority {
-            self.status.set_diverged();
+            self.status.update(|state| state.has_diverged = true);
             outputs.is_different = true;
         }
         if self.other_histories.insert(from) {

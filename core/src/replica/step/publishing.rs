@@ -83,15 +83,23 @@ impl Replica {
         // a member that was just removed.
         let shared = if self.driver.is_alone() { self.last_shared } else { raft_status.commit };
         let is_ahead_of_all = self.applied.index >= shared;
-        // Before the leader's id: a request to the leader needs its clock.
+        // The leader's id comes last, because a request to the leader needs its clock.
         self.status.set_leader_clock(self.leader_clock);
-        self.status.set_raft_status(raft_status, self.applied, self.leads() && is_ahead_of_all);
-        self.status.set_behind(self.behind.is_confirmed(self.now_ms));
+        self.status.set_indexes(raft_status, self.applied, self.leads() && is_ahead_of_all);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
         let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
-        self.status.set_has_roster(leads && !self.driver.is_changing_members());
         let own = self.membership.members.get(&self.config.member);
-        self.status.set_voting(raft_status, own.is_some_and(|member| member.is_joining));
+        self.status.update(|state| {
+            let has_new_leader = ![0, state.leader].contains(&raft_status.leader);
+            state.leader_changes += u64::from(has_new_leader);
+            state.leader = raft_status.leader;
+            state.role = raft_status.role;
+            state.term = raft_status.term;
+            state.has_current_members = leads && !self.driver.is_changing_members();
+            state.has_other_voters = !raft_status.is_sole_voter;
+            state.is_joining = own.is_some_and(|member| member.is_joining);
+            state.is_behind = self.behind.is_confirmed(self.now_ms);
+        });
     }
 
     pub(super) fn set_time(&self) {

@@ -144,7 +144,7 @@ impl Replica {
             self.propose_internal(Command::ChangeMember(change));
         }
         // Each revocation would be refused, and proposed again.
-        if self.alarms.refuse_everything().is_err() || self.status.suspends_leases() {
+        if self.alarms.refuse_everything().is_err() || self.status.state().suspends_leases() {
             return;
         }
         let interval_ms = self.config.lease_checkpoint_ms;

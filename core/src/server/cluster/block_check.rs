@@ -20,20 +20,20 @@ const PAUSE_FACTOR: u32 = 9;
 
 /// Never returns. If `every` is 0, only requested checks run.
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
-    let integrity = &context.replica.status.integrity;
+    let status = &context.replica.status;
     // The first check comes early: members that restart each night are checked, too.
     let (mut interval, mut pause, mut ended) = (every / 24, Duration::ZERO, Instant::now());
     loop {
         sleep(POLL_INTERVAL).await;
         // Until a check ends, it keeps the tables that a compaction replaces.
-        let has_space = context.replica.status.space.level() != Level::Low;
+        let has_space = status.space.level() != Level::Low;
         let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
-        if ended.elapsed() < pause || !is_due && !integrity.is_check_requested() {
+        if ended.elapsed() < pause || !is_due && !status.state().is_check_requested {
             continue;
         }
         let began = Instant::now();
         interval = if check(&context).await { every } else { RETRY.min(every) };
-        integrity.end_check();
+        status.update(|state| state.is_check_requested = false);
         (pause, ended) = (PAUSE_FACTOR * began.elapsed(), Instant::now());
     }
 }
@@ -64,7 +64,7 @@ async fn check(context: &Context) -> bool {
             return false;
         }
     };
-    context.replica.status.integrity.set_damage(damage);
+    context.replica.status.update(|state| state.damage = damage);
     true
 }
 

@@ -4,25 +4,22 @@
 //! `MemberStatus::withholds_data` has the condition, and `api/router.rs` refuses the calls.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use tokio::time::sleep;
 
 use crate::api::Worker;
 use crate::replica::{Phase, Withheld};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
 /// Waits for a leader and until its commit index is applied, and then lets the member serve data.
 pub(super) async fn with_first_leader(worker: Arc<Worker>) {
     let status = &worker.context.replica.status;
-    while !status.reads_are_linear() && (status.leader() == 0 || worker.read_index().await.is_err())
-    {
-        sleep(POLL_INTERVAL).await;
+    loop {
+        worker.context.until(|state| state.leader != 0).await;
+        if status.reads_are_linear() || worker.read_index().await.is_ok() {
+            break;
+        }
     }
     let has_refused =
         status.withholds_data() == Some(Withheld::OldRights) && status.phase() == Phase::Serving;
-    status.set_caught_up();
+    status.update(|state| state.has_caught_up = true);
     if has_refused {
         tracing::info!("this member has caught up with a leader, and now serves data");
     }

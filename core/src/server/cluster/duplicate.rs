@@ -8,12 +8,11 @@ use std::path::Path;
 use metastore_domain::Fault;
 
 use crate::api::Context;
-use crate::server::poll::until;
 use crate::store::directory::{Directory, Name};
 
 /// Returns when another member has refused this process as a duplicate.
 pub(crate) async fn found(context: &Context, directory: &Directory) -> Fault {
-    until(|| context.peers.duplicate().is_some()).await;
+    context.until(|_state| context.peers.duplicate().is_some()).await;
     if let Err(fault) = directory.record(Name::Duplicate).mark() {
         tracing::error!("cannot mark the data directory as a duplicate: {fault}");
     }

@@ -103,7 +103,7 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
         let unconfirmed = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
-        let own_unconfirmed = (context.replica.status.integrity.origin() != 0).then_some(own);
+        let own_unconfirmed = (context.replica.status.state().origin != 0).then_some(own);
         schedule.follow_unconfirmed(unconfirmed.chain(own_unconfirmed).collect(), now_ms);
         let leads = context.replica.status.role() == Role::Leader;
         if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
@@ -134,7 +134,7 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
 /// Tells the members whose data came from a snapshot that it is confirmed. A member that does not
 /// hear it is told after the next comparison.
 async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
-    context.replica.status.integrity.set_origin(0);
+    context.replica.status.update(|state| state.origin = 0);
     for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
         let Some(mut client) = context.peers.client(*id) else { continue };
         let request = HashRequest { revision: 0, confirmed_origin: vote.origin };

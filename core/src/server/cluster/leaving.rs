@@ -13,10 +13,11 @@ use crate::api::leader::members;
 use crate::api::{Context, RequestError};
 use crate::clock;
 use crate::replica::Role;
-use crate::server::poll;
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
+/// A client that has removed this member through this member gets its response in this time.
+const REMOVAL_GRACE: Duration = Duration::from_millis(100);
 /// How long a leader that stops tries to transfer the leadership during a large delete.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -43,7 +44,7 @@ async fn snapshot_complete(context: &Arc<Context>) {
     loop {
         tokio::select! {
             () = resync::when_behind(context) => return,
-            () = poll::until(|| repair::is_repairable(&context.replica.status)) => {}
+            () = context.until(repair::is_repairable) => {}
         }
         if repair::while_serving(context).await {
             return;
@@ -54,7 +55,8 @@ async fn snapshot_complete(context: &Arc<Context>) {
 /// Returns when another member says that this member was removed from the cluster. Until then the
 /// cluster may need this member's vote.
 pub(crate) async fn when_removed(context: &Context) -> Fault {
-    poll::until(|| context.replica.status.is_removed()).await;
+    context.until(|state| state.is_removed).await;
+    sleep(REMOVAL_GRACE).await;
     Fault::corrupt(format!(
         "this member was removed from the cluster; do not delete its data directory: after a forced recovery at \
          another member it may have newer writes than the cluster (docs/operations/recovery.md, \"Writes that a \
@@ -92,8 +94,9 @@ async fn transfer_after_large_change(context: &Context) -> Result<(), RequestErr
         status.large_change_at().is_some_and(|at_ms| at_ms > ms - pause.as_millis() as i64)
     };
     loop {
-        poll::until(|| !has_progressed_since(clock::monotonic_ms()) || Instant::now() >= until)
-            .await;
+        while has_progressed_since(clock::monotonic_ms()) && Instant::now() < until {
+            sleep(pause / 5).await;
+        }
         if status.role() != Role::Leader {
             return Ok(());
         }

@@ -17,9 +17,10 @@ use super::relocation;
 use crate::api::peer::reach_at;
 use crate::api::transport::is_local;
 use crate::api::{Context, ProposeOptions, RequestError, Worker};
-use crate::server::poll;
 use crate::store::directory::{Directory, Incarnation, Name};
 
+/// How often a possible copy looks for a link at one of its former URLs.
+const LINK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between attempts to publish new peer URLs.
 const RETRY: Duration = Duration::from_secs(1);
 /// The same while another member is listed at them.
@@ -51,7 +52,9 @@ pub(super) async fn record_former(
 }
 
 async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
-    poll::until(|| context.view().has_link_at_former_url()).await;
+    while !context.view().has_link_at_former_url() {
+        sleep(LINK_INTERVAL).await;
+    }
     context.peers.set_former_urls(FormerUrls::Listed(Vec::new()));
     update(directory, |it| it.former_urls.clear()).await;
 }
@@ -76,7 +79,7 @@ pub(super) async fn follow(worker: &Arc<Worker>, directory: &Arc<Directory>, las
 
 /// Without a record of its URLs, the next start could not tell this directory from a copy.
 pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Directory>) {
-    poll::until(|| worker.context.replica.status.members().len() > 1).await;
+    worker.context.until(|state| state.members.len() > 1).await;
     let now = worker.context.settings().member.advertise_peer_urls.clone();
     update(directory, |it| it.advertised = now).await;
 }

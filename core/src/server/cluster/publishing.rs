@@ -11,16 +11,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{catch_up, own_urls};
 use crate::api::{ProposeOptions, Worker, status};
-use crate::replica::Unfit;
-use crate::server::poll;
 use crate::server::running::Running;
 use crate::store::directory::Directory;
 
-/// The first pause between two checks for a leader. Each further pause is longer by this time, up
-/// to 1 s.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How often a member that replaces a lost one checks whether it votes.
-const PROMOTION_POLL: Duration = Duration::from_millis(50);
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
@@ -43,7 +36,7 @@ pub(crate) async fn prepare_to_serve(
     }
     let last = own_urls::record_former(worker, directory).await?;
     let id = worker.context.identity.member_id;
-    if status.removed().contains(&id) {
+    if status.state().removed.contains(&id) {
         // The process ends in `leaving::when_removed`.
         let waits = "its data says that it was removed from the cluster; no member confirms it yet";
         tracing::warn!("this member serves no clients: {waits}");
@@ -65,7 +58,7 @@ pub(crate) async fn prepare_to_serve(
     }
     tokio::spawn(own_urls::record_when_grown(Arc::clone(worker), Arc::clone(directory)));
     // The replay of a single member has applied every acknowledged write.
-    status.set_caught_up();
+    status.update(|state| state.has_caught_up = true);
     // Pods that join later call this member at its listed URL, which an older chart may have set.
     let peer_urls = settings.member.advertise_peer_urls.clone();
     if settings.pod.is_some() && !status.members().iter().all(|it| it.peer_urls == peer_urls) {
@@ -97,7 +90,7 @@ async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
     let needs_snapshot = tokio::select! {
         _is_late = timeout(worker.context.request_timeout(), ready) => false,
         // Without the snapshot it cannot catch up, and only a member that serves fetches one.
-        () = poll::until(|| status.is_behind()) => true,
+        () = worker.context.until(|state| state.is_behind) => true,
     };
     status.set_waiting("");
     if let Some(why) = status.withholds_data().filter(|_| !needs_snapshot) {
@@ -108,11 +101,7 @@ async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
 /// Waits for a leader, and proposes the command until it is applied. A member that replaces a lost
 /// one then waits until it votes.
 async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
-    let mut pause = POLL_INTERVAL;
-    while worker.context.replica.status.leader() == 0 {
-        sleep(pause).await;
-        pause = (pause + POLL_INTERVAL).min(PUBLISH_RETRY);
-    }
+    worker.context.until(|state| state.leader != 0).await;
     while let Some(command) = command.clone()
         && let Err(error) = worker.propose(command, ProposeOptions::default()).await
     {
@@ -122,7 +111,5 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
         );
         sleep(PUBLISH_RETRY).await;
     }
-    while worker.context.replica.status.unfit() == Some(Unfit::Joining) {
-        sleep(PROMOTION_POLL).await;
-    }
+    worker.context.until(|state| !(state.is_joining && state.has_other_voters)).await;
 }

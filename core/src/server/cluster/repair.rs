@@ -25,7 +25,7 @@ use super::relocation::{snapshot_sources, urls_of_others};
 use super::resync::{self, listed_urls};
 use crate::api::Context;
 use crate::api::leader::members;
-use crate::replica::{MemberStatus, Role};
+use crate::replica::{MemberState, Role};
 use crate::server::open::{self, Opening};
 use crate::store::directory::Name;
 use crate::store::snapshot::Incoming;
@@ -37,8 +37,8 @@ const NO_SNAPSHOT: &str = "the files of this member are damaged, and no healthy 
      tries again; if no member is healthy: docs/operations/recovery.md, \"Damaged data\"";
 
 /// Whether this member's files are damaged, and there are other members.
-pub(super) fn is_repairable(status: &MemberStatus) -> bool {
-    status.integrity.is_damaged() && status.members().len() > 1
+pub(super) fn is_repairable(state: &MemberState) -> bool {
+    state.damage.is_some() && state.members.len() > 1
 }
 
 /// Gets a snapshot while the member serves. Returns `true` when it is complete: the process
@@ -53,7 +53,7 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
         () = keep_trying(context, &incoming) => return true,
         () = transfer_leadership(context) => {}
     }
-    context.replica.status.integrity.hold_log(false);
+    context.replica.status.update(|state| state.holds_log = false);
     // If the file stays, the next start gets a snapshot that it does not need.
     drop(incoming.stage.discard(&[Name::Damaged]));
     false
@@ -62,9 +62,9 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
 async fn keep_trying(context: &Context, incoming: &Incoming) {
     let mut logged = String::new();
     loop {
-        context.replica.status.integrity.hold_log(true);
+        context.replica.status.update(|state| state.holds_log = true);
         let Err(why) = get(context, incoming).await else { return };
-        context.replica.status.integrity.hold_log(false);
+        context.replica.status.update(|state| state.holds_log = false);
         pause(why, &mut logged).await;
     }
 }
@@ -94,7 +94,7 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
 /// Transfers leadership to a healthy voter whenever this member leads: new members get their
 /// snapshots from the leader. Returns when there is nothing to repair any more.
 async fn transfer_leadership(context: &Context) {
-    while is_repairable(&context.replica.status) {
+    while is_repairable(&context.replica.status.state()) {
         let is_healthy = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());
         let voters =
             context.replica.status.followers().into_iter().filter(|it| it.votes).map(|it| it.id);

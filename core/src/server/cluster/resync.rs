@@ -33,7 +33,6 @@ use crate::raft::LogStore;
 use crate::raft::log::files::FileLog;
 use crate::replica::MemberStatus;
 use crate::server::open::{self, Opening};
-use crate::server::poll::{POLL_INTERVAL, until};
 use crate::store::Applied;
 use crate::store::directory::{Identity, Name};
 use crate::store::snapshot::{Incoming, origin};
@@ -41,7 +40,8 @@ use crate::store::snapshot::{Incoming, origin};
 const RETRY: Duration = Duration::from_secs(1);
 /// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
-const ORIGIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the commit index and the silence of a sender are checked while they matter.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const NO_SOURCE: &str = "no other member is known; list the members in METASTORE_INITIAL_CLUSTER, and in a copy \
      only the copies";
 /// Bytes that a member writes besides the snapshot when it opens it: the log, and the files in
@@ -173,21 +173,23 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     loop {
         // An attempt was broken off, perhaps by a restart.
-        let (mut has_part, mut goal) = (incoming.state().exists(), None);
-        while !context.replica.status.is_behind() {
+        let has_part = incoming.state().exists();
+        let mut goal = None;
+        while has_part && !context.replica.status.state().is_behind {
             goal = goal.or_else(|| context.replica.status.reported_commit());
-            if has_part && is_dispensable(&incoming, &context.replica.status, goal) {
-                has_part = false;
+            if is_dispensable(&incoming, &context.replica.status, goal) {
                 discard(&incoming).await;
+                break;
             }
             sleep(POLL_INTERVAL).await;
         }
+        context.until(|state| state.is_behind).await;
         tracing::warn!(
             "the leader has removed log entries that this member needs next, so this member fetches \
              a snapshot from the leader"
         );
         // Checks before each attempt, because a new leader may still have the entries.
-        while context.replica.status.is_behind() {
+        while context.replica.status.state().is_behind {
             let Err(why) = get_while_serving(context, &incoming).await else { return };
             tracing::warn!(
                 reason = why,
@@ -228,14 +230,16 @@ async fn another_leads(context: &Context, sender: u64) {
         let heard_at = context.peers.get(sender).map_or(0, |peer| peer.contact_at());
         clock::monotonic_ms() - heard_at > silent_ms
     };
-    until(|| ![0, sender].contains(&context.replica.status.leader()) && is_gone()).await;
+    while [0, sender].contains(&context.replica.status.leader()) || !is_gone() {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Returns when this member's data differs from the majority's: the process must then restart.
 pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> {
-    until(|| context.replica.status.is_different()).await;
+    context.until(|state| state.is_different).await;
     let incoming = Incoming::of(&context.settings().member.data_dir);
-    if context.replica.status.has_diverged() {
+    if context.replica.status.state().has_diverged {
         tracing::error!(
             "a majority of the members has a different history; this member stops serving, drops the writes that only \
              it has, and fetches a snapshot from the leader"
@@ -332,9 +336,7 @@ pub(super) async fn get_newer(
 
 /// Removes the state's origin once a consistency check has confirmed the state.
 pub(crate) async fn remove_origin_when_confirmed(context: Arc<Context>) {
-    while context.replica.status.integrity.origin() != 0 {
-        sleep(ORIGIN_POLL_INTERVAL).await;
-    }
+    context.until(|state| state.origin == 0).await;
     let state = context.settings().member.data_dir.join(Name::State);
     drop(spawn_blocking(move || origin::remove(&state)).await);
 }

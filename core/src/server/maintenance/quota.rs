@@ -13,7 +13,6 @@ use crate::api::Worker;
 use crate::replica::Phase;
 use crate::store::directory::{Directory, Name};
 
-const START_POLL: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Never returns.
@@ -22,9 +21,7 @@ pub(crate) async fn follow(worker: Arc<Worker>, directory: Arc<Directory>) {
     let record = directory.record(Name::Quota);
     let mut recorded = record.text().and_then(|text| text.trim().parse::<i64>().ok());
     let mut known = recorded;
-    while status.phase() != Phase::Serving {
-        sleep(START_POLL).await;
-    }
+    worker.context.until(|state| state.phase == Phase::Serving).await;
     loop {
         let quota = status.quota_bytes();
         if known != Some(quota) && settle_alarm(&worker, known, quota).await {

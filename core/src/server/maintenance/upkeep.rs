@@ -116,7 +116,7 @@ impl Rounds {
         self.flushes.durable = durable.applied;
         let input = Input::Durable { index: durable.applied };
         let status = &self.context.replica.status;
-        let is_held = status.integrity.holds_log() && status.space.level() == Level::Ample;
+        let is_held = status.state().holds_log && status.space.level() == Level::Ample;
         // The inbox refuses this input only when the member is stopping.
         if (durable.applied > self.log_knows || status.stored_log.is_holding())
             && !is_held

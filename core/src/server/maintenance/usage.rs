@@ -151,7 +151,7 @@ impl Scanner {
         let is_periodic =
             !interval.is_zero() && matches!(status.phase(), Phase::Serving | Phase::Draining);
         // The writes of a replay, and those that a member has missed, are not new.
-        self.context.usage.set_sampling(is_periodic && status.has_caught_up());
+        self.context.usage.set_sampling(is_periodic && status.state().has_caught_up);
         self.running.take_if(|it| !it.is_requested && (!is_periodic || request > self.request));
         let is_requested = request > self.request;
         let is_due = is_periodic && self.ended.is_none_or(|it| it.elapsed() >= interval);

@@ -44,13 +44,12 @@ impl Mailboxes {
             if !events.batches.is_empty() || !outcomes.is_empty() || round.is_some() {
                 worker.deliver(outcomes, round, events);
             }
-            if outputs.changed_role || has_watchers && outputs.changed_rights {
+            if has_watchers && outputs.changed_rights {
                 worker.wake();
             }
         }
         outputs.events.clear();
         outputs.changed_rights = false;
-        outputs.changed_role = false;
     }
 
     /// Wakes the workers that have events for which nothing waits.

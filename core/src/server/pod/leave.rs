@@ -24,7 +24,7 @@ pub(crate) async fn settle(context: &Context) {
     status.scale.update(|scale| scale.may_leave = true);
     let began = Instant::now();
     loop {
-        if status.is_removed() {
+        if status.state().is_removed {
             tracing::info!("this member has left the cluster");
             // Without the file, the other members tell the next start of the removal.
             drop(Aside::of(&settings.member.data_dir).request(Rejoin::Left));

@@ -36,7 +36,7 @@ pub(crate) fn after(
     has_tried: bool,
 ) -> Result<(), Fault> {
     let reason = match &settings.pod {
-        Some(_) if status.is_removed() => Rejoin::Removed,
+        Some(_) if status.state().is_removed => Rejoin::Removed,
         Some(pod) if pod.auto_rejoin && fault.needs_restore() && !has_tried => Rejoin::Damaged,
         _ => return Err(fault),
     };

@@ -22,4 +22,4 @@ mod users;
 mod watches;
 
 pub use role::follow_warnings;
-pub(super) use thread::start;
+pub(super) use thread::supervise;

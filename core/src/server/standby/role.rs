@@ -1,5 +1,6 @@
 //! Logs the role of the cluster, and warns of settings that do not fit it.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -8,18 +9,26 @@ use metastore_domain::take_over::SourceKind;
 use metastore_settings::{Finding, Settings};
 use tokio::time::sleep;
 
+use crate::api::Context;
 use crate::api::source::{Named, identify};
 use crate::api::standby::NEW_COPY;
-use crate::api::{Context, Worker};
-use crate::replica::Withheld;
-use crate::server::{limits, poll};
+use crate::server::limits;
 use crate::store::directory::{self, Name};
 use crate::store::snapshot::{flushed_revision, was_standby};
 
 /// How often a primary asks what `METASTORE_FOLLOW` names. Each time may cost a login there.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(15);
 
-pub(super) fn announce_standby(context: &Context) {
+/// Follows the role for as long as the process runs.
+pub(super) async fn report(context: &Context) -> Infallible {
+    loop {
+        while_primary(context).await;
+        announce_standby(context);
+        context.until(|state| state.standby.is_none()).await;
+    }
+}
+
+fn announce_standby(context: &Context) {
     let (settings, status) = (context.settings(), &context.replica.status);
     let source = status.standby().map(|it| format!("{:x}", it.source_cluster_id));
     if settings.follow.forward {
@@ -35,12 +44,10 @@ pub(super) fn announce_standby(context: &Context) {
 }
 
 /// Returns when the cluster is a standby.
-pub(super) async fn while_primary(worker: &Worker) {
-    let context = &*worker.context;
-    let status = &context.replica.status;
+async fn while_primary(context: &Context) {
     let mut shown = None;
     let warning = async {
-        worker.until(|| !status.suspends_leases()).await;
+        context.until(|state| !state.suspends_leases()).await;
         let settings = context.settings().clone();
         if settings.follow.promote == Some(context.identity.cluster_id) {
             let reason = "this cluster is not a standby, so it was not promoted";
@@ -54,7 +61,7 @@ pub(super) async fn while_primary(worker: &Worker) {
     };
     tokio::select! {
         biased;
-        () = worker.until(|| status.is_standby()) => {}
+        () = context.until(|state| state.standby.is_some()) => {}
         () = warning => {}
     }
     show(context, &mut shown, None);
@@ -72,7 +79,7 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
         );
     }
     // A cluster that refuses its clients has a warning of its own.
-    poll::until(|| context.replica.status.withholds_data() != Some(Withheld::NeverWritten)).await;
+    context.until(|state| !state.is_never_written).await;
     loop {
         let named = identify(settings, context.identity.cluster_id).await;
         let finding = match named {
@@ -93,8 +100,12 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
 
 fn show(context: &Context, shown: &mut Option<Finding>, finding: Option<Finding>) {
     if *shown != finding {
-        shown.iter().for_each(|it| context.replica.status.withdraw_warning(&it.to_string()));
-        finding.iter().for_each(|it| limits::warn(&context.replica.status, it));
+        if let Some(old) = shown {
+            context.replica.status.withdraw_warning(&old.to_string());
+        }
+        if let Some(new) = &finding {
+            limits::warn(&context.replica.status, new);
+        }
         *shown = finding;
     }
 }

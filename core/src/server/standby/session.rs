@@ -77,7 +77,7 @@ pub(super) async fn connect(
     token: Option<Token>,
 ) -> Result<SourceClient, SourceError> {
     let source = connect_with(context, url, token).await?;
-    if context.replica.status.hand_over().is_some() {
+    if context.replica.status.state().hand_over.is_some() {
         wait_for_successor(context, &source).await?;
     }
     Ok(source)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join3, join4};
 use metastore_domain::{Command, Fault};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
@@ -18,8 +18,8 @@ use crate::api::leader::members;
 use crate::api::source::Connected;
 use crate::api::standby::{self, Task};
 use crate::api::{Context, ProposeOptions, Worker};
-use crate::replica::{Phase, Role};
-use crate::server::{poll, threads};
+use crate::replica::{MemberState, Phase, Role};
+use crate::server::threads;
 
 /// How often each member asks for the source's revision.
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,43 +32,56 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// For hashes, the reading of a snapshot, and counts of the space for deletes.
 const POOL_THREADS: usize = 3;
 
-/// The thread ends with the process. In a primary it sleeps until a hand-over.
-pub(crate) fn start(worker: &Arc<Worker>) -> Result<(), Fault> {
-    let worker = Arc::clone(worker);
-    threads::spawn_serving("standby".to_owned(), POOL_THREADS, move |runtime| {
-        runtime.block_on(async {
-            tokio::select! {
-                _ = Box::pin(run(&worker)) => {}
-                () = poll::until(|| worker.context.replica.inbox.is_closed()) => {}
-            }
-        });
-        runtime.shutdown_background();
-    })
-}
-
-async fn run(worker: &Worker) -> Infallible {
-    let (context, status, leases) =
-        (&worker.context, &worker.context.replica.status, Mutex::default());
-    poll::until(|| status.phase() == Phase::Serving).await;
-    let roles = async {
+/// Starts the thread `standby` whenever the cluster becomes a standby. Dropping the future ends
+/// that thread.
+pub(crate) async fn supervise(worker: Arc<Worker>, faults: mpsc::Sender<Fault>) {
+    let context = &worker.context;
+    context.until(|state| state.phase == Phase::Serving).await;
+    let threads = async {
         loop {
-            // The large futures are boxed, because an unoptimised build copies them on the stack.
-            Box::pin(role::while_primary(worker)).await;
-            role::announce_standby(context);
-            Box::pin(while_standby(worker, &leases)).await;
+            context.until(MemberState::suspends_leases).await;
+            match start(Arc::clone(&worker)) {
+                Ok(ended) => drop(ended.await),
+                Err(fault) => return drop(faults.try_send(fault)),
+            }
         }
     };
-    let take_overs = async {
-        worker.until(|| status.suspends_leases()).await;
-        Box::pin(take_over::run(worker, &leases)).await
-    };
-    join(roles, take_overs).await.0
+    // The large futures are boxed, because an unoptimised build copies them on the stack.
+    join(Box::pin(role::report(context)), threads).await;
+}
+
+/// The result completes when the thread has ended, and the thread ends when the result is dropped.
+fn start(worker: Arc<Worker>) -> Result<oneshot::Receiver<Infallible>, Fault> {
+    let (mut running, ended) = oneshot::channel();
+    threads::spawn_serving("standby".to_owned(), POOL_THREADS, move |runtime| {
+        let leases = Mutex::default();
+        runtime.block_on(async {
+            tokio::select! {
+                _never = Box::pin(whenever_standby(&worker, &leases)) => {}
+                () = Box::pin(take_over::run(&worker, &leases)) => {}
+                () = running.closed() => {}
+            }
+        });
+        // The connection has ended with the runtime.
+        worker.context.following.link.set(Connected::Soon);
+        runtime.shutdown_background();
+    })?;
+    Ok(ended)
+}
+
+/// The cluster may hand over again before the take-over has finished its work.
+async fn whenever_standby(worker: &Worker, leases: &Mutex<Leases>) -> Infallible {
+    loop {
+        worker.context.until(|state| state.standby.is_some()).await;
+        Box::pin(while_standby(worker, leases)).await;
+    }
 }
 
 /// Runs the tasks of a standby until it has taken over.
 async fn while_standby(worker: &Worker, leases: &Mutex<Leases>) {
-    let (context, status) = (&worker.context, &worker.context.replica.status);
-    let (urls, following) = (&context.settings().follow.urls.clone(), &context.following);
+    let context = &worker.context;
+    let urls = &context.settings().follow.urls.clone();
+    let following = &context.following;
     following.begin();
     if urls.is_empty() {
         following.fail(Task::Lag, standby::NO_URLS);
@@ -83,7 +96,7 @@ async fn while_standby(worker: &Worker, leases: &Mutex<Leases>) {
     );
     tokio::select! {
         biased;
-        () = worker.until(|| !status.is_standby()) => {}
+        () = context.until(|state| state.standby.is_none()) => {}
         _ = tasks => {}
     }
     // After the next hand-over, requests wait for the new connection.
@@ -111,15 +124,16 @@ async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failu
 }
 
 async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
-    let (context, status) = (&worker.context, &worker.context.replica.status);
-    let may_follow =
-        || status.role() == Role::Leader && status.standby().is_some_and(|it| it.stopped.is_none());
+    let context = &worker.context;
+    let may_follow = |state: &MemberState| {
+        state.role == Role::Leader && state.standby.is_some_and(|standby| standby.stopped.is_none())
+    };
     let mut last_transfer = None;
     loop {
-        poll::until(may_follow).await;
+        context.until(may_follow).await;
         tokio::select! {
             biased;
-            () = poll::until(|| !may_follow()) => context.following.resign(),
+            () = context.until(|state| !may_follow(state)) => context.following.resign(),
             _ = join(follow(worker, urls, leases), transfer_if_cut_off(context, &mut last_transfer)) => {}
         }
     }
@@ -128,10 +142,10 @@ async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
 /// Transfers the leadership if this member cannot reach the source, because another one may. The
 /// voters take turns by their ids. `last` is the time of the last transfer.
 async fn transfer_if_cut_off(context: &Context, last: &mut Option<Instant>) -> Infallible {
-    let is_cut_off = || context.following.is_failing(Task::Lag);
     loop {
-        poll::until(is_cut_off).await;
-        let recovers = timeout(TRANSFER_AFTER, poll::until(|| !is_cut_off())).await.is_ok();
+        context.following.until_failing_is(Task::Lag, true).await;
+        let recovered = context.following.until_failing_is(Task::Lag, false);
+        let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
         let voters = context.replica.status.followers();
         let voters = voters.iter().filter(|it| it.votes && it.is_active).map(|it| it.id);
         let next = voters.min_by_key(|id| id.wrapping_sub(context.identity.member_id));
@@ -224,7 +238,9 @@ async fn repeat(
 
 async fn log_stop(context: &Context) {
     let status = &context.replica.status;
-    let reason = || status.standby().and_then(|it| it.stopped);
-    poll::until(|| reason().is_some()).await;
-    reason().inspect(|it| tracing::error!("{}", standby::stopped(*it, status.visible_revision())));
+    let reason = |state: &MemberState| state.standby.and_then(|standby| standby.stopped);
+    context.until(|state| reason(state).is_some()).await;
+    if let Some(reason) = reason(&status.state()) {
+        tracing::error!("{}", standby::stopped(reason, status.visible_revision()));
+    }
 }

@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use metastore_domain::Revision;
 use metastore_settings::Finding;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
 
 use crate::api::source::{Named, identify};
 use crate::api::standby::NEW_COPY;
 use crate::api::{Context, Worker};
-use crate::server::{limits, poll};
+use crate::server::limits;
 
 /// How often the member asks whether the setting names its own standby.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How often a member that refuses clients looks for a write, of which there is no notification.
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns when the member may listen. If it refuses clients, `add_root` runs only when that has
 /// ended, because the user would count as a write.
@@ -31,7 +33,10 @@ pub(crate) async fn guard(
         tokio::spawn(async move {
             // This member may have missed the first write, or its standby may have been down.
             loop {
-                let _is_due = timeout(INTERVAL, poll::until(|| !is_unwritten(&context))).await;
+                let due = Instant::now() + INTERVAL;
+                while is_unwritten(&context) && Instant::now() < due {
+                    sleep(WRITE_INTERVAL).await;
+                }
                 if !expects_copy(&context).await {
                     break;
                 }
@@ -63,12 +68,15 @@ async fn refuse_with_others(context: Arc<Context>) {
     let has_had_key = || context.replica.status.visible_revision() > Revision::FIRST;
     let applies = || another_expects_copy() && is_unwritten(&context);
     loop {
-        poll::until(|| has_had_key() || applies()).await;
+        // Each link notifies when its member has responded.
+        context.until(|_state| has_had_key() || applies()).await;
         if has_had_key() {
             return;
         }
         let finding = refuse(&context);
-        poll::until(|| !applies()).await;
+        while applies() {
+            sleep(WRITE_INTERVAL).await;
+        }
         serve(&context, &finding);
     }
 }
@@ -86,12 +94,12 @@ fn refuse(context: &Context) -> Finding {
     );
     let finding = settings.finding("METASTORE_FOLLOW", reason, remedy);
     limits::warn(status, &finding);
-    status.set_never_written(true);
+    status.update(|state| state.is_never_written = true);
     finding
 }
 
 fn serve(context: &Context, finding: &Finding) {
-    context.replica.status.set_never_written(false);
+    context.replica.status.update(|state| state.is_never_written = false);
     context.replica.status.withdraw_warning(&finding.to_string());
     tracing::info!("METASTORE_FOLLOW no longer keeps this member from serving clients");
 }
@@ -99,7 +107,8 @@ fn serve(context: &Context, finding: &Finding) {
 /// A lease that has ended without ever having a key leaves no trace.
 fn is_unwritten(context: &Context) -> bool {
     let status = &context.replica.status;
-    let has_role = status.is_standby() || status.take_over().is_some();
+    let state = status.state();
+    let has_role = state.standby.is_some() || state.take_over.is_some();
     !has_role
         && status.visible_revision() == Revision::FIRST
         && !status.auth().is_used()

@@ -299,7 +299,7 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     status.set_phase(Phase::Opening);
     if is_damaged {
         // Whichever files the member continues with, a check says whether they are intact.
-        status.integrity.request_check();
+        status.update(|state| state.is_check_requested = true);
     }
     if settings.pod.is_some() {
         directory.record(Name::RestoreToken).remove()?;

@@ -45,7 +45,7 @@ pub(super) async fn run<'w>(
 ) {
     let (context, began) = (&notes.worker.context, Instant::now());
     let status = &context.replica.status;
-    let own = Successor::of(context.identity.cluster_id, status.hand_over());
+    let own = Successor::of(context.identity.cluster_id, status.state().hand_over);
     let mut heard = begun.and_then(|Survey { session, description, .. }| {
         Some(Heard { session, description: description?, response: None })
     });

@@ -14,7 +14,6 @@ use crate::api::Worker;
 use crate::api::source::{Described, standing, voter_url};
 use crate::api::standby::{self, NEW_COPY};
 use crate::api::worker::users::Unready;
-use crate::server::poll;
 use crate::server::standby::history::History;
 use crate::server::standby::session::Failure;
 
@@ -76,7 +75,7 @@ async fn of_metastore(
     is_thorough: bool,
 ) -> pb::TakeOverPlan {
     let (worker, context) = (survey.session.worker, survey.session.context);
-    let own = Successor::of(context.identity.cluster_id, context.replica.status.hand_over());
+    let own = Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
     let (standing, mut obstacles) =
         (standing(source, own), of_standby(worker, LEVEL_HAND_OVER).await);
     match (standing, source.standby_of) {
@@ -192,7 +191,9 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
     }
     let (_is_enabled, wanted) = session.source.auth_status().await?.unwrap_or_default();
-    let copied = poll::until(|| session.context.replica.status.auth().switch().revision >= wanted);
+    let copied = session
+        .context
+        .until(|_state| session.context.replica.status.auth().switch().revision >= wanted);
     let has_users = timeout(USERS_TIMEOUT, copied).await.is_ok();
     Ok((!has_users).then(|| {
         "the standby has not copied the source's newest users; run the command again, or see \

@@ -1,6 +1,6 @@
 //! Serves the operator's requests, and continues an attempt whenever this member leads.
 
-use std::convert::Infallible;
+use std::time::Duration;
 
 use metastore_domain::take_over::{Attempt, Change, SourceKind, TakeOver};
 use metastore_messages::admin::TakeOverPlan;
@@ -14,30 +14,36 @@ use crate::api::Worker;
 use crate::api::leader::members::ask_for_leadership;
 use crate::api::standby::Task;
 use crate::api::take_over::{Reply, Request};
-use crate::replica::Role;
-use crate::server::poll;
+use crate::replica::{MemberState, Role};
 use crate::server::standby::leases::Leases;
 
-pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leases>) -> Infallible {
-    let (context, status) = (&worker.context, &worker.context.replica.status);
+/// The pause before an attempt that has not ended is continued again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns when the cluster is a primary, and its take-over has finished.
+pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leases>) {
+    let context = &worker.context;
     let mut requests = context.take_over.requests.lock().await;
-    let unfinished = || {
-        let newest = status.take_over().filter(|_| status.role() == Role::Leader)?;
+    let unfinished = |state: &MemberState| {
+        let newest = state.take_over.filter(|_| state.role == Role::Leader)?;
         (!newest.has_ended()).then_some((newest.attempt, newest.source_kind))
     };
     loop {
         tokio::select! {
             biased;
-            () = poll::until(|| unfinished().is_some()) => {
+            () = context.until(|state| unfinished(state).is_some()) => {
                 // A new leader may not have applied the end of the attempt.
-                if worker.linearize().await.is_ok() && let Some((attempt, kind)) = unfinished() {
+                let is_current = worker.linearize().await.is_ok();
+                let found = unfinished(&context.replica.status.state());
+                if let Some((attempt, kind)) = found.filter(|_| is_current) {
                     let notes = Notes { worker, attempt };
                     notes.done("this member continues an interrupted take-over");
                     carry_out(Members::new(worker), notes, leases.lock().await, kind, None).await;
                 }
-                tokio::time::sleep(poll::POLL_INTERVAL).await;
+                tokio::time::sleep(PAUSE).await;
             }
             Some((request, reply)) = requests.recv() => serve(worker, leases, request, reply).await,
+            () = context.until(|state| !state.suspends_leases()) => return,
         }
     }
 }
@@ -96,12 +102,12 @@ async fn unless_overtaken<T>(
     reply: &mut Reply,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    let status = &worker.context.replica.status;
-    let is_over = |it: TakeOver| it.attempt < attempt && it.has_ended();
+    let is_over = |earlier: TakeOver| earlier.attempt < attempt && earlier.has_ended();
+    let overtaken = worker.context.until(|state| !state.take_over.is_none_or(is_over));
     tokio::select! {
         biased;
         () = reply.closed() => Err("the command has ended".to_owned()),
-        () = poll::until(|| !status.take_over().is_none_or(is_over)) => Err("a take-over has begun meanwhile".to_owned()),
+        () = overtaken => Err("a take-over has begun meanwhile".to_owned()),
         done = work => done,
     }
 }
@@ -147,7 +153,7 @@ async fn carry_out<'w>(
     };
     tokio::select! {
         biased;
-        () = poll::until(|| context.replica.status.role() != Role::Leader) => {}
+        () = context.until(|state| state.role != Role::Leader) => {}
         () = steps => {}
     }
     context.following.succeed(Task::TakeOver);

@@ -120,7 +120,7 @@ impl Cluster {
         let Some(member) = &mut node.member else { return Ok(()) };
         if is_different {
             self.changes.diverged += 1;
-            (node.has_diverged, node.lacks_state) = (member.status.has_diverged(), true);
+            (node.has_diverged, node.lacks_state) = (member.status.state().has_diverged, true);
             return self.crash(slot);
         }
         if member.status.leader() != 0 {

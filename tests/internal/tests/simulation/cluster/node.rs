@@ -87,7 +87,7 @@ impl Node {
 
     /// The leader has removed log entries that it lacks.
     pub(crate) fn is_behind(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.status.is_behind())
+        self.member.as_ref().is_some_and(|member| member.status.state().is_behind)
     }
 
     /// It never starts again.

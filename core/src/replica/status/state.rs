@@ -1,0 +1,147 @@
+//! The facts about this member that change rarely, as one immutable value.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use metastore_domain::alarm::Alarm;
+use metastore_domain::cluster::member::Member;
+use metastore_domain::standby::Standby;
+use metastore_domain::take_over::{self, HandOver, TakeOver};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::raft::Role;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Phase {
+    #[default]
+    Starting,
+    Opening,
+    Replaying,
+    Serving,
+    Draining,
+    Faulted,
+    Migrating,
+    Restoring,
+}
+
+/// All fields of one value held at the same moment. No field may change with every write, because
+/// each change copies the value and wakes all that wait.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
+pub struct MemberState {
+    pub phase: Phase,
+
+    pub role: Role,
+    pub term: u64,
+    /// It is 0 if no leader is known.
+    pub leader: u64,
+    pub leader_changes: u64,
+    /// This member leads, and has applied all changes of members that its log contains.
+    pub has_current_members: bool,
+    pub has_other_voters: bool,
+    /// This member replaces a lost one, and does not vote yet.
+    pub is_joining: bool,
+    /// The leader no longer has the log entries that this member needs next.
+    pub is_behind: bool,
+    /// Another member has reported that this one was removed from the cluster.
+    pub is_removed: bool,
+
+    pub members: Arc<Vec<Member>>,
+    /// The ids of members that were removed.
+    pub removed: Arc<BTreeSet<u64>>,
+    /// The feature level of the cluster.
+    pub level: u32,
+    pub alarms: Vec<Alarm>,
+    pub standby: Option<Standby>,
+    /// The newest attempt of a take-over.
+    pub take_over: Option<TakeOver>,
+    pub hand_over: Option<HandOver>,
+
+    /// The cluster can do without this member (`replica/cluster/spares.rs`).
+    pub is_spare: bool,
+    /// This member refuses clients, because its disk is full.
+    pub refuses_for_space: bool,
+    /// See `Voters::can_serve` in `domain/src/cluster/disks.rs`.
+    pub can_others_serve: bool,
+    /// This process has applied all that a leader had committed at some time after its start.
+    pub has_caught_up: bool,
+    /// At the start, the log contained a change of users that was not known to be committed.
+    pub has_users_in_log: bool,
+    /// See `server/standby/unwritten.rs`.
+    pub is_never_written: bool,
+
+    /// Which file is damaged, and how (`server/cluster/block_check.rs`).
+    pub damage: Option<String>,
+    /// A check of all blocks was requested, and has not ended yet.
+    pub is_check_requested: bool,
+    /// The log must not be truncated, because the snapshot that is on its way needs the entries
+    /// that were applied since it was made.
+    pub holds_log: bool,
+    /// The member whose snapshot this one has installed, until a consistency check confirms it
+    /// (`replica/cluster/checksums.rs`). Otherwise it is 0.
+    pub origin: u64,
+    /// A majority of the members has other data than this one.
+    pub is_different: bool,
+    /// A majority has another history, so the log of this member is as wrong as its data.
+    pub has_diverged: bool,
+    /// This member has installed a snapshot, because its data differed from the majority's.
+    pub was_different: bool,
+}
+
+impl MemberState {
+    pub fn take_over_is(&self, phase: take_over::Phase) -> bool {
+        self.take_over.is_some_and(|take_over| take_over.phase == phase)
+    }
+
+    /// Whether no lease may expire here, because the source may renew it.
+    pub fn suspends_leases(&self) -> bool {
+        self.standby.is_some() || self.take_over_is(take_over::Phase::Settling)
+    }
+}
+
+/// The newest [`MemberState`]. Readers take no lock.
+#[derive(Debug, Default)]
+pub(super) struct Published {
+    current: ArcSwap<MemberState>,
+    /// Writers change this copy, so an update without an effect allocates nothing.
+    next: Mutex<MemberState>,
+    pub(super) changes: Notify,
+}
+
+impl Published {
+    pub(super) fn load(&self) -> Guard<Arc<MemberState>> {
+        self.current.load()
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut MemberState) -> T) -> T {
+        let mut next = self.next.lock();
+        let result = change(&mut next);
+        if *next != **self.current.load() {
+            self.current.store(Arc::new(next.clone()));
+            self.changes.notify_waiters();
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_change_notifies_and_a_reader_keeps_the_value_that_it_has_loaded() {
+        let published = Published::default();
+        let before = published.load();
+        let mut changed = Box::pin(published.changes.notified());
+        published.update(|state| state.leader = 0);
+        assert!((&mut changed).now_or_never().is_none());
+        published.update(|state| (state.leader, state.term) = (7, 2));
+        assert!(changed.now_or_never().is_some());
+        assert_eq!((before.leader, before.term), (0, 0));
+        assert_eq!((published.load().leader, published.load().term), (7, 2));
+    }
+}

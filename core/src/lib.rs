@@ -7,6 +7,8 @@
 //! - [`raft`]: consensus, and its log.
 //! - [`replica`]: one member at work: applies what consensus has committed.
 //! - [`tls`]: certificates, and the connections of both ports.
+//! - [`rpc`]: the errors that clients know, and connections to other hosts.
+//! - [`source`]: the client of another cluster, for a standby or a restore.
 //! - [`api`]: decodes and checks requests, and encodes responses.
 //!
 //! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old
@@ -19,6 +21,8 @@ pub mod format1;
 pub mod raft;
 pub mod replica;
 pub mod restore;
+pub mod rpc;
 pub mod server;
+pub mod source;
 pub mod store;
 pub mod tls;

@@ -8,9 +8,8 @@ use super::cluster::member::Member;
 use super::command::Range;
 use super::kv::footprint::Footprint;
 use super::kv::tally::Tally;
-use super::standby::Standby;
-use super::take_over::{HandOver, TakeOver};
 use super::{Fault, KeyValue, Rejection, Revision, Version};
+use crate::role::{HandOver, Standby, TakeOver};
 
 /// What a command causes. The caller first writes the mutations, and only then delivers the
 /// events and responds to the client.

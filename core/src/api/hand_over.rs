@@ -1,11 +1,11 @@
 //! The service with which a standby takes over from this cluster.
-//! `domain/src/take_over/hand_over.rs` has the rules.
+//! `domain/src/role.rs` has the rules.
 
 use metastore_domain::alarm::AlarmKind;
 use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
 use metastore_domain::machine::level::LEVEL_HAND_OVER;
-use metastore_domain::take_over::{Claim, HandOver, Phase, Standing, Successor};
+use metastore_domain::role::{Claim, HandOver, Phase, Standing, Successor};
 use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source as pb;
@@ -13,12 +13,12 @@ use tonic::Status;
 
 use super::error::RequestError;
 use super::leader::leases;
-use super::source::{Named, identify, standing};
 use super::status;
 use super::wire::response::EncodedResponse;
 use super::worker::call::Call;
 use super::worker::state::Worker;
 use super::worker::users::Unready;
+use crate::source::{Named, identify, standing};
 
 pub(super) async fn describe(
     call: Call,

@@ -9,14 +9,14 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::HumanBytes;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
-use metastore_core::api::source::Access;
 use metastore_core::disk::faults::with_scarce_resource;
 use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
 use metastore_core::restore::{self, Progress, Request, Restored, Source, Stage};
+use metastore_core::source::Access;
 use metastore_core::store::etcd::read::REVISION_MAX;
 use metastore_core::store::etcd::write::Exported;
 use metastore_domain::Fault;
-use metastore_domain::standby::Standby;
+use metastore_domain::role::Standby;
 use metastore_messages::file_modes;
 use metastore_settings::{Review, Settings};
 

@@ -8,8 +8,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use metastore_core::api::auth::{new_hash, read_password};
+use metastore_core::api::auth::new_hash;
 use metastore_messages::admin::SetRootPasswordRequest;
+use metastore_settings::read_password;
 
 use crate::cli::admin_call::{self, settings};
 use crate::cli::output::{EX_USAGE, print_line};

@@ -6,8 +6,7 @@ use metastore_domain::command::{
     Access, Follow, KeyChange, PasswordHash, Permission, SourcePut, SourceRevision, SourceUser,
     SourceUsers,
 };
-use metastore_domain::standby::{Comparison, Stop};
-use metastore_domain::take_over::{Cause, Change, Claim, SourceKind, Successor};
+use metastore_domain::role::{Cause, Change, Claim, Comparison, SourceKind, Stop, Successor};
 use metastore_messages::replicated as wire;
 use wire::follow::Change as Wire;
 

@@ -5,8 +5,7 @@ use metastore_domain::command::{
     Put, Range, Relation, Sort, SortTarget, SourcePut, SourceRevision, SourceUser, SourceUsers,
     TXN_DEPTH_MAX, TokenChange, Txn,
 };
-use metastore_domain::standby::{Comparison, Stop};
-use metastore_domain::take_over;
+use metastore_domain::role::{self, Comparison, Stop};
 use proptest::prelude::*;
 
 use super::*;
@@ -139,8 +138,8 @@ fn key_change() -> impl Strategy<Value = KeyChange> {
     ]
 }
 
-fn take_over() -> impl Strategy<Value = take_over::Change> {
-    use take_over::{Cause, Change, SourceKind};
+fn take_over() -> impl Strategy<Value = role::Change> {
+    use role::{Cause, Change, SourceKind};
     prop_oneof![
         Just(Change::Begin(SourceKind::Etcd)),
         Just(Change::Begin(SourceKind::Metastore)),
@@ -185,8 +184,8 @@ fn follow() -> impl Strategy<Value = Follow> {
             .prop_map(|(attempt, change)| Follow::TakeOver { attempt, change }),
         any::<(u64, u64, u64, i64, (bool, u64))>().prop_map(
             |(cluster_id, hand_overs, source_hand_overs, revision, users)| {
-                let successor = take_over::Successor { cluster_id, hand_overs };
-                Follow::HandOver(take_over::Claim { successor, source_hand_overs, revision, users })
+                let successor = role::Successor { cluster_id, hand_overs };
+                Follow::HandOver(role::Claim { successor, source_hand_overs, revision, users })
             }
         ),
     ]

@@ -2,7 +2,7 @@
 
 use metastore_domain::alarm::Alarms;
 use metastore_domain::cluster::member::Member;
-use metastore_domain::standby::Standby;
+use metastore_domain::role::Standby;
 use metastore_domain::{Fault, Machine, Mutation};
 
 use super::request::BUMP_REVISION;

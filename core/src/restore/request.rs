@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use metastore_domain::standby::Standby;
+use metastore_domain::role::Standby;
 
 use super::backup::{Command, Until};
-use crate::api::source::Access;
+use crate::source::Access;
 
 /// What a restore adds to the revision by default, if the clock is of no use: more than a week of
 /// 1,500 writes a second.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use metastore_domain::standby::Standby;
+use metastore_domain::role::Standby;
 use metastore_domain::{Fault, Machine};
 
 use super::backup;

@@ -27,7 +27,7 @@
 //! | `checkpoint` | `api/admin/checkpoints.rs` | hashes a checkpoint, and holds it while the sidecar uploads it; one thread for each |
 //! | `verify` | `cluster/block_check.rs` | reads every block of the store or of a snapshot; one thread for each check |
 //! | `object-store-ask` | `cluster/force.rs` | lists the backups before a forced recovery |
-//! | `lookup` | `api/transport/names.rs` | looks up the name of another member; one thread for each look-up |
+//! | `lookup` | `rpc/names.rs` | looks up the name of another member; one thread for each look-up |
 //!
 //! Runtimes also have pools of threads for work that blocks, such as a long read (`threads.rs`).
 //!

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use metastore_domain::auth::Auth;
 use metastore_domain::command::{Access, AuthChange, PasswordHash, Permission, TokenChange};
 use metastore_domain::machine::level::{LEVEL_AUTH, LEVEL_STANDBY};
-use metastore_domain::standby::{Comparison, Standby, Stop};
+use metastore_domain::role::{Comparison, Standby, Stop};
 use metastore_domain::{KeyRange, Machine, Mutation};
 
 use super::columns::{META_HAS_USERS, META_LEVEL, META_STANDBY};

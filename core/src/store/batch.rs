@@ -12,7 +12,7 @@ use super::codec::{self, encode_number, encode_position};
 use super::columns::{
     Column, META_ALARMS, META_HAND_OVER, META_HAS_USERS, META_LEVEL, META_STANDBY, META_TAKE_OVER,
 };
-use super::{auth, hand_over, standby, take_over};
+use super::{auth, role};
 
 /// Bytes that RocksDB adds to each write: kind, column and two lengths.
 const WRITE_HEAD_BYTES: usize = 8;
@@ -196,15 +196,15 @@ impl Batch {
             }
             Mutation::Auth(row) => self.add_auth(row),
             Mutation::SetStandby(Some(role)) => {
-                self.put(Column::Meta, &[META_STANDBY], &[&standby::encode(role)]);
+                self.put(Column::Meta, &[META_STANDBY], &[&role::encode_standby(role)]);
             }
             Mutation::SetStandby(None) => self.delete(Column::Meta, &[META_STANDBY]),
             Mutation::SetTakeOver(Some(state)) => {
-                self.put(Column::Meta, &[META_TAKE_OVER], &[&take_over::encode(state)]);
+                self.put(Column::Meta, &[META_TAKE_OVER], &[&role::encode_take_over(state)]);
             }
             Mutation::SetTakeOver(None) => self.delete(Column::Meta, &[META_TAKE_OVER]),
             Mutation::SetHandOver(Some(state)) => {
-                self.put(Column::Meta, &[META_HAND_OVER], &[&hand_over::encode(state)]);
+                self.put(Column::Meta, &[META_HAND_OVER], &[&role::encode_hand_over(state)]);
             }
             Mutation::SetHandOver(None) => self.delete(Column::Meta, &[META_HAND_OVER]),
             Mutation::SetLevel(level) => {

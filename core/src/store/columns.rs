@@ -117,9 +117,9 @@ pub const META_COMPRESS_LOG: &[u8] = b"compress-log";
 pub const META_LEVEL: &[u8] = b"level";
 /// `meta`: empty. The cluster has had users or roles. At level 2 that holds without the row.
 pub const META_HAS_USERS: &[u8] = b"has-users";
-/// `meta`: the role of a standby (`standby.rs`). A primary lacks the row.
+/// `meta`: the role of a standby (`role.rs`). A primary lacks the row.
 pub const META_STANDBY: &[u8] = b"standby";
-/// `meta`: the newest attempt of a take-over (`take_over.rs`). It is missing before the first.
+/// `meta`: the newest attempt of a take-over (`role.rs`). It is missing before the first.
 pub const META_TAKE_OVER: &[u8] = b"take-over";
-/// `meta`: the newest hand-over to a standby (`hand_over.rs`). It is missing before the first.
+/// `meta`: the newest hand-over to a standby (`role.rs`). It is missing before the first.
 pub const META_HAND_OVER: &[u8] = b"hand-over";

@@ -72,17 +72,15 @@ pub mod columns;
 pub mod directory;
 pub mod engine;
 pub mod etcd;
-mod hand_over;
 mod kept;
 pub mod read;
 mod reclaim;
 mod recovery;
+mod role;
 pub mod snapshot;
-mod standby;
 pub mod state;
 #[expect(clippy::module_inception, reason = "it has the type `Store`")]
 mod store;
-mod take_over;
 
 pub use batch::Batch;
 pub use columns::Column;

@@ -24,6 +24,7 @@ mod file;
 mod finding;
 mod help;
 pub mod listen;
+mod password;
 mod read;
 mod settings;
 mod shown;
@@ -45,6 +46,7 @@ pub use etcd::flags::{divide, is_flag};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
 pub use help::{HELP_WIDTH, MORE_HELP, help, version};
+pub use password::{password_text, read_password};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
     AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, Password, Secret, SignMethod,

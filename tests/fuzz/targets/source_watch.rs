@@ -1,12 +1,12 @@
 //! The decoder of a source's watch gives the same result however its input is cut
-//! (`core/src/api/source/watch_decoder.rs`). That of a forwarded write's response never panics.
+//! (`core/src/source/watch.rs`). That of a forwarded write's response never panics.
 //!
 //! Input: the size of a read (1 byte), then the body of the response.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use metastore_core::api::source::{Decoded, WatchDecoder, take_header};
+use metastore_core::source::{Decoded, WatchDecoder, take_header};
 
 fuzz_target!(|data: &[u8]| {
     let Some((size, body)) = data.split_first() else { return };

@@ -47,9 +47,11 @@ pub(crate) const LAYERS: &[Layer] = &[
             ("async", "a member is stepped; waiting is the caller's"),
         ],
     },
+    Layer { name: "rpc", may_name: &["tls"], banned: &[] },
+    Layer { name: "source", may_name: &["rpc", "store", "tls", "disk"], banned: &[] },
     Layer {
         name: "api",
-        may_name: &["replica", "tls", "disk"],
+        may_name: &["replica", "source", "rpc", "tls", "disk"],
         banned: &[("rocksdb", "the API translates and stores nothing")],
     },
 ];

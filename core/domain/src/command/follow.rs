@@ -4,8 +4,7 @@
 use bytes::Bytes;
 
 use super::auth::{PasswordHash, Permission};
-use crate::standby::{Comparison, Stop};
-use crate::take_over::{Change, Claim};
+use crate::role::{Change, Claim, Comparison, Stop};
 
 /// Only a standby proposes these, except the last. Each is harmless if it is repeated or late.
 #[derive(Debug, Clone, PartialEq, Eq)]

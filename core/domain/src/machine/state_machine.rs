@@ -9,9 +9,8 @@ use crate::command::{Command, Follow, TokenChange};
 use crate::effects::{Effects, Mutation, Response};
 use crate::lease::Leases;
 use crate::mvcc::{self, Change, Totals, Writer};
-use crate::standby::{Standby, Stop};
-use crate::take_over::{self, Claim, HandOver, Phase, SourceKind, TakeOver};
-use crate::{Fault, Overlay, Rejection, Revision, View, follow, txn};
+use crate::role::{self, Claim, HandOver, Phase, SourceKind, Standby, Stop, TakeOver};
+use crate::{Fault, Overlay, Rejection, Revision, View, standby, txn};
 
 /// The replicated state that is small enough to keep in memory. The rest is behind [`View`].
 #[derive(Debug, Clone, PartialEq)]
@@ -205,10 +204,10 @@ impl Machine {
             Follow::Revision(it) if it.number != self.revision + 1 => {
                 outcome = Err(Rejection::OutOfOrder);
             }
-            Follow::Revision(it) if follow::revision::follows(overlay, &it)? => {
-                let leases = follow::leases::add_named(&mut self.leases, &it);
+            Follow::Revision(it) if standby::revision::follows(overlay, &it)? => {
+                let leases = standby::leases::add_named(&mut self.leases, &it);
                 self.write(overlay, change, |writer, _| {
-                    follow::revision::write(writer, it.changes)
+                    standby::revision::write(writer, it.changes)
                 })?;
                 change.mutations.extend(leases);
             }
@@ -218,7 +217,7 @@ impl Machine {
             Follow::Compact { revision } => outcome = self.compact(overlay, revision, change)?,
             Follow::Leases { granted, ended } => {
                 change.mutations =
-                    follow::leases::update(&mut self.leases, overlay, granted, ended)?;
+                    standby::leases::update(&mut self.leases, overlay, granted, ended)?;
             }
             Follow::Users(users) => outcome = store(self.auth.follow(*users), change),
             Follow::Compared(comparison) => standby.comparison = Some(comparison),
@@ -239,14 +238,14 @@ impl Machine {
 
     fn take_over(
         &mut self,
-        command: (u64, &take_over::Change),
+        command: (u64, &role::Change),
         change: &mut Change,
     ) -> Result<Response, Rejection> {
         let after = TakeOver::after(self.take_over, self.standby, self.revision, command)?;
-        if let (_, take_over::Change::Finish { leases, may_renew }) = command {
-            change.mutations = follow::leases::extend(&mut self.leases, leases);
+        if let (_, role::Change::Finish { leases, may_renew }) = command {
+            change.mutations = standby::leases::extend(&mut self.leases, leases);
             if *may_renew {
-                change.mutations.extend(follow::leases::double(&mut self.leases));
+                change.mutations.extend(standby::leases::double(&mut self.leases));
             }
         }
         if self.standby.take_if(|_| after.serves()).is_some() {
@@ -264,7 +263,7 @@ impl Machine {
         self.hand_over = Some(after.ok_or(Rejection::OutOfOrder)?);
         let source_bump = self.take_over.and_then(|it| it.source_bump);
         self.standby = Some(Standby { source_bump, ..Standby::of(claim.successor.cluster_id) });
-        change.mutations = follow::leases::clear_checkpoints(&mut self.leases);
+        change.mutations = standby::leases::clear_checkpoints(&mut self.leases);
         change.mutations.push(Mutation::SetStandby(self.standby));
         change.mutations.push(Mutation::SetHandOver(self.hand_over));
         Ok(Response::Follow)

@@ -4,9 +4,10 @@ use metastore_domain::cluster::member::{Member, without_user};
 use metastore_messages::admin as pb;
 use metastore_messages::peer::Progress;
 
-use crate::api::transport::{Peer, had_same_address};
+use crate::api::transport::Peer;
 use crate::api::worker::context::Context;
 use crate::clock;
+use crate::rpc::names::had_same_address;
 
 /// The most characters that are reported of a connection error. Another program may have written
 /// that text.

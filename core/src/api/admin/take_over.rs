@@ -1,11 +1,11 @@
 //! The admin service of `metastore-core take-over`.
 
-use metastore_domain::take_over::{Phase, TakeOver};
+use metastore_domain::role::{Phase, TakeOver};
 use metastore_messages::admin as pb;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
-use crate::api::take_over;
+use crate::api::standby;
 use crate::api::worker::context::Context;
 
 const NO_STANDBY: &str = "this cluster is not a standby, so it has no source to take over from; \
@@ -37,7 +37,7 @@ impl pb::take_over_server::TakeOver for AdminService {
     ) -> Result<Response<pb::TakeOverPlan>, Status> {
         let (context, is_thorough) = (self.current().await?, request.get_ref().is_thorough);
         self.source()?;
-        context.take_over.ask(take_over::Request::Check { is_thorough }).await.map(Response::new)
+        context.take_over.ask(standby::Request::Check { is_thorough }).await.map(Response::new)
     }
 
     async fn begin(
@@ -50,7 +50,7 @@ impl pb::take_over_server::TakeOver for AdminService {
         }
         if !self.status.take_over_is(Phase::Fencing) {
             let attempt = TakeOver::next_attempt(self.status.take_over());
-            let asked = context.take_over.ask(take_over::Request::Begin { attempt }).await;
+            let asked = context.take_over.ask(standby::Request::Begin { attempt }).await;
             // Another command may have begun it.
             if self.status.take_over().is_none_or(|it| it.attempt < attempt) {
                 asked?;

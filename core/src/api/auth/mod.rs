@@ -19,4 +19,4 @@ pub use authenticator::Authenticator;
 pub use passwords::new_hash;
 pub(crate) use remote::FROM_GATEWAY;
 pub use remote::{Credentials, Remote, Serves};
-pub use secrets::{Secrets, password_text, read_password};
+pub use secrets::Secrets;

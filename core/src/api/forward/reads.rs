@@ -5,13 +5,13 @@ use tonic::Status;
 
 use super::route::{self, Kind, RETRY, Source};
 use crate::api::error::RequestError;
-use crate::api::source::{Connected, SourceError};
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::worker::call::Call;
 use crate::api::worker::request_timeout;
 use crate::api::worker::state::Worker;
 use crate::replica::Unavailable;
+use crate::source::{Connected, SourceError};
 
 /// Waits until the store has every write that this cluster or its source has acknowledged.
 pub async fn linearize(call: &Call) -> Result<(), Status> {

@@ -5,8 +5,8 @@ use metastore_domain::Command;
 use metastore_domain::command::Operation;
 use tonic::Code;
 
-use crate::api::source::{Incoming, SourceClient, Unanswered};
 use crate::api::standby::Following;
+use crate::source::{Incoming, SourceClient, Unanswered};
 
 /// Records its write as unanswered when it is dropped, also by a client that cancels its call.
 struct InFlight<'w>(Option<(&'w Following, &'w Command)>);

@@ -10,7 +10,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget as WireTarget};
 use pb::request_op::Request;
 
-use crate::api::source::framed;
+use crate::source::framed;
 
 /// A number that etcd defines neither for a result nor for a target of a compare.
 const UNDEFINED: i32 = 100;

@@ -14,7 +14,6 @@ use prost::Message;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use crate::api::source::Incoming;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
@@ -22,6 +21,7 @@ use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::disk::unnamed;
 use crate::replica::Scratch;
+use crate::source::Incoming;
 
 pub(super) async fn receive(
     call: &Call,

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_domain::take_over::Phase;
+use metastore_domain::role::Phase;
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::api::source::{Connected, SourceClient};
 use crate::api::status;
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
+use crate::source::{Connected, SourceClient};
 
 /// The pause before a request that has had no effect is sent again.
 pub(super) const RETRY: Duration = Duration::from_millis(20);

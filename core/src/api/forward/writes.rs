@@ -4,7 +4,7 @@ use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use metastore_domain::command::Follow;
 use metastore_domain::effects::Response;
-use metastore_domain::take_over::Phase;
+use metastore_domain::role::Phase;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use prost::Message;
@@ -14,13 +14,13 @@ use tonic::Status;
 use super::route::{self, Kind, RETRY, UNREACHABLE};
 use super::{reads, recording, requests, responses};
 use crate::api::error::RequestError;
-use crate::api::source::{Incoming, Unanswered};
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::replica::Unavailable;
+use crate::source::{Incoming, Unanswered};
 
 const HELD: &str = "the take-over from the source has not finished";
 

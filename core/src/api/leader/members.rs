@@ -24,13 +24,14 @@ use crate::api::auth::audit::Actor;
 use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::transport::{
-    RESPONSE_TIMEOUT, call_with_timeout, handshake, have_same_address, is_of_transport,
-    may_be_of_original, peer_errors, was_never_sent,
+    RESPONSE_TIMEOUT, call_with_timeout, handshake, may_be_of_original, peer_errors,
 };
 use crate::api::worker::context::Context;
 use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
 use crate::replica::{Follower, Input, Role, Unavailable};
+use crate::rpc::connect::{is_of_transport, was_never_sent};
+use crate::rpc::names::have_same_address;
 
 /// The pause before the next leader is asked.
 const RETRY: Duration = Duration::from_millis(50);

@@ -7,6 +7,7 @@
 mod callers;
 mod calls;
 mod disks;
+pub mod inspection;
 mod link;
 mod link_log;
 mod moves;

@@ -29,9 +29,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::calls::{Call, Calls};
 use super::snapshot::Transfers;
-use super::{callers, disks};
+use super::{callers, disks, inspection};
 use crate::api::error::RequestError;
-use crate::api::inspection;
 use crate::api::leader::{leases, members};
 use crate::api::transport::peers::readable;
 use crate::api::transport::pending::Caller;

@@ -3,7 +3,6 @@
 
 use std::error::Error;
 use std::io::ErrorKind;
-use std::iter::successors;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -15,20 +14,17 @@ use hyper_util::rt::TokioIo;
 use metastore_messages::cause;
 use metastore_messages::peer::Introduction;
 use metastore_messages::peer::peers_client::PeersClient;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tonic::codegen::Service;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{ConnectError, Response, Status};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
 
-use super::names::{self, DialError, DialFailure};
 use super::protocol::WINDOW;
+use crate::rpc::connect::{REFUSED, authority, open, shared_endpoint};
+use crate::rpc::names::{DialError, DialFailure};
 use crate::tls::{self, ConnectError as TlsError, Connection, Side, Socket};
 
-/// The error for a host that answers, and has no process at the port.
-const REFUSED: &str = "connection refused";
-/// For each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// For a call that the other member answers from its memory.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
@@ -76,19 +72,6 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
     Ok(Dialled { client, address: reached.get().copied() })
 }
 
-/// For a connection that the calls of all clients share. h2 keeps two accounts of the frames that
-/// arrive for cancelled calls, both over the whole life of a connection, and closes it when one is
-/// used up. Any client could then end the calls of all others. The first account is lifted, and the
-/// second is charged only for streams that h2 remembers.
-pub(crate) fn shared_endpoint(authority: &str) -> Result<Endpoint, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
-    Ok(endpoint.http2_max_local_error_reset_streams(None).http2_max_concurrent_reset_streams(0))
-}
-
-pub(crate) fn authority(url: &str) -> &str {
-    url.split_once("://").map_or(url, |(_scheme, authority)| authority)
-}
-
 /// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
 /// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
 pub async fn handshake(url: &str, me: Introduction) -> Result<Introduction, DialError> {
@@ -108,17 +91,6 @@ pub async fn call_with_timeout<T>(
         ))
     })?;
     response.map(Response::into_inner).map_err(with_cause)
-}
-
-/// Whether the connection or the stream has failed. An error from the server has no source.
-pub fn is_of_transport(status: &Status) -> bool {
-    status.source().is_some()
-}
-
-/// Whether the call has failed for lack of a connection, before tonic passed it to hyper. That is
-/// the only error of the transport which proves that no byte was sent.
-pub fn was_never_sent(status: &Status) -> bool {
-    successors(status.source(), |error| (*error).source()).any(<dyn Error>::is::<ConnectError>)
 }
 
 /// Replaces the text "transport error" by what has happened to the connection.
@@ -188,29 +160,4 @@ async fn connect_unix(uri: &Uri) -> Result<Connection, String> {
         }
         Err(error) => Err(error.to_string()),
     }
-}
-
-pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
-    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
-    let by_address = address.map(|it| SocketAddr::new(it, port).to_string());
-    let name = names::resolve(&by_address.unwrap_or_else(|| format!("{host}:{port}"))).await?;
-    let mut why = String::new();
-    for address in name.addresses {
-        why = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => {
-                // This fails only for a connection that has ended, which its first use notices.
-                drop(stream.set_nodelay(true));
-                return Ok(Socket::new(stream, address));
-            }
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => REFUSED.to_owned(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_late) => format!("no connection: timeout after {CONNECT_TIMEOUT:?}"),
-        };
-    }
-    Err(match name.error {
-        Some(error) => {
-            DialError { text: format!("{error}; at its last known address: {why}"), ..error }
-        }
-        None => why.into(),
-    })
 }

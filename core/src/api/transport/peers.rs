@@ -19,9 +19,10 @@ use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
 
 use super::claims::Claims;
+use super::known;
 use super::outbox::Outbox;
-use super::{known, names};
 use crate::clock;
+use crate::rpc::names;
 
 /// A link asks for a report every 2 s.
 const REPORT_AGE_MAX_MS: i64 = 3000;

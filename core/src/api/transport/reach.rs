@@ -13,9 +13,10 @@ use metastore_messages::peer::Introduction;
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::dial::{Dialled, RESPONSE_TIMEOUT, authority, call_with_timeout, dial_at};
-use super::names::{self, DialError};
+use super::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial_at};
 use super::peers::Peer;
+use crate::rpc::connect::authority;
+use crate::rpc::names::{self, DialError};
 
 /// The name is tried alone for this time, as in RFC 8305. Also the pause between attempts.
 const HEAD_START: Duration = Duration::from_millis(250);

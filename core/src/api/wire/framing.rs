@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes, BytesMut};
 use tonic::Status;
 
-/// The prefix of each message: a flag for compression (1 byte), and the message's length (4 bytes).
-pub(crate) const PREFIX_LEN: usize = 5;
+use crate::rpc::PREFIX_LEN;
+
 /// Bytes that are kept in one piece until their message is complete.
 const PIECE_BYTES: usize = 64 << 10;
 

@@ -14,10 +14,10 @@ use http::{HeaderMap, HeaderValue};
 use http_body::{Body, Frame};
 use tonic::{Code, Status};
 
-use super::framing::PREFIX_LEN;
 use super::later_parts::{self, LaterParts};
 use super::response::EncodedResponse;
 use crate::api::limits::Share;
+use crate::rpc::PREFIX_LEN;
 
 /// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
 /// a frame.

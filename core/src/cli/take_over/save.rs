@@ -5,11 +5,11 @@ use std::io::Write;
 use std::path::Path;
 
 use indicatif::HumanBytes;
-use metastore_core::api::source::{Access, SourceClient};
 use metastore_core::clock;
 use metastore_core::disk::faults::io_fault;
 use metastore_core::disk::volume::check_space;
 use metastore_core::restore::{Progress, Stage};
+use metastore_core::source::{Access, SourceClient};
 use metastore_core::store::etcd::read::check_hash;
 use metastore_domain::Fault;
 use metastore_messages::admin::{SourceMember, TakeOverPlan};

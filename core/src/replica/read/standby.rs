@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use metastore_domain::Fault;
 use metastore_domain::command::KeyChange;
-use metastore_domain::follow::Condenser;
+use metastore_domain::standby::Condenser;
 
 use super::reader::Reader;
 use crate::store::read::key_history::{key_written_at, last_written_keys};

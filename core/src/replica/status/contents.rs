@@ -8,8 +8,7 @@ use metastore_domain::Machine;
 use metastore_domain::alarm::{Alarm, AlarmKind};
 use metastore_domain::auth::{Auth, Tables};
 use metastore_domain::cluster::member::Member;
-use metastore_domain::standby::Standby;
-use metastore_domain::take_over::{Phase, TakeOver};
+use metastore_domain::role::{Phase, Standby, TakeOver};
 
 use super::MemberStatus;
 use super::numbers::Contents;

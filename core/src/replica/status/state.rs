@@ -6,8 +6,7 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use metastore_domain::alarm::Alarm;
 use metastore_domain::cluster::member::Member;
-use metastore_domain::standby::Standby;
-use metastore_domain::take_over::{self, HandOver, TakeOver};
+use metastore_domain::role::{self, HandOver, Standby, TakeOver};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -91,13 +90,13 @@ pub struct MemberState {
 }
 
 impl MemberState {
-    pub fn take_over_is(&self, phase: take_over::Phase) -> bool {
+    pub fn take_over_is(&self, phase: role::Phase) -> bool {
         self.take_over.is_some_and(|take_over| take_over.phase == phase)
     }
 
     /// Whether no lease may expire here, because the source may renew it.
     pub fn suspends_leases(&self) -> bool {
-        self.standby.is_some() || self.take_over_is(take_over::Phase::Settling)
+        self.standby.is_some() || self.take_over_is(role::Phase::Settling)
     }
 }
 

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use metastore_domain::{Fault, FaultKind};
 
-use crate::api::source::{Access, SourceClient, SourceError};
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
 use crate::restore::progress::Stage;
 use crate::restore::scratch::Scratch;
+use crate::source::{Access, SourceClient, SourceError};
 
 /// Writes the snapshot of the first member that responds to `path`. Returns the id of its cluster,
 /// and a bump that the snapshot lacks.

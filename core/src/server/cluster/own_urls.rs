@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::relocation;
 use crate::api::peer::reach_at;
-use crate::api::transport::is_local;
 use crate::api::{Context, ProposeOptions, RequestError, Worker};
+use crate::rpc::names::is_local;
 use crate::store::directory::{Directory, Incarnation, Name};
 
 /// How often a possible copy looks for a link at one of its former URLs.

@@ -17,9 +17,8 @@ use tokio::time::timeout;
 
 use crate::api::Context;
 use crate::api::peer::{Calls, ask_if_removed};
-use crate::api::transport::{
-    RESPONSE_TIMEOUT, handshake, have_same_address, may_be_of_original, member_list,
-};
+use crate::api::transport::{RESPONSE_TIMEOUT, handshake, may_be_of_original, member_list};
+use crate::rpc::names::have_same_address;
 use crate::store::directory::{Incarnation, read_incarnation};
 
 /// `aliases` are further names of the configured peer URLs.

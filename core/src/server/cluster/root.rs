@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::api::auth::audit::Actor;
-use crate::api::inspection::ROOT_PASSWORD_LOCKS_OUT;
+use crate::api::peer::inspection::ROOT_PASSWORD_LOCKS_OUT;
 use crate::api::worker::users::Unready;
 use crate::api::{ProposeOptions, Worker, status};
 

@@ -9,7 +9,8 @@ use metastore_settings::PodSettings;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::transport::{DialError, DialFailure, handshake};
+use crate::api::transport::handshake;
+use crate::rpc::names::{DialError, DialFailure};
 
 /// Seven pods may vote, and a StatefulSet that is scaled too far may give two more a turn.
 const ORDINALS: u32 = 9;

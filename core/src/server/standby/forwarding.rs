@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::retry::Retry;
-use super::session::{CHECK_TIMEOUT, Failure, Session, prompt_revision, within};
-use crate::api::source::{Connected, SourceClient, SourceError};
+use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, within};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
+use crate::source::{Connected, SourceClient, SourceError};
 
 /// How often the connection is checked, unless a request fails. A check takes at least the minimum.
 const INTERVAL: Duration = Duration::from_secs(1);

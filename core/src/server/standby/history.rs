@@ -6,14 +6,14 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use metastore_domain::command::Follow;
-use metastore_domain::standby::Comparison;
+use metastore_domain::role::Comparison;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{Failure, Session};
 use crate::api::RequestError;
-use crate::api::source::{ANY_KEY, Past};
 use crate::api::standby::NEW_COPY;
+use crate::source::{ANY_KEY, Past};
 
 /// Compactions make no event, so the leader polls.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 //!
 //! Every member measures its lag (`thread.rs`), and may forward requests (`forwarding.rs`).
 //! The leader also opens a session with one member of
-//! the source (`session.rs`), in which it copies revisions (`revisions.rs`, `watches.rs`), leases
+//! the source (`session.rs`), in which it copies revisions (`revisions.rs`), leases
 //! and users, follows compactions, and compares hashes (`history.rs`). `take_over/` replaces the
 //! source, and `role.rs` reports each change of the role. `unwritten.rs` keeps clients away from a
 //! cluster that should have been a copy.
@@ -11,7 +11,6 @@
 mod forwarding;
 mod history;
 mod leases;
-mod retry;
 mod revisions;
 mod role;
 mod session;
@@ -19,7 +18,6 @@ mod take_over;
 mod thread;
 pub(super) mod unwritten;
 mod users;
-mod watches;
 
 pub use role::follow_warnings;
 pub(super) use thread::supervise;

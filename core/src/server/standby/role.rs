@@ -5,14 +5,14 @@ use std::future::pending;
 use std::time::Duration;
 
 use metastore_domain::Revision;
-use metastore_domain::take_over::SourceKind;
+use metastore_domain::role::SourceKind;
 use metastore_settings::{Finding, Settings};
 use tokio::time::sleep;
 
 use crate::api::Context;
-use crate::api::source::{Named, identify};
 use crate::api::standby::NEW_COPY;
 use crate::server::limits;
+use crate::source::{Named, identify};
 use crate::store::directory::{self, Name};
 use crate::store::snapshot::{flushed_revision, was_standby};
 

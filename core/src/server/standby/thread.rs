@@ -11,15 +11,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::leases::Leases;
-use super::retry::{self, Next, Retry};
-use super::session::{Failure, Session, connect, prompt_revision};
+use super::session::{self, Failure, Next, Retry, Session, connect, prompt_revision};
 use super::{forwarding, revisions, role, take_over, users};
 use crate::api::leader::members;
-use crate::api::source::Connected;
 use crate::api::standby::{self, Task};
 use crate::api::{Context, ProposeOptions, Worker};
 use crate::replica::{MemberState, Phase, Role};
 use crate::server::threads;
+use crate::source::Connected;
 
 /// How often each member asks for the source's revision.
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
@@ -226,7 +225,7 @@ async fn repeat(
             Err(failure) => {
                 // If the connection is lost, the session ends first, and reports that once.
                 let took = began.elapsed();
-                sleep(retry::PAUSE_MAX).await;
+                sleep(session::PAUSE_MAX).await;
                 if !matches!(failure, Failure::Outdated) {
                     context.following.fail(task, &failure.to_string());
                 }

@@ -11,10 +11,10 @@ use metastore_domain::Revision;
 use metastore_settings::Finding;
 use tokio::time::{Instant, sleep};
 
-use crate::api::source::{Named, identify};
 use crate::api::standby::NEW_COPY;
 use crate::api::{Context, Worker};
 use crate::server::limits;
+use crate::source::{Named, identify};
 
 /// How often the member asks whether the setting names its own standby.
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -9,12 +9,12 @@ use metastore_domain::Fault;
 use metastore_domain::cluster::start::Step;
 use tokio::time::Instant;
 
-use crate::api::source::Access;
 use crate::replica::Phase;
 use crate::restore::backup::Command;
 use crate::restore::{self, Progress, Request, Restored, Source, Stage};
 use crate::server::open::Opening;
 use crate::server::pod::token;
+use crate::source::Access;
 use crate::store::directory::Aside;
 
 /// The pause after a failure doubles between these two: an attempt may download the whole source.

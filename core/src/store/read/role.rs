@@ -1,23 +1,22 @@
 //! Reads whether the cluster is a standby, and its newest take-over and hand-over.
 
 use metastore_domain::Fault;
-use metastore_domain::standby::Standby;
-use metastore_domain::take_over::{HandOver, TakeOver};
+use metastore_domain::role::{HandOver, Standby, TakeOver};
 
 use crate::store::columns::{Column, META_HAND_OVER, META_STANDBY, META_TAKE_OVER};
 use crate::store::engine::Reads;
-use crate::store::{codec, hand_over, standby, take_over};
+use crate::store::{codec, role};
 
 pub(in crate::store) fn role(reads: &dyn Reads) -> Result<Option<Standby>, Fault> {
-    row(reads, META_STANDBY, standby::decode)
+    row(reads, META_STANDBY, role::decode_standby)
 }
 
 pub(in crate::store) fn take_over(reads: &dyn Reads) -> Result<Option<TakeOver>, Fault> {
-    row(reads, META_TAKE_OVER, take_over::decode)
+    row(reads, META_TAKE_OVER, role::decode_take_over)
 }
 
 pub(in crate::store) fn hand_over(reads: &dyn Reads) -> Result<Option<HandOver>, Fault> {
-    row(reads, META_HAND_OVER, hand_over::decode)
+    row(reads, META_HAND_OVER, role::decode_hand_over)
 }
 
 /// [`Standby::source_bump`], also after a take-over.

@@ -13,7 +13,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::Status;
 
 use super::schema::{Field, Kind, Schema};
-use crate::api::wire::framing::PREFIX_LEN;
+use crate::rpc::PREFIX_LEN;
 
 /// The longest message or bytes field that is written in one step.
 pub const SHORT_MAX: usize = 64 << 10;

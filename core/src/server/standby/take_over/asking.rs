@@ -1,11 +1,10 @@
-//! Performs the steps of `domain/src/take_over/asking.rs`: the take-over from a metastore.
+//! Performs the steps of `domain/src/standby/asking.rs`: the take-over from a metastore.
 
 use std::time::Duration;
 
 use metastore_domain::lease;
-use metastore_domain::take_over::{
-    Asking, AskingFacts, AskingStep, Change, Claim, Outcome, Phase, Standing, Successor,
-};
+use metastore_domain::role::{Change, Claim, Phase, Standing, Successor};
+use metastore_domain::standby::{Asking, AskingFacts, AskingStep, Outcome};
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source::{Description, HandOverResponse};
 use tokio::time::{Instant, sleep, timeout};
@@ -13,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::members::{Members, Survey};
 use super::notes::Notes;
 use super::{checks, fence, settle};
-use crate::api::source::{Described, Unchanged, standing};
 use crate::server::standby::leases::Leases;
 use crate::server::standby::session::{Failure, Session, within};
+use crate::source::{Described, Unchanged, standing};
 
 /// The deadline of the call that asks. An attempt is undone only well after it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);

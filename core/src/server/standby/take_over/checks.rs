@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use metastore_domain::machine::level::{LEVEL_HAND_OVER, LEVEL_TAKE_OVER};
-use metastore_domain::take_over::{Obstacle, Standing, Successor};
+use metastore_domain::role::{Standing, Successor};
+use metastore_domain::standby::Obstacle;
 use metastore_messages::source::Description;
 use metastore_messages::{admin as pb, etcdserverpb};
 use metastore_settings::harmless;
@@ -11,11 +12,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::members::{Members, Survey, named};
 use crate::api::Worker;
-use crate::api::source::{Described, standing, voter_url};
 use crate::api::standby::{self, NEW_COPY};
 use crate::api::worker::users::Unready;
 use crate::server::standby::history::History;
 use crate::server::standby::session::Failure;
+use crate::source::{Described, standing, voter_url};
 
 /// etcd removes no member unless the others have been connected for 5 seconds.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(5200);

@@ -1,21 +1,22 @@
-//! Performs the steps of `domain/src/take_over/steps.rs`, until the cluster accepts writes or
+//! Performs the steps of `domain/src/standby/fence.rs`, until the cluster accepts writes or
 //! follows again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use metastore_domain::command::Follow;
-use metastore_domain::take_over::{Attempt, Change, Facts, Outcome, Phase, Step, Waiting};
+use metastore_domain::role::{Change, Phase};
+use metastore_domain::standby::{Attempt, Facts, Outcome, Step, Waiting};
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::members::{Members, Survey, named};
 use super::notes::Notes;
 use super::settle;
-use crate::api::source::Unchanged;
 use crate::server::standby::leases::Leases;
 use crate::server::standby::revisions;
 use crate::server::standby::session::{Failure, Session};
+use crate::source::Unchanged;
 
 /// An attempt is undone if the source has a leader for this long. After a member has reconnected,
 /// etcd refuses removals for 5 seconds.

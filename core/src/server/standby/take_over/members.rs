@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use metastore_domain::take_over::Source;
+use metastore_domain::standby::Source;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::source::Description;
 
-use crate::api::source::{Report, SourceClient, SourceError, Token};
 use crate::api::{Context, Worker};
 use crate::server::standby::session::{self, Session, within};
+use crate::source::{Report, SourceClient, SourceError, Token};
 
 /// For a report, and for a new connection with its login. Writes may be held meanwhile.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);

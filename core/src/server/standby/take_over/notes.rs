@@ -2,10 +2,10 @@
 
 use metastore_domain::Command;
 use metastore_domain::command::Follow;
-use metastore_domain::take_over::{Cause, Change, Phase};
+use metastore_domain::role::{Cause, Change, Phase};
 
-use crate::api::standby::Task;
-use crate::api::{ProposeOptions, Worker, take_over};
+use crate::api::standby::{self, Task};
+use crate::api::{ProposeOptions, Worker};
 use crate::server::standby::session::Failure;
 
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ impl Notes<'_> {
 
     pub(super) async fn undo(self, cause: Cause) -> Result<(), Failure> {
         self.propose(Change::Undo(cause)).await?;
-        tracing::warn!(reason = take_over::explain(cause), "the take-over was undone");
+        tracing::warn!(reason = standby::explain(cause), "the take-over was undone");
         Ok(())
     }
 

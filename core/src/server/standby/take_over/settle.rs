@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use metastore_domain::lease::Leases;
-use metastore_domain::take_over::{Change, Phase};
+use metastore_domain::role::{Change, Phase};
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{sleep, timeout};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use metastore_domain::take_over::{Attempt, Change, SourceKind, TakeOver};
+use metastore_domain::role::{Change, SourceKind, TakeOver};
+use metastore_domain::standby::Attempt;
 use metastore_messages::admin::TakeOverPlan;
 use metastore_messages::failpoints::Failpoint;
 use tokio::sync::{Mutex, MutexGuard};
@@ -12,8 +13,7 @@ use super::notes::Notes;
 use super::{asking, checks, fence, settle, warnings};
 use crate::api::Worker;
 use crate::api::leader::members::ask_for_leadership;
-use crate::api::standby::Task;
-use crate::api::take_over::{Reply, Request};
+use crate::api::standby::{Reply, Request, Task};
 use crate::replica::{MemberState, Role};
 use crate::server::standby::leases::Leases;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use metastore_domain::Fault;
-use metastore_domain::follow::forwarded::Record;
+use metastore_domain::standby::forwarded::Record;
 use metastore_messages::admin::TakeOverPlan;
 use metastore_messages::peer::{InspectRequest, Inspection};
 use metastore_messages::words;
@@ -16,12 +16,12 @@ use super::checks::sentences;
 use super::members::Survey;
 use crate::api::Context;
 use crate::api::forward::key_hash;
-use crate::api::inspection::{self, TRY_TIMEOUT};
-use crate::api::source::SourceClient;
+use crate::api::peer::inspection::{self, TRY_TIMEOUT};
 use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout};
 use crate::api::worker::context::MESSAGE_OVERHEAD;
 use crate::replica::Reader;
 use crate::server::standby::session::Session;
+use crate::source::SourceClient;
 
 /// For the source's responses to reach the members that have forwarded its last revisions.
 const RESPONSES_TIME: Duration = Duration::from_secs(1);

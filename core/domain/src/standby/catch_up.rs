@@ -1,0 +1,151 @@
+//! Which watches fetch the revisions that a standby lacks.
+//!
+//! etcd sends a lagging watcher 1,000 revisions in each pass. A pass reads all newer history under
+//! the lock that writes need, and serves all lagging watchers. So one watch would be slow and stall
+//! the source's writers, and many watches with staggered starts need few passes.
+
+use crate::command::KeyChange;
+
+/// The revisions that etcd sends in one pass.
+const SEGMENT_REVISIONS: i64 = 1000;
+const SEGMENTS_MIN: usize = 4;
+pub const SEGMENTS_MAX: usize = 32;
+/// The memory for revisions that are received and not proposed yet.
+pub const BUFFER_BYTES: usize = 32 << 20;
+
+/// The revisions of one watch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Segment {
+    pub first: i64,
+    /// `None`: the watch goes on with new revisions.
+    pub last: Option<i64>,
+}
+
+/// The watches to open together, for revisions from `next` on. `newest` is the source's revision,
+/// and `revision_bytes` an estimate of the memory of one.
+pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
+    let segment_bytes = revision_bytes.max(1).saturating_mul(SEGMENT_REVISIONS as usize);
+    let most = (BUFFER_BYTES / segment_bytes).clamp(SEGMENTS_MIN, SEGMENTS_MAX);
+    let from = |first: i64| {
+        let last = first.saturating_add(SEGMENT_REVISIONS - 1);
+        Segment { first, last: (last < newest).then_some(last) }
+    };
+    std::iter::successors(Some(from(next)), |it| Some(from(it.last? + 1))).take(most).collect()
+}
+
+/// Whether a watch without an end is to be replaced by new segments, because it has received
+/// `revision` when the source was at `newest`.
+pub const fn has_fallen_behind(revision: i64, newest: i64) -> bool {
+    newest.saturating_sub(revision) > 4 * SEGMENT_REVISIONS
+}
+
+// Groups the events of a watch by revision, and finds a revision that is missing.
+
+/// Changes of one revision. Most revisions are one part.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Part {
+    pub revision: i64,
+    pub changes: Vec<KeyChange>,
+    pub is_last: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("its watch has sent revision {found} instead of {expected}")]
+pub struct Gap {
+    pub expected: i64,
+    pub found: i64,
+}
+
+#[derive(Debug)]
+pub struct Assembler {
+    /// The revision of `changes`, or the next one if there are none.
+    revision: i64,
+    changes: Vec<KeyChange>,
+    bytes: usize,
+    part_bytes: usize,
+}
+
+impl Assembler {
+    /// A revision is divided after each `part_bytes`.
+    pub const fn new(first_revision: i64, part_bytes: usize) -> Self {
+        Self { revision: first_revision, changes: Vec::new(), bytes: 0, part_bytes }
+    }
+
+    /// Takes an event. Returns the part before it, if that is complete.
+    pub fn push(&mut self, revision: i64, change: KeyChange) -> Result<Option<Part>, Gap> {
+        let expected = self.revision + i64::from(!self.changes.is_empty());
+        let part = if revision == self.revision {
+            (self.bytes >= self.part_bytes).then(|| self.take(false))
+        } else if revision == expected {
+            self.end()
+        } else {
+            return Err(Gap { expected, found: revision });
+        };
+        self.bytes += change.bytes();
+        self.changes.push(change);
+        Ok(part)
+    }
+
+    /// A response has ended. Without fragments, no revision continues in the next one.
+    pub fn end(&mut self) -> Option<Part> {
+        let part = (!self.changes.is_empty()).then(|| self.take(true))?;
+        self.revision += 1;
+        Some(part)
+    }
+
+    fn take(&mut self, is_last: bool) -> Part {
+        self.bytes = 0;
+        Part { revision: self.revision, changes: std::mem::take(&mut self.changes), is_last }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_gap_needs_one_watch() {
+        for newest in [9, 10, 1009] {
+            assert_eq!(segments(10, newest, 100), [Segment { first: 10, last: None }]);
+        }
+    }
+
+    #[test]
+    fn segments_adjoin_and_only_the_one_with_the_newest_revision_is_open() {
+        let planned = segments(10, 2010, 100);
+        let bounds: Vec<_> = planned.iter().map(|it| (it.first, it.last)).collect();
+        assert_eq!(bounds, [(10, Some(1009)), (1010, Some(2009)), (2010, None)]);
+    }
+
+    #[test]
+    fn larger_revisions_get_fewer_watches() {
+        let counts = [0, 4096, usize::MAX].map(|bytes| segments(1, 1 << 40, bytes).len());
+        assert_eq!(counts, [SEGMENTS_MAX, 8, SEGMENTS_MIN]);
+    }
+
+    fn delete() -> KeyChange {
+        KeyChange::Delete { key: "k".into() }
+    }
+
+    fn brief(part: Option<Part>) -> Option<(i64, usize, bool)> {
+        part.map(|it| (it.revision, it.changes.len(), it.is_last))
+    }
+
+    #[test]
+    fn a_revision_ends_with_the_next_one_or_with_its_response() {
+        let mut assembler = Assembler::new(5, 2 * delete().bytes());
+        let parts = [5, 6, 6, 6].map(|revision| brief(assembler.push(revision, delete()).unwrap()));
+        assert_eq!(parts, [None, Some((5, 1, true)), None, Some((6, 2, false))]);
+        assert_eq!([brief(assembler.end()), brief(assembler.end())], [Some((6, 1, true)), None]);
+    }
+
+    #[test]
+    fn a_missing_or_repeated_revision_is_a_gap() {
+        let mut assembler = Assembler::new(5, 1000);
+        assert_eq!(assembler.push(6, delete()), Err(Gap { expected: 5, found: 6 }));
+        assembler.push(5, delete()).unwrap();
+        assert_eq!(assembler.push(7, delete()), Err(Gap { expected: 6, found: 7 }));
+        assembler.end();
+        assert_eq!(assembler.push(5, delete()), Err(Gap { expected: 6, found: 5 }));
+    }
+}

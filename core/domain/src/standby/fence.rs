@@ -1,0 +1,284 @@
+//! The next step of fencing the source.
+//!
+//! Only the source and the phase are durable. A leader that finds an attempt under way derives the
+//! next step from the source alone, and every step may be repeated.
+
+use crate::role::Cause;
+
+/// What a leader remembers of the attempt that it carries out.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Attempt {
+    /// The standby's cluster id.
+    own: u64,
+    /// Only the leader that has begun raises the alarm, and only once: an operator who clears it
+    /// wants the source back.
+    may_raise: bool,
+    /// This leader has begun, and has removed no member yet.
+    is_intact: bool,
+    copied: Option<(i64, Copied)>,
+    undoing: Option<Cause>,
+    has_cleared: bool,
+}
+
+/// How far the revisions and the leases of the source are known to be copied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Copied {
+    UnderAlarm,
+    /// And the fenced source has the same leases.
+    Verified,
+    /// From the fenced source, after it has given up its leadership.
+    Finally,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// `None`: no member responds.
+    pub source: Option<Source>,
+    /// The standby has stopped following.
+    pub is_stopped: bool,
+    /// The source has had a leader for longer than fencing should take.
+    pub is_overdue: bool,
+}
+
+/// Each call goes to the member that has reported the facts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Step {
+    /// Raises CORRUPT, under which etcd refuses writes.
+    RaiseAlarm,
+    /// Waits until the standby has the revision, and copies the leases.
+    Copy {
+        revision: i64,
+    },
+    Remove {
+        member: u64,
+    },
+    /// Adds the voter that never starts.
+    AddVoter,
+    /// Fails unless the source has the leases that were copied.
+    Verify {
+        revision: i64,
+    },
+    /// Copies the remaining revisions, and the leases from a snapshot.
+    CopyRest {
+        revision: i64,
+    },
+    Serve {
+        revision: i64,
+    },
+    ClearAlarm,
+    Undo(Cause),
+    Wait(Waiting),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Waiting {
+    ForResponse,
+    ForLeader,
+    /// For the fenced member to apply its last entries.
+    ForLastEntries,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Outcome {
+    Done,
+    /// The step has had no effect.
+    Refused,
+    /// It may have had its effect, or may still have it.
+    Unknown,
+}
+
+impl Attempt {
+    /// For the leader that has begun the attempt.
+    pub const fn begun(own: u64) -> Self {
+        Self { may_raise: true, is_intact: true, ..Self::resumed(own) }
+    }
+
+    pub const fn resumed(own: u64) -> Self {
+        Self {
+            own,
+            may_raise: false,
+            is_intact: false,
+            copied: None,
+            undoing: None,
+            has_cleared: false,
+        }
+    }
+
+    /// Whether the source's members may have been changed.
+    pub const fn may_have_fenced(&self) -> bool {
+        !self.is_intact
+    }
+
+    pub fn next(&mut self, facts: &Facts) -> Step {
+        let Some(source) = &facts.source else { return Step::Wait(Waiting::ForResponse) };
+        match source.fenced_by() {
+            Some(by) if by != self.own => return Step::Undo(Cause::OtherTakeOver),
+            Some(_) if facts.is_stopped => return Step::Undo(Cause::Stopped),
+            // Also while the attempt is being undone: the source cannot serve again.
+            Some(_) => return self.finish(source),
+            None if source.leader == 0 => return Step::Wait(Waiting::ForLeader),
+            None => {}
+        }
+        self.undoing = self.undoing.or_else(|| self.cause(source, facts));
+        match self.undoing {
+            Some(cause) => self.undo(source, cause),
+            None => self.fence(source),
+        }
+    }
+
+    fn cause(&self, source: &Source, facts: &Facts) -> Option<Cause> {
+        // The report of another member may be old.
+        let lacks_alarm = source.leader == source.reporter && !source.alarms.contains(&self.own);
+        let causes = [
+            (facts.is_stopped, Cause::Stopped),
+            (source.other_standby(self.own).is_some(), Cause::OtherTakeOver),
+            // Of two standbys, the one that has seen only its own alarm goes on.
+            (source.has_other_alarm(self.own) && self.copied.is_none(), Cause::OtherAlarm),
+            (lacks_alarm && !self.may_raise, Cause::NoAlarm),
+            (facts.is_overdue, Cause::TimedOut),
+        ];
+        causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
+    }
+
+    fn fence(&self, source: &Source) -> Step {
+        if source.leader != source.reporter {
+            Step::Wait(Waiting::ForLeader)
+        } else if !source.alarms.contains(&self.own) {
+            Step::RaiseAlarm
+        } else if self.copied != Some((source.revision, Copied::UnderAlarm)) {
+            Step::Copy { revision: source.revision }
+        } else {
+            source.removals().first().map_or(Step::AddVoter, |&member| Step::Remove { member })
+        }
+    }
+
+    fn finish(&self, source: &Source) -> Step {
+        let revision = source.revision;
+        let copied = self.copied.filter(|it| it.0 == revision).map(|it| it.1);
+        // Without the alarm, a write may be committed that the member does not report yet.
+        let has_alarm = source.alarms.contains(&self.own);
+        match copied {
+            _ if !source.is_applied => Step::Wait(Waiting::ForLastEntries),
+            Some(Copied::Finally) => Step::Serve { revision },
+            Some(Copied::Verified) if has_alarm => Step::Serve { revision },
+            Some(Copied::UnderAlarm) if has_alarm => Step::Verify { revision },
+            _ if source.leader != 0 => Step::Wait(Waiting::ForLastEntries),
+            _ => Step::CopyRest { revision },
+        }
+    }
+
+    fn undo(&self, source: &Source, cause: Cause) -> Step {
+        if let Some(voter) = source.members.iter().find(|it| it.added_by == Some(self.own)) {
+            Step::Remove { member: voter.id }
+        } else if !self.has_cleared || source.alarms.contains(&self.own) {
+            // Also if none is reported: a call that raises it may have timed out.
+            Step::ClearAlarm
+        } else {
+            Step::Undo(cause)
+        }
+    }
+
+    pub fn record(&mut self, step: Step, outcome: Outcome) {
+        let is_done = outcome == Outcome::Done;
+        match step {
+            Step::RaiseAlarm | Step::Remove { .. } | Step::AddVoter
+                if outcome == Outcome::Refused && self.is_intact =>
+            {
+                self.undoing = self.undoing.or(Some(Cause::Refused));
+            }
+            Step::RaiseAlarm => self.may_raise = false,
+            Step::Remove { .. } | Step::AddVoter => self.is_intact = false,
+            Step::Copy { revision } => {
+                self.copied = is_done.then_some((revision, Copied::UnderAlarm));
+            }
+            Step::Verify { revision } => {
+                self.copied = is_done.then_some((revision, Copied::Verified));
+            }
+            Step::CopyRest { revision } => {
+                self.copied = is_done.then_some((revision, Copied::Finally));
+            }
+            Step::ClearAlarm => self.has_cleared |= outcome != Outcome::Unknown,
+            Step::Serve { .. } | Step::Undo(_) | Step::Wait(_) => {}
+        }
+    }
+}
+
+// What one member of the source reports, and what that means for a take-over.
+
+/// The state that the member `reporter` has applied.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Source {
+    pub reporter: u64,
+    /// 0 if it knows none.
+    pub leader: u64,
+    pub members: Vec<SourceMember>,
+    /// The ids in its alarms CORRUPT. That of a standby has the standby's cluster id.
+    pub alarms: Vec<u64>,
+    pub revision: i64,
+    /// It has applied every entry that it knows to be committed.
+    pub is_applied: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct SourceMember {
+    pub id: u64,
+    pub is_learner: bool,
+    /// It has responded to the standby just now.
+    pub responds: bool,
+    /// Set for the voter that never starts: the cluster id of the standby that has added it.
+    pub added_by: Option<u64>,
+}
+
+/// Why a take-over must not begin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    NoLeader,
+    /// If this voter is dead, the removal of another one could cost the quorum too early.
+    Silent(u64),
+    OtherAlarm,
+    /// The cluster id of the other standby.
+    OtherTakeOver(u64),
+}
+
+impl Source {
+    /// The standby that has taken the source's quorum: the reporter and that standby's voter are
+    /// the only voters. No entry can be committed any more, so this never changes.
+    pub fn fenced_by(&self) -> Option<u64> {
+        let mut others = self.members.iter().filter(|it| !it.is_learner && it.id != self.reporter);
+        let votes = self.members.iter().any(|it| it.id == self.reporter && !it.is_learner);
+        others.next().filter(|_| votes && others.next().is_none())?.added_by
+    }
+
+    pub(super) fn other_standby(&self, own: u64) -> Option<u64> {
+        self.members.iter().filter_map(|it| it.added_by).find(|by| *by != own)
+    }
+
+    pub(super) fn has_other_alarm(&self, own: u64) -> bool {
+        self.alarms.iter().any(|id| *id != own)
+    }
+
+    /// The members that a take-over removes, in order: all but the reporter, silent voters first.
+    pub fn removals(&self) -> Vec<u64> {
+        let mut others: Vec<_> = self.members.iter().filter(|it| it.id != self.reporter).collect();
+        others.sort_by_key(|it| it.responds || it.is_learner);
+        others.into_iter().map(|it| it.id).collect()
+    }
+
+    /// For the standby with the cluster id `own`.
+    pub fn obstacles(&self, own: u64) -> Vec<Obstacle> {
+        if let Some(other) = self.other_standby(own) {
+            return vec![Obstacle::OtherTakeOver(other)];
+        }
+        if self.fenced_by() == Some(own) {
+            return Vec::new();
+        }
+        let voters = self.members.iter().filter(|it| !it.is_learner && it.added_by.is_none());
+        let mut found: Vec<_> =
+            voters.filter(|it| !it.responds).map(|it| Obstacle::Silent(it.id)).collect();
+        if found.is_empty() && self.leader != self.reporter {
+            found.push(Obstacle::NoLeader);
+        }
+        found.extend(self.has_other_alarm(own).then_some(Obstacle::OtherAlarm));
+        found
+    }
+}

@@ -1,0 +1,105 @@
+//! What one member of a standby reports to `take-over --check`: its settings, its limits, and the
+//! writes that it has forwarded. `server/standby/take_over/warnings.rs` asks all members.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use metastore_domain::auth::{ROOT, Tables};
+use metastore_messages::peer::{InspectRequest, Inspection};
+use metastore_settings::Settings;
+use tokio::time::timeout;
+
+use crate::api::standby::NO_URLS;
+use crate::api::worker::context::Context;
+use crate::clock;
+use crate::source::{Access, SourceClient};
+
+/// For a connection to a member of the source, with its login and one read.
+pub const TRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and the source has no \
+    user root, so the first restart after a take-over turns auth on, and locks out every client \
+    that does not log in; remove the setting, or set auth.rbac.create=false in the chart";
+
+pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspection {
+    let settings = context.settings().clone();
+    let status = &context.replica.status;
+    let of_source = try_source(context, &settings, &request.source_voters).await;
+    let of_source = of_source.map(|why| format!("it could not continue a take-over: {why}"));
+    let forwarded = context.following.forwarded.lock().record(clock::monotonic_ms());
+    Inspection {
+        warnings: of_source.into_iter().chain(of_logins(&settings, &status.auth())).collect(),
+        forwards: settings.follow.forward,
+        quota_bytes: status.quota_bytes(),
+        max_request_bytes: settings.limits.max_request_bytes as u64,
+        max_txn_ops: settings.limits.max_txn_ops as u64,
+        forwarded_after: forwarded.after,
+        forwarded: forwarded.words.into_iter().collect(),
+        unanswered_keys: forwarded.unanswered.into_iter().collect(),
+        forwarded_age_ms: forwarded.age_ms,
+    }
+}
+
+/// Why this member does not reach all `voters` of the source with its own settings.
+async fn try_source(context: &Context, settings: &Settings, voters: &[u64]) -> Option<String> {
+    let urls = &settings.follow.urls;
+    if urls.is_empty() {
+        return Some(NO_URLS.to_owned());
+    }
+    let expected = context.replica.status.standby()?.source_cluster_id;
+    let access = Access::of(settings);
+    let try_url = async |url: &String| {
+        let connecting = async {
+            let client = SourceClient::connect(url, &access).await?;
+            client.check_supported()?;
+            client.revision().await.map(|_revision| client)
+        };
+        match timeout(TRY_TIMEOUT, connecting).await {
+            Ok(Ok(client)) if client.cluster_id == expected => Ok(client.member_id),
+            Ok(Ok(_other)) => Err(format!("{url} in METASTORE_FOLLOW leads to another cluster")),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_late) => Err(format!("the source {url} does not respond")),
+        }
+    };
+    let tried = join_all(urls.iter().map(try_url)).await;
+    let missing = voters.iter().find(|id| !tried.contains(&Ok(**id)));
+    if missing.is_none() && tried.iter().any(Result::is_ok) {
+        return None;
+    }
+    let unlisted = |id| format!("METASTORE_FOLLOW lacks a URL of the source's member {id:x}");
+    tried.into_iter().find_map(Result::err).or(missing.map(unlisted))
+}
+
+/// The settings with which this member would refuse clients that the source accepts. `users` are
+/// those of the source.
+fn of_logins(settings: &Settings, users: &Tables) -> impl Iterator<Item = String> + use<> {
+    let tls = &settings.tls.client;
+    let follow = &settings.follow;
+    let has_certificate = follow.tls.client_cert_file.is_some();
+    let requires_certificates =
+        tls.serves_tls && (tls.trusted_ca_file.is_some() || tls.client_cert_auth && !tls.auto_tls);
+    let has_certificate_users = has_certificate
+        && (follow.login.is_none() || users.users().any(|(_, user)| user.password.is_none()));
+    let only_verifies = settings.auth.jwt.as_ref().is_some_and(|it| it.priv_key.is_none());
+    let findings = [
+        (
+            settings.auth.root_password.is_some() && users.user(ROOT).is_none(),
+            ROOT_PASSWORD_LOCKS_OUT,
+        ),
+        (
+            requires_certificates && !has_certificate && !follow.urls.is_empty(),
+            "it requires a client certificate, and the source does not; give every client one, or \
+             remove METASTORE_TRUSTED_CA_FILE and METASTORE_CLIENT_CERT_AUTH",
+        ),
+        (
+            users.is_enabled() && has_certificate_users && !tls.client_cert_auth,
+            "the source takes user names from client certificates, and this member does not; set \
+             METASTORE_CLIENT_CERT_AUTH=true",
+        ),
+        (
+            users.is_enabled() && only_verifies,
+            "METASTORE_AUTH_TOKEN has no priv-key, so no client can log in with a password there",
+        ),
+    ];
+    findings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned())
+}

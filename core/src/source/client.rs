@@ -1,0 +1,397 @@
+//! The calls to one member of the source. Each has a timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use metastore_domain::standby::Outcome;
+use metastore_messages::{etcdserverpb as pb, mvccpb};
+use metastore_settings::{Login, Password, harmless, password_text};
+use pb::auth_client::AuthClient;
+use pb::kv_client::KvClient;
+use pb::lease_client::LeaseClient;
+use pb::maintenance_client::MaintenanceClient;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::timeout;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::connect::{self, Access, Watchdog, connect};
+use super::error::{SourceError, Unchanged};
+use super::failure::{CallFailure, Refusal};
+
+/// For a call that reads little. etcd's own timeout is 7 seconds.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// For a call that reads the whole store before it responds.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
+/// One large value, or the ids of five million leases.
+pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The key for calls that need one, and only want the header.
+pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
+
+/// Its clones share the connection and the token.
+#[derive(Debug, Clone)]
+pub struct SourceClient {
+    pub url: String,
+    pub cluster_id: u64,
+    pub member_id: u64,
+    /// As the member reports it, shortened and escaped.
+    pub version: String,
+    pub(super) is_grpc_proxy: bool,
+    /// The member has no quorum, so reads are serializable, and watches require no leader.
+    pub is_fenced: bool,
+    pub(super) channel: Channel,
+    pub(super) watchdog: Arc<Watchdog>,
+    login: Option<Login>,
+    token: Arc<parking_lot::Mutex<Option<AsciiMetadataValue>>>,
+    /// Locked during a login, so that calls whose token has expired share the next one.
+    logging_in: Arc<Mutex<()>>,
+    /// Those that wait for the next batch. The callers bound their number.
+    pub(super) renewals: Arc<parking_lot::Mutex<Vec<Renewal>>>,
+}
+
+/// The id of a lease, and who gets its time to live.
+pub(super) type Renewal = (i64, oneshot::Sender<i64>);
+
+/// The result of a login, which is valid at every member of the source. Its `Debug` hides it.
+#[derive(Debug, Clone)]
+pub struct Token(Option<AsciiMetadataValue>);
+
+/// The result of a read at a revision.
+#[derive(Debug, PartialEq)]
+pub enum Past {
+    Read(Option<mvccpb::KeyValue>),
+    Compacted,
+    Future,
+}
+
+/// The result of HashKV.
+#[derive(Debug, Clone, Copy)]
+pub struct Hashed {
+    pub hash: u32,
+    pub revision: i64,
+    /// −1 before the first compaction.
+    pub compacted: i64,
+}
+
+impl SourceClient {
+    /// Connects, logs in, and asks for the id of the cluster.
+    pub async fn connect(url: &str, access: &Access) -> Result<Self, SourceError> {
+        Self::connect_with(url, access, None).await
+    }
+
+    /// With `token`, logs in only when the source refuses that.
+    pub async fn connect_with(
+        url: &str,
+        access: &Access,
+        token: Option<Token>,
+    ) -> Result<Self, SourceError> {
+        let (channel, watchdog) = connect(url, access).await?;
+        let mut client = Self {
+            url: url.to_owned(),
+            cluster_id: 0,
+            member_id: 0,
+            version: String::new(),
+            is_grpc_proxy: false,
+            is_fenced: false,
+            channel,
+            watchdog: Arc::new(watchdog),
+            login: access.login.clone(),
+            token: Arc::new(token.clone().and_then(|it| it.0).into()),
+            logging_in: Arc::default(),
+            renewals: Arc::default(),
+        };
+        if token.is_none() {
+            client.log_in(None).await?;
+        }
+        let health = within(TIMEOUT, connect::probe(client.channel.clone()));
+        let (status, health) = tokio::join!(client.status(), health);
+        let status = status?;
+        let header = status.header.unwrap_or_default();
+        (client.cluster_id, client.member_id) = (header.cluster_id, header.member_id);
+        client.version = harmless(&format!("{:.40}", status.version));
+        client.is_grpc_proxy = health
+            .is_err_and(|it| CallFailure::of(&it) == CallFailure::Refused(Refusal::GrpcProxy));
+        if client.cluster_id == 0 {
+            return Err(SourceError::not_etcd(url, "it has no cluster id"));
+        }
+        Ok(client)
+    }
+
+    pub fn token(&self) -> Token {
+        Token(self.token.lock().clone())
+    }
+
+    pub fn set_token(&self, Token(token): Token) {
+        *self.token.lock() = token;
+    }
+
+    /// Replaces the token by one that has its whole lifetime left.
+    pub async fn log_in_again(&self) -> Result<Token, SourceError> {
+        self.log_in(self.token().0).await.map(Token)
+    }
+
+    pub(super) async fn status(&self) -> Result<pb::StatusResponse, SourceError> {
+        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
+        self.call(TIMEOUT, pb::StatusRequest {}, send).await
+    }
+
+    /// The newest revision, by a linearizable read.
+    pub async fn revision(&self) -> Result<i64, SourceError> {
+        let request = pb::RangeRequest { count_only: true, ..self.read_of(ANY_KEY) };
+        let send = async |channel, it| KvClient::new(channel).range(it).await;
+        Ok(self.call(TIMEOUT, request, send).await?.header.unwrap_or_default().revision)
+    }
+
+    /// Reads a key at a revision, linearizably.
+    pub async fn get(&self, key: Bytes, revision: i64) -> Result<Past, SourceError> {
+        let send = async |channel, it| {
+            let mut client = KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            match client.range(it).await {
+                Ok(found) => Ok(found.map(|mut it| Past::Read(it.kvs.pop()))),
+                Err(status) => match CallFailure::of(&status) {
+                    CallFailure::Refused(Refusal::Compacted) => Ok(Past::Compacted.into()),
+                    CallFailure::Refused(Refusal::FutureRevision) => Ok(Past::Future.into()),
+                    _ => Err(status),
+                },
+            }
+        };
+        self.call(TIMEOUT, pb::RangeRequest { revision, ..self.read_of(key) }, send).await
+    }
+
+    fn read_of(&self, key: Bytes) -> pb::RangeRequest {
+        pb::RangeRequest { key, serializable: self.is_fenced, ..Default::default() }
+    }
+
+    /// The ids of all leases, including those granted just before this call.
+    pub async fn leases(&self) -> Result<Vec<i64>, SourceError> {
+        // The member lists its leases without asking its leader.
+        if !self.is_fenced {
+            self.revision().await?;
+        }
+        let send = async |channel, it| {
+            let client = LeaseClient::new(channel);
+            client.max_decoding_message_size(RESPONSE_BYTES_MAX).lease_leases(it).await
+        };
+        let listed = self.call(TIMEOUT, pb::LeaseLeasesRequest {}, send).await?;
+        Ok(listed.leases.into_iter().map(|it| it.id).collect())
+    }
+
+    /// The granted time to live in seconds; `None` if the lease does not exist.
+    pub async fn granted_ttl(&self, id: i64) -> Result<Option<i64>, SourceError> {
+        Ok(self.time_to_live(id).await?.map(|(granted, _left)| granted))
+    }
+
+    /// The granted and the remaining seconds; `None` if the lease does not exist.
+    pub async fn time_to_live(&self, id: i64) -> Result<Option<(i64, i64)>, SourceError> {
+        let send = async |channel, it| LeaseClient::new(channel).lease_time_to_live(it).await;
+        let lease =
+            self.call(TIMEOUT, pb::LeaseTimeToLiveRequest { id, keys: false }, send).await?;
+        Ok((lease.granted_ttl > 0).then_some((lease.granted_ttl, lease.ttl)))
+    }
+
+    /// The hash at the member's newest revision.
+    pub async fn hash(&self) -> Result<Hashed, SourceError> {
+        let send = async |channel, it| MaintenanceClient::new(channel).hash_kv(it).await;
+        let it = self.call(LONG_TIMEOUT, pb::HashKvRequest { revision: 0 }, send).await?;
+        let revision = it.header.unwrap_or_default().revision;
+        Ok(Hashed { hash: it.hash, revision, compacted: it.compact_revision })
+    }
+
+    /// Makes a call, and explains its error.
+    pub(super) async fn call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        limit: Duration,
+        message: M,
+        send: impl Fn(Channel, Request<M>) -> F,
+    ) -> Result<T, SourceError> {
+        let outcome = self.try_call(limit, message, send).await?;
+        outcome.map_err(|status| self.explain(&status))
+    }
+
+    /// Makes a call that changes the source.
+    pub(super) async fn change<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        limit: Duration,
+        message: M,
+        send: impl Fn(Channel, Request<M>) -> F,
+    ) -> Result<T, Unchanged> {
+        let called = self.try_call(limit, message, send).await;
+        let called = called.map_err(|error| Unchanged { outcome: Outcome::Refused, error })?;
+        called.map_err(|status| {
+            let is_refused = matches!(CallFailure::of(&status), CallFailure::Refused(_));
+            Unchanged {
+                outcome: if is_refused { Outcome::Refused } else { Outcome::Unknown },
+                error: SourceError::of(&self.url, &status),
+            }
+        })
+    }
+
+    fn explain(&self, status: &Status) -> SourceError {
+        match self.cluster_id {
+            0 => SourceError::of_first_call(&self.url, status),
+            _ => SourceError::of(&self.url, status),
+        }
+    }
+
+    /// Makes a call, and repeats it once after a new login if the source refuses the token, which
+    /// it does before it executes the call. The outer error is that of the login.
+    pub(super) async fn try_call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        limit: Duration,
+        message: M,
+        send: impl Fn(Channel, Request<M>) -> F,
+    ) -> Result<Result<T, Status>, SourceError> {
+        let attempt = |token: Option<AsciiMetadataValue>| {
+            let mut request = Request::new(message.clone());
+            token.map(|token| request.metadata_mut().insert("token", token));
+            within(limit, send(self.channel.clone(), request))
+        };
+        let Token(token) = self.token();
+        let outcome = match attempt(token.clone()).await {
+            Err(status) if self.login.is_some() && needs_login(&status) => {
+                attempt(self.log_in(token).await?).await
+            }
+            outcome => outcome,
+        };
+        Ok(outcome.map(Response::into_inner))
+    }
+
+    /// Replaces the token `refused`, unless another call has. There is none while auth is off.
+    async fn log_in(
+        &self,
+        refused: Option<AsciiMetadataValue>,
+    ) -> Result<Option<AsciiMetadataValue>, SourceError> {
+        let _exclusive = self.logging_in.lock().await;
+        let Token(token) = self.token();
+        let Some(Login { user, password }) = self.login.as_ref().filter(|_| token == refused)
+        else {
+            return Ok(token);
+        };
+        let password = password_text(password).map_err(|why| {
+            let file = if let Password::File(it) = password {
+                it.display().to_string()
+            } else {
+                String::new()
+            };
+            SourceError::Refused(format!("cannot read the source's password file {file}: {why}"))
+        })?;
+        let request =
+            pb::AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
+        let mut client = AuthClient::new(self.channel.clone());
+        let mut token: Option<AsciiMetadataValue> =
+            match within(TIMEOUT, client.authenticate(request)).await {
+                Ok(response) => response.into_inner().token.parse().ok(),
+                Err(status)
+                    if CallFailure::of(&status) == CallFailure::Refused(Refusal::AuthIsOff) =>
+                {
+                    None
+                }
+                Err(status) => return Err(self.explain(&status)),
+            };
+        token.iter_mut().for_each(|token| token.set_sensitive(true));
+        self.token.lock().clone_from(&token);
+        Ok(token)
+    }
+}
+
+fn needs_login(status: &Status) -> bool {
+    matches!(CallFailure::of(status), CallFailure::Refused(Refusal::Token | Refusal::NoUser))
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_elapsed| Status::deadline_exceeded(format!("timeout after {limit:?}"));
+    timeout(limit, call).await.map_err(late)?
+}
+
+// Which sources a standby supports, and how their versions differ.
+
+impl SourceClient {
+    /// Whether a watch from the compacted revision gets its deletes.
+    pub fn keeps_compacted_deletes(&self) -> bool {
+        is_at_least(&self.version, [3, 5, 16])
+    }
+
+    pub fn reports_auth_revision(&self) -> bool {
+        is_at_least(&self.version, [3, 5, 0])
+    }
+
+    /// Fails if a standby cannot follow this server. [`Self::auth_status`] checks its users.
+    pub fn check_supported(&self) -> Result<(), SourceError> {
+        let Self { url, version, .. } = self;
+        if self.is_grpc_proxy {
+            return Err(SourceError::Refused(format!(
+                "{url} is etcd's gRPC proxy, which a standby does not support; list the client \
+                 URLs of etcd's members in METASTORE_FOLLOW"
+            )));
+        }
+        if !is_at_least(version, [3, 4, 0]) {
+            return Err(SourceError::Refused(format!(
+                "the source {url} has the version {version:?}, and a standby requires etcd 3.4 or \
+                 later; upgrade etcd first"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether auth is on, and the auth revision. `None`: the source is etcd 3.4, and has neither
+    /// users nor roles. With those it fails, because no call would reveal a changed password.
+    pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, SourceError> {
+        if self.reports_auth_revision() {
+            let send = async |channel, it| AuthClient::new(channel).auth_status(it).await;
+            let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
+            return Ok(Some((status.enabled, status.auth_revision.max(1))));
+        }
+        if self.has_users_or_roles().await? {
+            let Self { url, version, .. } = self;
+            return Err(SourceError::Refused(format!(
+                "the source {url} is etcd {version} with users or roles, which a standby does not \
+                 support; upgrade etcd to 3.5 first, or delete its users and roles"
+            )));
+        }
+        Ok(None)
+    }
+
+    async fn has_users_or_roles(&self) -> Result<bool, SourceError> {
+        let users = async |channel, it| AuthClient::new(channel).user_list(it).await;
+        let roles = async |channel, it| AuthClient::new(channel).role_list(it).await;
+        let (users, roles) = tokio::try_join!(
+            self.try_call(TIMEOUT, pb::AuthUserListRequest {}, users),
+            self.try_call(TIMEOUT, pb::AuthRoleListRequest {}, roles)
+        )?;
+        match users.and_then(|it| Ok((it.users, roles?.roles))) {
+            Ok((users, roles)) => Ok(!users.is_empty() || !roles.is_empty()),
+            Err(status) => match CallFailure::of(&status) {
+                CallFailure::Refused(Refusal::NoUser | Refusal::Permission) => Ok(true),
+                _ => Err(SourceError::of(&self.url, &status)),
+            },
+        }
+    }
+}
+
+fn is_at_least(version: &str, least: [u32; 3]) -> bool {
+    version.split(['.', '-']).map_while(|it| it.parse::<u32>().ok()).ge(least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_at_least;
+
+    #[test]
+    fn versions_are_compared_by_their_numbers() {
+        for (version, expected) in [
+            ("3.5.16", true),
+            ("3.10.0", true),
+            ("3.6.0-rc.1", true),
+            ("3.5.9", false),
+            ("3.4.37", false),
+            ("", false),
+        ] {
+            assert_eq!(is_at_least(version, [3, 5, 16]), expected, "{version}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Opens one connection to a member of the source.
+
+use std::future::Ready;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::task::AtomicWaker;
+use http::Uri;
+use hyper_util::rt::TokioIo;
+use metastore_domain::standby::catch_up::SEGMENTS_MAX;
+use metastore_messages::health::HealthCheckRequest;
+use metastore_messages::health::health_client::HealthClient;
+use metastore_settings::{Login, PortTlsSettings, Settings, TlsSettings};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::codegen::Service;
+use tonic::transport::Channel;
+
+use super::error::SourceError;
+use crate::rpc::connect;
+use crate::tls::{Connection, Outgoing};
+
+/// The unread bytes of one stream, and so the bytes in flight.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// The connection's window is that of this many streams, so that streams which are not read never
+/// block the others.
+const STREAMS_MAX: u32 = SEGMENTS_MAX as u32 + 8;
+
+/// How core identifies itself to the source, and verifies the source.
+#[derive(Debug, Clone)]
+pub struct Access {
+    pub files: PortTlsSettings,
+    pub login: Option<Login>,
+    /// The versions of TLS, and the cipher suites.
+    tls: TlsSettings,
+}
+
+impl Access {
+    pub fn of(settings: &Settings) -> Self {
+        let follow = &settings.follow;
+        Self { files: follow.tls.clone(), login: follow.login.clone(), tls: settings.tls.clone() }
+    }
+}
+
+/// The channel never connects again: the next process at the URL may contain other data. The files
+/// of TLS are read for each connection.
+pub(super) async fn connect(
+    url: &str,
+    access: &Access,
+) -> Result<(Channel, Watchdog), SourceError> {
+    let outgoing = url.starts_with("https://").then(|| Outgoing::load(&access.files, &access.tls));
+    let outgoing = outgoing.transpose().map_err(|it| SourceError::Refused(it.to_string()))?;
+    // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
+    let endpoint = connect::shared_endpoint(connect::authority(url))
+        .map_err(|error| SourceError::of_connection(url, &error))?
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW);
+    let socket = connect::open(endpoint.uri(), None).await.map_err(|why| {
+        SourceError::Unavailable(format!("cannot connect to the source {url}: {why}"))
+    })?;
+    let connection = match outgoing {
+        Some(tls) => {
+            let handshake = tls.connect(endpoint.uri().host().unwrap_or_default(), socket);
+            timeout(HANG_TIMEOUT, handshake).await.map_err(|_late| SourceError::silent(url))?
+        }
+        None => Ok(Connection::plain(socket)),
+    };
+    let connection = connection.map_err(|why| {
+        SourceError::Unavailable(format!(
+            "the TLS handshake with the source {url} has failed: {why}; check the certificates, and \
+             whether the port requires http://"
+        ))
+    })?;
+    let activity = Arc::<Activity>::default();
+    let connection = Monitored { connection, activity: Arc::clone(&activity) };
+    let channel = endpoint.connect_with_connector(Once(Some(connection))).await;
+    let channel = channel.map_err(|error| SourceError::of_connection(url, &error))?;
+    Ok((channel.clone(), Watchdog::start(channel, activity)))
+}
+
+/// The connection had ended before the call, so nothing was sent.
+#[derive(Debug, thiserror::Error)]
+#[error("it has closed the connection")]
+struct Closed;
+
+/// A connector with one connection.
+struct Once(Option<Monitored>);
+
+impl Service<Uri> for Once {
+    type Response = TokioIo<Monitored>;
+    type Error = Closed;
+    type Future = Ready<Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _uri: Uri) -> Self::Future {
+        std::future::ready(self.0.take().map(TokioIo::new).ok_or(Closed))
+    }
+}
+
+// Closes the connection to a member that hangs, which ends every call and stream on it.
+//
+// HTTP/2's pings are too slow for this: etcd closes a connection that pings more often than every
+// 5 seconds. So the watchdog makes a call when the connection is quiet. Any byte counts as a sign
+// of life, so neither a slow call nor a long download is mistaken for a hang.
+
+/// The watchdog makes its call after this time without a byte.
+const QUIET: Duration = Duration::from_secs(1);
+/// A member hangs if it then sends nothing for this time.
+const HANG_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time is counted in ticks, so that a pause of this process closes nothing.
+const TICK: Duration = Duration::from_millis(250);
+
+/// It stops when it is dropped.
+#[derive(Debug)]
+pub(super) struct Watchdog {
+    _task: JoinSet<()>,
+}
+
+/// What the watchdog and its connection share.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    has_read: AtomicBool,
+    is_closed: AtomicBool,
+    /// The task that reads and writes the connection.
+    waker: AtomicWaker,
+}
+
+pub(super) struct Monitored {
+    pub connection: Connection,
+    pub activity: Arc<Activity>,
+}
+
+impl Watchdog {
+    pub(super) fn start(channel: Channel, activity: Arc<Activity>) -> Self {
+        Self { _task: JoinSet::from_iter([run(channel, activity)]) }
+    }
+}
+
+async fn run(channel: Channel, activity: Arc<Activity>) {
+    let mut silence = Duration::ZERO;
+    let mut probes = JoinSet::new();
+    while silence < QUIET + HANG_TIMEOUT {
+        sleep(TICK).await;
+        let has_read = activity.has_read.swap(false, Ordering::Relaxed);
+        silence = if has_read { Duration::ZERO } else { silence + TICK };
+        if silence == QUIET {
+            probes.shutdown().await;
+            probes.spawn(probe(channel.clone()));
+        }
+    }
+    activity.is_closed.store(true, Ordering::SeqCst);
+    activity.waker.wake();
+}
+
+/// A call that requires neither a login nor a quorum.
+pub(super) async fn probe(channel: Channel) -> Result<(), Status> {
+    HealthClient::new(channel).check(HealthCheckRequest::default()).await.map(drop)
+}
+
+impl Monitored {
+    fn open(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut Connection>> {
+        self.activity.waker.register(context.waker());
+        if self.activity.is_closed.load(Ordering::SeqCst) {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        Ok(Pin::new(&mut self.connection))
+    }
+}
+
+impl AsyncRead for Monitored {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.open(context)?.poll_read(context, buffer))?;
+        self.activity.has_read.store(true, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Monitored {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.open(context)?.poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.open(context)?.poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.open(context)?.poll_shutdown(context)
+    }
+}

@@ -1,0 +1,112 @@
+//! Why a call to the source has failed, in a sentence.
+
+use std::io;
+
+use metastore_domain::Fault;
+use metastore_domain::standby::Outcome;
+use metastore_messages::cause;
+use tonic::{Code, Status};
+
+use super::failure::{CallFailure, Refusal};
+use crate::tls;
+
+/// The source chooses the text of its errors.
+const TEXT_CHARS_MAX: usize = 300;
+const CREDENTIALS: &str = "give a user with the role root, or a certificate of such a user";
+
+/// Never contains a password or a token. It does not tell whether the call has had an effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    /// Another attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The connection has ended.
+    #[error("{0}")]
+    Lost(String),
+    /// The operator must correct a URL or a credential.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// A change at the source that has failed.
+#[derive(Debug)]
+pub struct Unchanged {
+    pub outcome: Outcome,
+    pub error: SourceError,
+}
+
+impl From<SourceError> for Fault {
+    fn from(error: SourceError) -> Self {
+        match error {
+            SourceError::Unavailable(sentence) | SourceError::Lost(sentence) => {
+                Self::unavailable(sentence)
+            }
+            SourceError::Refused(sentence) => Self::setting(sentence),
+        }
+    }
+}
+
+impl SourceError {
+    pub(super) fn of(url: &str, status: &Status) -> Self {
+        if let Some(error) = std::error::Error::source(status) {
+            return Self::of_connection(url, error);
+        }
+        let text: String = status.message().chars().take(TEXT_CHARS_MAX).collect();
+        let text = metastore_settings::harmless(&text);
+        match (CallFailure::of(status), status.code()) {
+            (CallFailure::Refused(Refusal::Password), _) => {
+                Self::Refused(format!("the source {url} refuses the user or the password"))
+            }
+            (CallFailure::Refused(Refusal::NoUser | Refusal::UnknownUser), _) => {
+                Self::Refused(format!("the source {url} requires a user; {CREDENTIALS}"))
+            }
+            (CallFailure::Refused(Refusal::Permission), _) | (_, Code::PermissionDenied) => {
+                Self::Refused(format!("the source {url} denies the permission; {CREDENTIALS}"))
+            }
+            (CallFailure::Refused(Refusal::StandbyRead), _) => Self::Refused(format!(
+                "{url} is a standby itself; make it forward writes, or make a new copy of its source"
+            )),
+            (_, Code::Unimplemented) => Self::not_etcd(url, &text),
+            (_, Code::DeadlineExceeded) => {
+                Self::Unavailable(format!("the source {url} does not respond: {text}"))
+            }
+            _ => Self::Unavailable(format!("the source {url} responds with an error: {text}")),
+        }
+    }
+
+    pub(super) fn of_connection(url: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+        let root = cause::root(error);
+        let of_io = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
+        if of_io.is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::TimedOut) {
+            return Self::silent(url);
+        }
+        let why = of_io.map_or_else(|| root.to_string(), tls::reason);
+        Self::Lost(format!("the connection to the source {url} has failed: {why}"))
+    }
+
+    pub(super) fn silent(url: &str) -> Self {
+        Self::Unavailable(format!("the source {url} does not respond: timeout of the connection"))
+    }
+
+    /// A connection that ends at its first call may have reached something else.
+    pub(super) fn of_first_call(url: &str, status: &Status) -> Self {
+        let of_http2 = cause::root(status).downcast_ref::<h2::Error>();
+        if of_http2.is_some_and(|it| it.is_library() && it.is_go_away()) {
+            return Self::not_etcd(url, "it does not speak HTTP/2");
+        }
+        match Self::of(url, status) {
+            Self::Lost(sentence) => Self::Unavailable(format!(
+                "{sentence}; check that this is the client port of etcd or metastore, and whether \
+                 it requires https:// or a client certificate"
+            )),
+            other => other,
+        }
+    }
+
+    pub(super) fn not_etcd(url: &str, why: &str) -> Self {
+        Self::Refused(format!(
+            "the source {url} is not the client port of etcd or metastore ({why}); check the port, \
+             and whether it requires https://"
+        ))
+    }
+}

@@ -1,0 +1,118 @@
+//! What a client can see of the source's limits, alarms and v2 keys. Nothing here changes the
+//! source, and what cannot be seen counts as absent.
+
+use bytes::Bytes;
+use http::header::HOST;
+use http::{Request, Response, StatusCode, Uri};
+use http_body_util::{BodyExt, Empty};
+use hyper_util::rt::TokioIo;
+use metastore_messages::etcdserverpb as pb;
+use pb::kv_client::KvClient;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::Service;
+
+use super::client::{ANY_KEY, SourceClient, TIMEOUT};
+use super::raw;
+use crate::rpc::connect;
+
+/// No larger request is sent to find a limit.
+const PROBE_BYTES_MAX: usize = 32 << 20;
+const PROBE_OPERATIONS_MAX: usize = 1 << 16;
+/// The part of a page that is read. etcd's metrics take a quarter of a MiB.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+
+/// A serializable Range with a field that the source does not know.
+#[derive(Clone, prost::Message)]
+struct PaddedRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bool, tag = "7")]
+    serializable: bool,
+    #[prost(bytes = "vec", tag = "1000")]
+    padding: Vec<u8>,
+}
+
+impl SourceClient {
+    /// Whether the source has the alarm NOSPACE, and its quota: negative if it has none.
+    pub async fn space(&self) -> (bool, Option<i64>) {
+        let status = self.status().await.unwrap_or_default();
+        let is_full = status.errors.iter().any(|it| it.contains("NOSPACE"));
+        if status.db_size_quota != 0 {
+            return (is_full, Some(status.db_size_quota));
+        }
+        // Before etcd 3.6, only a metric has it.
+        let page = self.page("/metrics").await.map(Response::into_body).unwrap_or_default();
+        let quota = page.lines().find_map(|it| it.strip_prefix("etcd_server_quota_backend_bytes "));
+        (is_full, quota.and_then(|it| it.parse::<f64>().ok()).map(|it| it as i64))
+    }
+
+    /// Whether the source accepts a message that is longer than `bytes`.
+    pub async fn accepts_more_bytes(&self, bytes: usize) -> bool {
+        if bytes > PROBE_BYTES_MAX {
+            return false;
+        }
+        let padded = PaddedRange { key: ANY_KEY, serializable: true, padding: vec![0; bytes] };
+        let send = async |channel, request: tonic::Request<Bytes>| {
+            let (metadata, _extensions, framed) = request.into_parts();
+            let mut body = raw::send(channel, "/etcdserverpb.KV/Range", metadata, framed).await?;
+            raw::next(&mut body).await.map(tonic::Response::new)
+        };
+        matches!(self.call(TIMEOUT, raw::framed(&padded), send).await, Ok(Some(_response)))
+    }
+
+    /// Whether the source accepts a transaction with more than this number of operations.
+    pub async fn accepts_more_operations(&self, operations: usize) -> bool {
+        if operations > PROBE_OPERATIONS_MAX {
+            return false;
+        }
+        let compare = vec![pb::Compare { key: ANY_KEY, ..<_>::default() }; operations + 1];
+        let send = async |channel, it| KvClient::new(channel).txn(it).await;
+        self.call(TIMEOUT, pb::TxnRequest { compare, ..<_>::default() }, send).await.is_ok()
+    }
+
+    /// Whether the source serves the v2 API, and has keys there or requires a user to tell.
+    pub async fn may_have_v2_keys(&self) -> bool {
+        self.page("/v2/keys/").await.is_some_and(|page| match page.status() {
+            StatusCode::OK => page.body().contains("\"nodes\":"),
+            other => other == StatusCode::UNAUTHORIZED && page.body().contains("\"errorCode\":"),
+        })
+    }
+
+    async fn page(&self, path: &'static str) -> Option<Response<String>> {
+        let reading = async {
+            let mut connection = JoinSet::new();
+            let (head, mut body) = self.get_page(path, &mut connection).await?.into_parts();
+            let mut text = Vec::new();
+            while text.len() < PAGE_BYTES_MAX
+                && let Some(frame) = body.frame().await
+            {
+                text.extend(frame.ok()?.into_data().unwrap_or_default());
+            }
+            Some(Response::from_parts(head, String::from_utf8_lossy(&text).into_owned()))
+        };
+        timeout(TIMEOUT, reading).await.ok()?
+    }
+
+    /// Without TLS, etcd takes all of HTTP/2 for gRPC, so the request needs a connection of its
+    /// own, which runs in `tasks`.
+    async fn get_page(
+        &self,
+        path: &'static str,
+        tasks: &mut JoinSet<()>,
+    ) -> Option<Response<Body>> {
+        if self.url.starts_with("https://") {
+            let mut channel = self.channel.clone();
+            std::future::poll_fn(|context| channel.poll_ready(context)).await.ok()?;
+            return channel.call(Request::get(path).body(Body::empty()).ok()?).await.ok();
+        }
+        let socket = connect::open(&self.url.parse::<Uri>().ok()?, None).await.ok()?;
+        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(socket));
+        let (mut sender, connection) = handshake.await.ok()?;
+        tasks.spawn(async move { drop(connection.await) });
+        let request = Request::get(path).header(HOST, connect::authority(&self.url));
+        let response = sender.send_request(request.body(Empty::<Bytes>::new()).ok()?).await;
+        Some(response.ok()?.map(Body::new))
+    }
+}

@@ -1,0 +1,32 @@
+//! A client of another cluster, etcd or metastore: the source of a restore or of a standby.
+//!
+//! `connect.rs` opens a connection, and closes it if the member hangs. `client.rs` makes the calls,
+//! and refuses the sources that a standby cannot follow. `failure.rs` decides what a failed call
+//! proves, and `error.rs` explains it to the operator. `relay.rs` and `renewals.rs` send the writes
+//! and the keep-alives that a standby forwards, over the connection in `link.rs`. `take_over.rs`
+//! has the calls of a take-over, and `limits.rs` those of the check before it.
+
+mod client;
+mod connect;
+mod error;
+mod failure;
+mod limits;
+mod link;
+mod raw;
+mod relay;
+mod renewals;
+mod snapshot;
+mod take_over;
+mod watch;
+
+pub use client::{ANY_KEY, Hashed, Past, SourceClient, Token};
+pub use connect::Access;
+pub use error::{SourceError, Unchanged};
+pub use link::{Connected, Link};
+pub use raw::framed;
+pub use relay::{Incoming, Unanswered, take_header};
+pub use snapshot::Download;
+pub use take_over::{Described, Named, identify, standing};
+pub use take_over::{Report, voter_url};
+pub use watch::{Decoded, WatchDecoder};
+pub use watch::{Watch, Watched};

@@ -1,0 +1,142 @@
+//! Sends a client's write to the source, and receives the response part by part.
+
+use bytes::{Buf, Bytes, BytesMut};
+use metastore_messages::etcdserverpb::ResponseHeader;
+use prost::Message;
+use tonic::body::Body;
+use tonic::{Request, Response, Status};
+
+use super::client::{SourceClient, TIMEOUT, within};
+use super::failure::{CallFailure, Refusal};
+use super::raw;
+use crate::rpc::{PREFIX_LEN, status};
+
+/// The key of the field `header`, with which every response of etcd begins.
+const HEADER_TAG: u8 = (1 << 3) | 2;
+/// That of a number which follows it.
+const SECOND_TAG: u8 = 2 << 3;
+/// The longest encoding of the header.
+const HEADER_BYTES_MAX: usize = 64;
+/// A delete of millions of keys takes a minute. The client's own deadline usually comes first.
+const WRITE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
+
+/// Why the source has sent no response to a write.
+#[derive(Debug)]
+pub enum Unanswered {
+    /// It was not sent, or the source has refused the standby's credentials. It may be sent again.
+    NotExecuted,
+    /// The source has refused it, as it does during and after a take-over. It may be sent again.
+    Fenced(Status),
+    /// The source has no space. etcd may have executed the write nevertheless.
+    NoSpace,
+    /// The error is for the client. The source may have executed the write.
+    Failed(Status),
+}
+
+/// A response whose header has arrived.
+#[derive(Debug)]
+pub struct Incoming {
+    pub revision: i64,
+    /// The bytes after the header that [`Self::next`] has not returned.
+    pub left: usize,
+    arrived: Bytes,
+    body: Body,
+}
+
+impl SourceClient {
+    /// Sends a framed message. It is repeated only if the source has refused the token.
+    pub async fn relay(&self, path: &'static str, framed: Bytes) -> Result<Incoming, Unanswered> {
+        let send = async |channel, request: Request<Bytes>| {
+            let (metadata, _extensions, framed) = request.into_parts();
+            let body = raw::send(channel, path, metadata, framed).await?;
+            Incoming::open(body).await.map(Response::new)
+        };
+        let Ok(outcome) = self.try_call(WRITE_TIMEOUT, framed, send).await else {
+            return Err(Unanswered::NotExecuted);
+        };
+        outcome.map_err(|status| {
+            use Refusal::{Fenced, NoUser, Permission, Token, UnknownUser};
+            let for_client = Status::new(status.code(), status.message());
+            match CallFailure::of(&status) {
+                CallFailure::NotSent
+                | CallFailure::Refused(Token | NoUser | UnknownUser | Permission) => {
+                    Unanswered::NotExecuted
+                }
+                CallFailure::Refused(Fenced) => Unanswered::Fenced(for_client),
+                CallFailure::NoSpace => Unanswered::NoSpace,
+                CallFailure::Lost => Unanswered::Failed(status::CONNECTION_LOST.into()),
+                CallFailure::Refused(_) | CallFailure::Other => Unanswered::Failed(for_client),
+            }
+        })
+    }
+}
+
+impl Incoming {
+    async fn open(mut body: Body) -> Result<Self, Status> {
+        let mut arrived = BytesMut::new();
+        while arrived.len() < PREFIX_LEN + HEADER_BYTES_MAX {
+            match raw::next(&mut body).await {
+                Ok(Some(part)) => arrived.extend_from_slice(&part),
+                Err(status) if arrived.is_empty() => return Err(status),
+                // An error that follows the beginning of a response is no refusal.
+                Ok(None) | Err(_) => break,
+            }
+        }
+        let mut arrived = arrived.freeze();
+        let (revision, left) = take_header(&mut arrived).ok_or(status::CONNECTION_LOST)?;
+        Ok(Self { revision, left, arrived, body })
+    }
+
+    /// Whether the field after the header is set: `succeeded` of a transaction, or `deleted`. To be
+    /// called before [`Self::next`].
+    pub fn has_second_field(&self) -> bool {
+        self.arrived.first() == Some(&SECOND_TAG)
+    }
+
+    /// The next part; `None` at the end. After an error the client cannot know the outcome.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let part = match std::mem::take(&mut self.arrived) {
+            arrived if arrived.is_empty() => within(TIMEOUT, raw::next(&mut self.body)).await,
+            arrived => Ok(Some(arrived)),
+        };
+        match part {
+            Ok(Some(part)) if part.len() <= self.left => {
+                self.left -= part.len();
+                Ok(Some(part))
+            }
+            Ok(None) | Err(_) if self.left == 0 => Ok(None),
+            _ => Err(status::CONNECTION_LOST.into()),
+        }
+    }
+}
+
+/// Removes gRPC's prefix and the header. Returns the revision, and the length of the rest.
+pub fn take_header(bytes: &mut Bytes) -> Option<(i64, usize)> {
+    let (is_compressed, len) = (bytes.try_get_u8().ok()?, bytes.try_get_u32().ok()? as usize);
+    let before = bytes.len();
+    (is_compressed == 0 && bytes.try_get_u8().ok()? == HEADER_TAG).then_some(())?;
+    let header = ResponseHeader::decode_length_delimited(&mut *bytes).ok()?;
+    Some((header.revision, len.checked_sub(before - bytes.len())?))
+}
+
+#[cfg(test)]
+mod tests {
+    use metastore_messages::etcdserverpb::DeleteRangeResponse;
+
+    use super::*;
+
+    #[test]
+    fn a_header_is_taken_only_if_it_is_complete_and_first() {
+        let header = Some(ResponseHeader { revision: 7, cluster_id: 9, ..Default::default() });
+        let whole = raw::framed(&DeleteRangeResponse { header, deleted: 3, prev_kvs: Vec::new() });
+        let mut bytes = whole.clone();
+        assert_eq!((take_header(&mut bytes), &bytes[..]), (Some((7, 2)), &[16, 3][..]));
+        for len in 0..whole.len() - 2 {
+            assert_eq!(take_header(&mut whole.slice(..len)), None, "{len} bytes");
+        }
+        let mut headless = raw::framed(&DeleteRangeResponse { deleted: 3, ..Default::default() });
+        assert_eq!(take_header(&mut headless), None);
+        let mut too_short = [&[0, 0, 0, 0, 1], &whole[PREFIX_LEN..]].concat().into();
+        assert_eq!(take_header(&mut too_short), None);
+    }
+}

@@ -1,0 +1,252 @@
+//! The calls of a take-over: those that examine and fence etcd, and those to a source that is
+//! metastore, which `api/hand_over.rs` serves.
+
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use metastore_domain::role::{Claim, Standing, Successor};
+use metastore_domain::standby::{Source, SourceMember};
+use metastore_messages::{etcdserverpb as pb, source as wire};
+use metastore_settings::Settings;
+use pb::alarm_request::AlarmAction;
+use pb::cluster_client::ClusterClient;
+use pb::maintenance_client::MaintenanceClient;
+use tokio::time::timeout;
+use tonic::{Code, Request, Response};
+use wire::source_client::SourceClient as Client;
+
+use super::client::{RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
+use super::connect::Access;
+use super::error::{SourceError, Unchanged};
+use super::failure;
+
+/// What serves at a URL.
+#[derive(Debug)]
+pub enum Described {
+    Etcd,
+    /// A release of metastore that cannot hand over.
+    Older,
+    Metastore(wire::Description),
+}
+
+/// What the source is to `successor`.
+pub fn standing(description: &wire::Description, successor: Successor) -> Standing {
+    let recorded =
+        |wire::Successor { cluster_id, hand_overs }| Successor { cluster_id, hand_overs };
+    let standby_of = Some(description.standby_of).filter(|id| *id != 0);
+    successor.standing(standby_of, description.successor.map(recorded))
+}
+
+/// What `METASTORE_FOLLOW` names, to a cluster that is not a standby.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Named {
+    /// The id of a standby of that cluster.
+    Standby(u64),
+    /// The id of another cluster that accepts writes.
+    Primary(u64),
+    /// Neither was found, for this reason.
+    Nothing(String),
+}
+
+/// Asks all URLs of `METASTORE_FOLLOW` at once, on behalf of the cluster `own`.
+pub async fn identify(settings: &Settings, own: u64) -> Named {
+    const FIND_TIMEOUT: Duration = Duration::from_secs(3);
+    let (urls, access) = (&settings.follow.urls, Access::of(settings));
+    if urls.is_empty() {
+        return Named::Nothing("METASTORE_FOLLOW is not set".to_owned());
+    }
+    let ask = async |url: &String| {
+        let client = SourceClient::connect(url, &access).await.map_err(|it| it.to_string())?;
+        match client.describe().await.map_err(|it| it.to_string())? {
+            Described::Metastore(it) if it.standby_of == own => {
+                Ok(Named::Standby(client.cluster_id))
+            }
+            _ if client.cluster_id != own && client.check_primary().await.is_ok() => {
+                Ok(Named::Primary(client.cluster_id))
+            }
+            _ => Err(format!("{url} in METASTORE_FOLLOW is not its standby")),
+        }
+    };
+    match timeout(FIND_TIMEOUT, select_ok(urls.iter().map(|url| Box::pin(ask(url))))).await {
+        Ok(Ok((named, _others))) => named,
+        Ok(Err(why)) => Named::Nothing(why),
+        Err(_elapsed) => Named::Nothing("no URL in METASTORE_FOLLOW responds".to_owned()),
+    }
+}
+
+impl SourceClient {
+    pub async fn describe(&self) -> Result<Described, SourceError> {
+        self.check_for(0).await
+    }
+
+    /// The description, with what stands in the way of a hand-over to the cluster `check_for`.
+    pub async fn check_for(&self, check_for: u64) -> Result<Described, SourceError> {
+        let send = async |channel, it| match Client::new(channel).describe(it).await {
+            Ok(response) => Ok(response.map(Described::Metastore)),
+            Err(it) if it.code() == Code::Unimplemented => {
+                let is_older = failure::lacks_only_method(&it);
+                Ok(Response::new(if is_older { Described::Older } else { Described::Etcd }))
+            }
+            Err(other) => Err(other),
+        };
+        self.call(TIMEOUT, wire::DescribeRequest { check_for }, send).await
+    }
+
+    /// The source withdraws its proposal after `limit`.
+    pub async fn hand_over(
+        &self,
+        Claim { successor, source_hand_overs, revision, users }: Claim,
+        limit: Duration,
+    ) -> Result<wire::HandOverResponse, Unchanged> {
+        let Successor { cluster_id, hand_overs } = successor;
+        let request = wire::HandOverRequest {
+            successor: Some(wire::Successor { cluster_id, hand_overs }),
+            revision,
+            source_hand_overs,
+            is_auth_enabled: users.0,
+            auth_revision: users.1,
+        };
+        let send = async |channel, mut request: Request<_>| {
+            request.set_timeout(limit);
+            Client::new(channel)
+                .max_decoding_message_size(RESPONSE_BYTES_MAX)
+                .hand_over(request)
+                .await
+        };
+        self.change(limit, request, send).await
+    }
+}
+
+/// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
+/// its own loopback address, at a privileged port that no service uses.
+const VOTER_URL: [&str; 2] = ["http://metastore-", "@127.0.0.1:1"];
+/// etcd may drop a change of members that follows another one closely, and then never responds. The
+/// take-over repeats it after this time, if the members show that it is still missing.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What one member reports. No member counts as responding yet.
+#[derive(Debug)]
+pub struct Report {
+    pub source: Source,
+    pub term: u64,
+    pub members: Vec<pb::Member>,
+}
+
+/// The peer URL of the voter that the standby `cluster_id` adds.
+pub fn voter_url(cluster_id: u64) -> String {
+    format!("{}{cluster_id:x}{}", VOTER_URL[0], VOTER_URL[1])
+}
+
+impl SourceClient {
+    /// Works without a quorum.
+    pub async fn report(&self) -> Result<Report, SourceError> {
+        // The members first: if they show the fence, the status must not be older.
+        let send = async |channel, it| ClusterClient::new(channel).member_list(it).await;
+        let request = pb::MemberListRequest { linearizable: false };
+        let members = self.call(TIMEOUT, request, send).await?.members;
+        let status = self.status().await?;
+        let member = |it: &pb::Member| SourceMember {
+            id: it.id,
+            is_learner: it.is_learner,
+            responds: false,
+            added_by: it.peer_ur_ls.iter().find_map(|url| added_by(url)),
+        };
+        let header = status.header.unwrap_or_default();
+        let source = Source {
+            reporter: header.member_id,
+            leader: status.leader,
+            members: members.iter().map(member).collect(),
+            alarms: status.errors.iter().filter_map(|it| corrupt_member(it)).collect(),
+            revision: header.revision,
+            is_applied: status.raft_applied_index >= status.raft_index,
+        };
+        Ok(Report { source, term: status.raft_term, members })
+    }
+
+    /// Fails unless the source accepts writes. If it is fenced, another cluster has newer data.
+    /// Returns the bump that is part of its hash, if its snapshot lacks that.
+    pub async fn check_primary(&self) -> Result<Option<i64>, SourceError> {
+        let (url, Report { source, .. }) = (&self.url, self.report().await?);
+        if let Some(id) = source.members.iter().find_map(|it| it.added_by) {
+            return Err(SourceError::Refused(format!(
+                "the source {url} is fenced, because the cluster {id:x} has taken over from it, so \
+                 its data is outdated; follow that cluster, or restore its backup"
+            )));
+        }
+        if !source.alarms.is_empty() {
+            return Err(SourceError::Unavailable(format!(
+                "the source {url} has the alarm CORRUPT, so it is damaged, or a standby is taking \
+                 over; see `etcdctl alarm list` at the source"
+            )));
+        }
+        let bump = match self.describe().await? {
+            Described::Metastore(it) if it.standby_of != 0 => {
+                return Err(SourceError::Refused(format!(
+                    "{url} is a standby itself; use the URLs of its source, the cluster {:x}, or \
+                 promote it if that is lost",
+                    it.standby_of
+                )));
+            }
+            Described::Metastore(it) => Some(it.source_bump).filter(|bump| *bump > 0),
+            Described::Etcd | Described::Older => None,
+        };
+        self.revision().await.map(|_revision| bump)
+    }
+
+    /// Raises or clears CORRUPT. etcd accepts any id, so the alarm names the standby.
+    pub async fn set_alarm(&self, cluster_id: u64, action: AlarmAction) -> Result<(), Unchanged> {
+        let (action, alarm) = (action.into(), pb::AlarmType::Corrupt.into());
+        let send = async |channel, it| MaintenanceClient::new(channel).alarm(it).await;
+        let request = pb::AlarmRequest { action, member_id: cluster_id, alarm };
+        self.change(TIMEOUT, request, send).await.map(drop)
+    }
+
+    pub async fn remove_member(&self, id: u64) -> Result<(), Unchanged> {
+        let send = async |channel, it| ClusterClient::new(channel).member_remove(it).await;
+        self.change(MEMBERS_TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
+    }
+
+    pub async fn add_voter(&self, cluster_id: u64) -> Result<(), Unchanged> {
+        let request =
+            pb::MemberAddRequest { peer_ur_ls: vec![voter_url(cluster_id)], is_learner: false };
+        let send = async |channel, it| ClusterClient::new(channel).member_add(it).await;
+        self.change(MEMBERS_TIMEOUT, request, send).await.map(drop)
+    }
+}
+
+fn added_by(peer_url: &str) -> Option<u64> {
+    let id = peer_url.strip_prefix(VOTER_URL[0])?.strip_suffix(VOTER_URL[1])?;
+    u64::from_str_radix(id, 16).ok()
+}
+
+/// The member of an alarm CORRUPT, which Status lists in protobuf's text format.
+fn corrupt_member(error: &str) -> Option<u64> {
+    let id = error.split_once("memberID:").map_or("", |(_, rest)| rest.trim_start());
+    let id = id.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok());
+    error.contains("CORRUPT").then_some(id.unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_is_read_with_any_spacing_and_without_a_member() {
+        for (error, member) in [
+            ("memberID:17 alarm:CORRUPT ", Some(17)),
+            ("memberID:18446744073709551615  alarm:CORRUPT", Some(u64::MAX)),
+            ("memberID: 17 alarm: CORRUPT", Some(17)),
+            ("alarm:CORRUPT ", Some(0)),
+            ("memberID:17 alarm:NOSPACE ", None),
+            ("etcdserver: no leader", None),
+        ] {
+            assert_eq!(corrupt_member(error), member, "{error}");
+        }
+    }
+
+    #[test]
+    fn only_the_url_of_a_voter_names_a_standby() {
+        assert_eq!(added_by(&voter_url(u64::MAX)), Some(u64::MAX));
+        assert_eq!(added_by("http://metastore-0:2380"), None);
+    }
+}

@@ -1,0 +1,287 @@
+//! One watcher at the source, on a stream of its own. Dropping it cancels the watcher.
+
+use bytes::{Buf, Bytes, BytesMut};
+use metastore_domain::command::{KeyChange, SourcePut};
+use metastore_messages::{etcdserverpb as pb, mvccpb};
+use mvccpb::event::EventType;
+use pb::watch_request::RequestUnion;
+use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use tonic::body::Body;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::client::{ANY_KEY, RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
+use super::error::SourceError;
+use super::{failure, raw};
+use crate::rpc::PREFIX_LEN;
+
+#[derive(Debug)]
+pub struct Watch {
+    url: String,
+    responses: Responses,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Watched {
+    Change {
+        revision: i64,
+        change: KeyChange,
+    },
+    /// A response has ended. The source has at least the revision `newest`.
+    End {
+        newest: i64,
+    },
+    /// The watcher has ended, because its next revision is below `compacted`.
+    Compacted {
+        compacted: i64,
+    },
+}
+
+#[derive(Debug)]
+struct Responses {
+    body: Body,
+    decoder: WatchDecoder,
+}
+
+impl SourceClient {
+    /// Watches all keys from the revision `first` on.
+    pub async fn watch(&self, first: i64) -> Result<Watch, SourceError> {
+        self.watch_until(ANY_KEY, first).await
+    }
+
+    /// The compacted revision, which must be above 1: otherwise etcd would read all its history.
+    pub async fn compacted(&self) -> Result<i64, SourceError> {
+        let mut watch = self.watch_until(Bytes::new(), 1).await?;
+        match tokio::time::timeout(TIMEOUT, watch.next()).await {
+            Ok(Ok(Watched::Compacted { compacted })) => Ok(compacted),
+            Ok(Err(error)) => Err(error),
+            _ => {
+                Err(SourceError::of(&self.url, &Status::unknown("it names no compacted revision")))
+            }
+        }
+    }
+
+    async fn watch_until(&self, range_end: Bytes, first: i64) -> Result<Watch, SourceError> {
+        let (key, start_revision) = (ANY_KEY, first);
+        let create =
+            pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let send = |channel, it| open(channel, it, !self.is_fenced);
+        Ok(Watch { url: self.url.clone(), responses: self.call(TIMEOUT, request, send).await? })
+    }
+}
+
+/// Sends the only request of a stream, and waits until the watcher is created.
+async fn open(
+    channel: Channel,
+    request: Request<pb::WatchRequest>,
+    needs_leader: bool,
+) -> Result<Response<Responses>, Status> {
+    let (mut metadata, _extensions, message) = request.into_parts();
+    // Without this, a member that is cut off from its cluster would be silent for ever.
+    if needs_leader {
+        metadata.insert("hasleader", MetadataValue::from_static("true"));
+    }
+    let message = raw::framed(&message);
+    let body = raw::send(channel, "/etcdserverpb.Watch/Watch", metadata, message).await?;
+    let mut responses = Responses { body, decoder: WatchDecoder::default() };
+    match responses.next().await? {
+        Decoded::End(response) if response.canceled => Err(cancellation(&response)),
+        Decoded::End(response) if response.created => Ok(Response::new(responses)),
+        _ => Err(Status::unknown("it has not created the watcher")),
+    }
+}
+
+fn cancellation(response: &pb::WatchResponse) -> Status {
+    let reason = &response.cancel_reason;
+    failure::of_cancel_reason(reason)
+        .unwrap_or_else(|| Status::unknown(format!("it has cancelled the watcher: {reason}")))
+}
+
+impl Responses {
+    async fn next(&mut self) -> Result<Decoded, Status> {
+        loop {
+            if let Some(decoded) =
+                self.decoder.pop().map_err(|it| Status::unknown(it.to_string()))?
+            {
+                return Ok(decoded);
+            }
+            let ended = || Status::unavailable("it has ended the watch");
+            self.decoder.push(&raw::next(&mut self.body).await?.ok_or_else(ended)?);
+        }
+    }
+}
+
+impl Watch {
+    /// Waits without a timeout: a source without writes sends nothing.
+    pub async fn next(&mut self) -> Result<Watched, SourceError> {
+        let watched = self.responses.next().await.and_then(|decoded| match decoded {
+            Decoded::Event(event) => {
+                change(event).ok_or_else(|| Status::unknown("an event is invalid"))
+            }
+            Decoded::End(pb::WatchResponse { compact_revision: compacted @ 1.., .. }) => {
+                Ok(Watched::Compacted { compacted })
+            }
+            Decoded::End(response) if response.canceled => Err(cancellation(&response)),
+            // The rest of its revision would be lost.
+            Decoded::End(response) if response.fragment => {
+                Err(Status::unknown("it sends fragments"))
+            }
+            Decoded::End(it) => Ok(Watched::End { newest: it.header.unwrap_or_default().revision }),
+        });
+        watched.map_err(|status| SourceError::of(&self.url, &status))
+    }
+}
+
+fn change(event: mvccpb::Event) -> Option<Watched> {
+    let mvccpb::KeyValue { key, create_revision: create, mod_revision, version, value, lease } =
+        event.kv?;
+    let change = match EventType::try_from(event.r#type).ok()? {
+        EventType::Put => {
+            KeyChange::Put(SourcePut { key, value: Some(value), lease, create, version })
+        }
+        EventType::Delete => KeyChange::Delete { key },
+    };
+    Some(Watched::Change { revision: mod_revision, change })
+}
+
+// Decodes the responses of a watch event by event.
+//
+// A delete of a million keys is one response, which a gRPC library would decode whole. Fragments
+// are no remedy: etcd takes quadratic time to cut them, which is minutes for such a delete.
+
+/// The field `events` of `WatchResponse`.
+const EVENTS: u32 = 11;
+/// A field begins with at most two varints.
+const HEAD_BYTES_MAX: usize = 20;
+
+#[derive(Debug, PartialEq)]
+pub enum Decoded {
+    Event(mvccpb::Event),
+    /// The end of a response, with all fields but its events.
+    End(pb::WatchResponse),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a watch response does not decode, or contains an event of more than 64 MiB")]
+pub struct Undecodable;
+
+/// Holds at most one field, and the bytes of the last [`Self::push`].
+#[derive(Debug, Default)]
+pub struct WatchDecoder {
+    buffer: BytesMut,
+    /// The bytes of the current message that are not decoded. `None`: between two messages.
+    left: Option<usize>,
+    rest: pb::WatchResponse,
+}
+
+impl WatchDecoder {
+    /// Takes the next bytes of the HTTP body.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// `None`: it needs more bytes.
+    pub fn pop(&mut self) -> Result<Option<Decoded>, Undecodable> {
+        loop {
+            let Some(left) = self.left else {
+                let Some(&[flag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
+                // The call accepts no compression.
+                self.left = (flag == 0).then(|| u32::from_be_bytes([a, b, c, d]) as usize);
+                self.left.ok_or(Undecodable)?;
+                self.buffer.advance(PREFIX_LEN);
+                continue;
+            };
+            if left == 0 {
+                self.left = None;
+                return Ok(Some(Decoded::End(std::mem::take(&mut self.rest))));
+            }
+            let Some(head) = self.buffer.get(..left.min(HEAD_BYTES_MAX)) else { return Ok(None) };
+            let (number, head_len, len) = field(head).ok_or(Undecodable)?;
+            if len > left.min(RESPONSE_BYTES_MAX) {
+                return Err(Undecodable);
+            }
+            let Some(field) = self.buffer.get(..len) else { return Ok(None) };
+            // Decoded from a slice, so that a key does not keep the buffer in memory.
+            let event = match field.get(head_len..).filter(|_| number == EVENTS) {
+                Some(event) => mvccpb::Event::decode(event).map(Some),
+                None => self.rest.merge(field).map(|()| None),
+            };
+            self.buffer.advance(len);
+            self.left = Some(left - len);
+            if let Some(event) = event.map_err(|_error| Undecodable)? {
+                return Ok(Some(Decoded::Event(event)));
+            }
+        }
+    }
+}
+
+/// The number of the field at the start of `head`, the bytes before its content, and all its bytes.
+fn field(head: &[u8]) -> Option<(u32, usize, usize)> {
+    let mut rest = head;
+    let (number, kind) = decode_key(&mut rest).ok()?;
+    let content = match kind {
+        WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        _ if number == EVENTS => return None,
+        WireType::Varint => decode_varint(&mut rest).ok().map(|_value| 0)?,
+        WireType::SixtyFourBit => 8,
+        WireType::ThirtyTwoBit => 4,
+        WireType::StartGroup | WireType::EndGroup => return None,
+    };
+    let head_len = head.len() - rest.len();
+    Some((number, head_len, head_len.checked_add(content)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn response(values: &[Vec<u8>], revision: i64) -> pb::WatchResponse {
+        let event = |value: &Vec<u8>| mvccpb::Event {
+            kv: Some(mvccpb::KeyValue { value: value.clone().into(), ..Default::default() }),
+            ..Default::default()
+        };
+        let header = (revision != 0).then(|| pb::ResponseHeader { revision, ..Default::default() });
+        pb::WatchResponse {
+            header,
+            events: values.iter().map(event).collect(),
+            ..Default::default()
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn responses_are_decoded_wherever_their_bytes_are_cut(
+            responses in prop::collection::vec((any::<Vec<Vec<u8>>>(), -1..3_i64), 0..4),
+            cut in 1..200_usize,
+        ) {
+            let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+            for (values, revision) in responses {
+                let mut response = response(&values, revision);
+                bytes.push(0);
+                bytes.extend((response.encoded_len() as u32).to_be_bytes());
+                bytes.extend(response.encode_to_vec());
+                expected.extend(response.events.drain(..).map(Decoded::Event));
+                expected.push(Decoded::End(response));
+            }
+            let (mut decoder, mut found) = (WatchDecoder::default(), Vec::new());
+            for part in bytes.chunks(cut) {
+                decoder.push(part);
+                found.extend(std::iter::from_fn(|| decoder.pop().unwrap()));
+            }
+            prop_assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn an_oversized_event_is_refused_before_it_arrives() {
+        let mut decoder = WatchDecoder::default();
+        decoder.push(&[0, 0xff, 0, 0, 0, 0x5a, 0x80, 0x80, 0x80, 0x40]);
+        decoder.push(&[0; HEAD_BYTES_MAX]);
+        assert_eq!(decoder.pop(), Err(Undecodable));
+    }
+}

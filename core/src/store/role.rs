@@ -1,0 +1,129 @@
+//! The rows of the cluster's role: standby, take-over and hand-over.
+
+use metastore_domain::role::{
+    Cause, Comparison, HandOver, Phase, SourceKind, Standby, Stop, Successor, TakeOver,
+};
+
+use super::codec::encode_number;
+
+/// The row `meta/standby`: the source's cluster id (8), the revision of its bump (8; 0 for none),
+/// why following has stopped (1; 0 if it has not), the revision of the last comparison (8; 0 before
+/// the first), and whether it agreed (1).
+pub(super) fn encode_standby(standby: &Standby) -> Vec<u8> {
+    let stopped = standby.stopped.map_or(0, |it| it as u8);
+    let (revision, is_equal) =
+        standby.comparison.map_or((0, false), |it| (it.revision, it.is_equal));
+    let id = standby.source_cluster_id.to_be_bytes();
+    let bump = encode_number(standby.source_bump.unwrap_or(0));
+    [&id[..], &bump, &[stopped], &encode_number(revision), &[is_equal.into()]].concat()
+}
+
+pub(super) fn decode_standby(row: &[u8]) -> Option<Standby> {
+    let (id, rest) = row.split_first_chunk()?;
+    let (bump, [stopped, rest @ ..]) = rest.split_first_chunk()? else { return None };
+    let (revision, [is_equal @ (0 | 1)]) = rest.split_first_chunk()? else { return None };
+    let revision = i64::from_be_bytes(*revision);
+    Some(Standby {
+        source_cluster_id: u64::from_be_bytes(*id),
+        source_bump: Some(i64::from_be_bytes(*bump)).filter(|it| *it > 0),
+        stopped: if *stopped == 0 { None } else { Some(Stop::from_number((*stopped).into())?) },
+        comparison: (revision > 0).then_some(Comparison { revision, is_equal: *is_equal == 1 }),
+    })
+}
+
+/// The row `meta/take-over`: the attempt (8), the source's cluster id (8), the revision of its bump
+/// (8; 0 for none), its last revision (8), the phase (1), and why it was undone (1; otherwise 0).
+/// A byte 1 follows if the source is metastore.
+pub(super) fn encode_take_over(it: &TakeOver) -> Vec<u8> {
+    let phase = match it.phase {
+        Phase::Fencing => [1, 0],
+        Phase::Undone(cause) => [2, cause as u8],
+        Phase::Settling => [3, 0],
+        Phase::Finished => [4, 0],
+    };
+    let ids = [it.attempt, it.source_cluster_id].map(u64::to_be_bytes);
+    let revisions = [it.source_bump.unwrap_or(0), it.revision].map(i64::to_be_bytes);
+    let kind: &[u8] = if it.source_kind == SourceKind::Metastore { &[1] } else { &[] };
+    [ids.as_flattened(), revisions.as_flattened(), &phase, kind].concat()
+}
+
+pub(super) fn decode_take_over(row: &[u8]) -> Option<TakeOver> {
+    let (&[attempt, source, bump, revision], phase) = row.as_chunks() else { return None };
+    let (phase, source_kind) = match phase.split_first_chunk()? {
+        (phase, []) => (phase, SourceKind::Etcd),
+        (phase, [1]) => (phase, SourceKind::Metastore),
+        _ => return None,
+    };
+    let phase = match *phase {
+        [1, 0] => Phase::Fencing,
+        [2, cause] => Phase::Undone(Cause::from_number(cause.into())?),
+        [3, 0] => Phase::Settling,
+        [4, 0] => Phase::Finished,
+        _ => return None,
+    };
+    Some(TakeOver {
+        attempt: u64::from_be_bytes(attempt),
+        phase,
+        source_kind,
+        source_cluster_id: u64::from_be_bytes(source),
+        source_bump: Some(i64::from_be_bytes(bump)).filter(|it| *it > 0),
+        revision: i64::from_be_bytes(revision),
+    })
+}
+
+/// The row `meta/hand-over`: how often the cluster has handed over (8), the cluster id of its
+/// newest successor (8), and how often that one had handed over (8).
+pub(super) fn encode_hand_over(it: &HandOver) -> Vec<u8> {
+    [it.count, it.successor.cluster_id, it.successor.hand_overs].map(u64::to_be_bytes).concat()
+}
+
+pub(super) fn decode_hand_over(row: &[u8]) -> Option<HandOver> {
+    let (&[count, cluster_id, hand_overs], []) = row.as_chunks() else { return None };
+    let [count, cluster_id, hand_overs] = [count, cluster_id, hand_overs].map(u64::from_be_bytes);
+    Some(HandOver { count, successor: Successor { cluster_id, hand_overs } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_row_of_a_take_over_has_its_documented_bytes() {
+        let number = |it| [0, 0, 0, 0, 0, 0, 0, it];
+        for (phase, end) in [
+            (Phase::Fencing, [1, 0]),
+            (Phase::Undone(Cause::TimedOut), [2, 6]),
+            (Phase::Settling, [3, 0]),
+            (Phase::Finished, [4, 0]),
+        ] {
+            let state = TakeOver {
+                attempt: 1,
+                phase,
+                source_kind: SourceKind::Etcd,
+                source_cluster_id: 2,
+                source_bump: Some(3),
+                revision: 4,
+            };
+            let row = [[1, 2, 3, 4].map(number).as_flattened(), &end].concat();
+            assert_eq!(
+                (encode_take_over(&state), decode_take_over(&row)),
+                (row.clone(), Some(state))
+            );
+            assert_eq!(decode_take_over(&row[1..]), None);
+            let state = TakeOver { source_kind: SourceKind::Metastore, ..state };
+            let row = [&row[..], &[1]].concat();
+            assert_eq!(
+                (encode_take_over(&state), decode_take_over(&row)),
+                (row.clone(), Some(state))
+            );
+        }
+    }
+
+    #[test]
+    fn the_row_of_a_hand_over_has_its_documented_bytes() {
+        let state = HandOver { count: 1, successor: Successor { cluster_id: 2, hand_overs: 3 } };
+        let row = [1, 2, 3].map(|it| [0, 0, 0, 0, 0, 0, 0, it]).concat();
+        assert_eq!((encode_hand_over(&state), decode_hand_over(&row)), (row.clone(), Some(state)));
+        assert_eq!(decode_hand_over(&row[1..]), None);
+    }
+}

@@ -20,7 +20,7 @@ use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, snapsho
 use super::grpc::call_memory::CallMemory;
 pub use super::grpc::counted::CountedBody;
 use super::grpc::counted::{Counted, ResponseFuture, Started};
-use super::grpc::request_body::{RequestBody, Source};
+use super::grpc::request_body::{BodySource, RequestBody};
 use super::grpc::rpc;
 use super::http as plain;
 use super::http::gateway::Exchange;
@@ -37,12 +37,12 @@ use crate::replica::{Unfit, Withheld};
 pub fn serve(
     worker: Arc<Worker>,
     remote: Arc<Remote>,
-    request: Request<Source>,
+    request: Request<BodySource>,
 ) -> impl Future<Output = Result<Response<CountedBody>, Infallible>> {
     route(worker, remote, request).map(Ok)
 }
 
-fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<Source>) -> Started {
+fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>) -> Started {
     let (mut head, source) = request.into_parts();
     let is_grpc = is_grpc(&head);
     let found = is_grpc.then(|| worker.context.telemetry.metrics.find(head.uri.path())).flatten();

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use metastore_core::restore::Source;
+use metastore_core::restore::RestoreSource;
 use metastore_domain::Fault;
 use metastore_settings::{Login, Password, Secret, TlsFile, source_urls};
 
@@ -29,8 +29,8 @@ pub(super) struct AccessArguments {
 
 impl AccessArguments {
     /// Replaces the credentials that the variables have given `source`.
-    pub(super) fn apply(self, source: &mut Source) -> Result<(), Fault> {
-        if self != Self::default() && !Source::is_running(&source.location) {
+    pub(super) fn apply(self, source: &mut RestoreSource) -> Result<(), Fault> {
+        if self != Self::default() && !RestoreSource::is_running(&source.location) {
             return Err(Fault::setting(
                 "certificates and users are for a running source; begin its URL with https:// or \
                  http://",

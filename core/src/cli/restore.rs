@@ -11,7 +11,7 @@ use indicatif::HumanBytes;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
 use metastore_core::disk::faults::with_scarce_resource;
 use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
-use metastore_core::restore::{self, Progress, Request, Restored, Source, Stage};
+use metastore_core::restore::{self, Progress, Request, RestoreSource, Restored, Stage};
 use metastore_core::source::Access;
 use metastore_core::store::etcd::read::REVISION_MAX;
 use metastore_core::store::etcd::write::Exported;
@@ -94,12 +94,12 @@ impl SourceArguments {
         self,
         before: Vec<String>,
         mut rest: Vec<String>,
-    ) -> Result<Source, Fault> {
+    ) -> Result<RestoreSource, Fault> {
         rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
-        let is_running = Source::is_running(&self.source);
+        let is_running = RestoreSource::is_running(&self.source);
         let settings = if is_running { settings("METASTORE_FOLLOW_")? } else { review().settings };
-        Ok(Source {
+        Ok(RestoreSource {
             access: Access::of(&settings),
             location: self.source,
             until: until.unwrap_or_default(),

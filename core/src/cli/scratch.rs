@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, process};
 
-use metastore_core::restore::{self, Source, Temporary};
+use metastore_core::restore::{self, RestoreSource, Temporary};
 use metastore_core::server::on_stop_signal;
 use metastore_domain::Fault;
 
@@ -27,7 +27,7 @@ pub(super) fn default_directory() -> Result<PathBuf, Fault> {
 
 /// The copy is also removed when a signal ends the command. It may contain decrypted data, and
 /// hard links that keep the tables of a full volume.
-pub(super) fn temporary_for(source: &Source, parent: &Path) -> Result<Temporary, Fault> {
+pub(super) fn temporary_for(source: &RestoreSource, parent: &Path) -> Result<Temporary, Fault> {
     let temporary = restore::temporary_for(source, parent)?;
     let directory = temporary.path.clone();
     on_stop_signal(move |number| {

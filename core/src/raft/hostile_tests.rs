@@ -19,7 +19,7 @@ fn driver() -> Driver {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum Attack {
     Message(u64, pb::Message),
     Tick,
     Propose,
@@ -67,12 +67,12 @@ fn message() -> impl Strategy<Value = pb::Message> {
     )
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Attack> {
     prop_oneof![
-        10 => (2..6u64, message()).prop_map(|(from, message)| Step::Message(from, message)),
-        4 => Just(Step::Tick),
-        1 => Just(Step::Propose),
-        4 => Just(Step::Iteration),
+        10 => (2..6u64, message()).prop_map(|(from, message)| Attack::Message(from, message)),
+        4 => Just(Attack::Tick),
+        1 => Just(Attack::Propose),
+        4 => Just(Attack::Iteration),
     ]
 }
 
@@ -84,13 +84,13 @@ proptest! {
         let mut driver = driver();
         for step in steps {
             match step {
-                Step::Message(from, message) => _ = driver.step(from, message),
-                Step::Tick => driver.tick(),
-                Step::Propose => {
+                Attack::Message(from, message) => _ = driver.step(from, message),
+                Attack::Tick => driver.tick(),
+                Attack::Propose => {
                     let data = EntryData { changes_members: false, payload: bytes::Bytes::new() };
                     _ = driver.propose(vec![data]);
                 }
-                Step::Iteration => {
+                Attack::Iteration => {
                     let iteration = driver.begin().unwrap().unwrap_or_default();
                     driver.start_sync().unwrap();
                     driver.finish(false, &mut |_| {}).unwrap();

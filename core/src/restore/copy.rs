@@ -5,7 +5,7 @@ use std::path::Path;
 use metastore_domain::{Fault, FaultKind, Machine};
 
 use super::progress::Progress;
-use super::request::Source;
+use super::request::RestoreSource;
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Origin, Purpose};
 use super::temporary::Temporary;
@@ -24,7 +24,7 @@ pub struct SourceCopy {
 }
 
 /// Creates the directory for the copy of `source` in `parent`.
-pub fn temporary_for(source: &Source, parent: &Path) -> Result<Temporary, Fault> {
+pub fn temporary_for(source: &RestoreSource, parent: &Path) -> Result<Temporary, Fault> {
     let refusal = |why: &str| {
         Fault::setting(format!("{} {why}; name another directory with --scratch", parent.display()))
     };
@@ -38,7 +38,7 @@ pub fn temporary_for(source: &Source, parent: &Path) -> Result<Temporary, Fault>
 
 /// Writes only to `temporary`, which is removed with the copy. Blocks.
 pub(super) fn copy(
-    source: &Source,
+    source: &RestoreSource,
     temporary: Temporary,
     progress: &dyn Fn(Progress),
 ) -> Result<SourceCopy, Fault> {

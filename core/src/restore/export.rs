@@ -9,7 +9,7 @@ use metastore_domain::Fault;
 use rustix::fs::FlockOperation;
 
 use super::progress::{Progress, Stage};
-use super::request::Source;
+use super::request::RestoreSource;
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Purpose};
 use crate::disk::directories::remove_if_exists;
@@ -24,7 +24,7 @@ const MODE: u32 = 0o600;
 /// `FILE.part`, and `FILE.metastore-scratch` with the store; the next export replaces what a crash
 /// leaves of them. Returns what was written, and warnings about data that may be missing. Blocks.
 pub fn export(
-    source: &Source,
+    source: &RestoreSource,
     file: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<(Exported, Vec<String>), Fault> {
@@ -70,7 +70,7 @@ fn is_snapshot(file: &Path) -> bool {
 }
 
 fn write_part(
-    source: &Source,
+    source: &RestoreSource,
     (file, path): (&File, &Path),
     scratch: Scratch<'_>,
 ) -> Result<(Exported, Vec<String>), Fault> {

@@ -8,7 +8,7 @@ use metastore_domain::{At, Fault, Revision};
 use super::backup::{self, BackupSource, Mode, Observer, Until};
 use super::copy::{SourceCopy, copy, explained};
 use super::progress::{Progress, Stage};
-use super::request::Source;
+use super::request::RestoreSource;
 use super::scratch::Scratch;
 use super::sources;
 use super::temporary::Temporary;
@@ -35,7 +35,7 @@ pub struct Covered {
 impl PastCopy {
     /// Backups are restored up to the requested moment. Any other source is read in its history.
     pub fn of(
-        source: &Source,
+        source: &RestoreSource,
         temporary: Temporary,
         progress: &dyn Fn(Progress),
     ) -> Result<Self, Fault> {
@@ -46,7 +46,8 @@ impl PastCopy {
                 return Ok(Self { revision: copy.machine.revision, copy });
             }
         };
-        let copy = copy(&Source { until: Until::Newest, ..source.clone() }, temporary, progress)?;
+        let copy =
+            copy(&RestoreSource { until: Until::Newest, ..source.clone() }, temporary, progress)?;
         let oldest = copy.machine.compacted.max(1);
         let newest = copy.machine.revision;
         if !(oldest..=newest).contains(&revision) {
@@ -68,7 +69,7 @@ impl PastCopy {
 /// Adds the deletions of a source to `bursts`. Of backups, the log is read from the newest backup
 /// up to `since_ms`, or from the oldest one. Writes only to `temporary`, and removes it.
 pub fn list_deletions(
-    source: &Source,
+    source: &RestoreSource,
     since_ms: Option<i64>,
     scope: &Scope,
     bursts: &mut Bursts,
@@ -111,8 +112,8 @@ struct LogDeletions<'l> {
 }
 
 impl LogDeletions<'_> {
-    fn read(&mut self, source: &Source, scratch: Scratch<'_>) -> Result<Covered, Fault> {
-        let Source { location, until, identity_file, command, .. } = source;
+    fn read(&mut self, source: &RestoreSource, scratch: Scratch<'_>) -> Result<Covered, Fault> {
+        let RestoreSource { location, until, identity_file, command, .. } = source;
         let backups =
             BackupSource { location: location.clone(), identity_file: identity_file.clone() };
         let mode = Mode::ReadOnly(Some(self));

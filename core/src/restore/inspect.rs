@@ -5,7 +5,7 @@ use metastore_domain::{Fault, Machine, View};
 
 use super::copy::copy;
 use super::progress::{Progress, Stage};
-use super::request::Source;
+use super::request::RestoreSource;
 use super::sources::Origin;
 use super::temporary::Temporary;
 use crate::store::Rows;
@@ -48,7 +48,7 @@ pub struct Inspected {
 
 /// Writes only to `temporary`, and removes it. Blocks.
 pub fn inspect(
-    source: &Source,
+    source: &RestoreSource,
     question: &Question,
     temporary: Temporary,
     progress: &dyn Fn(Progress),

@@ -26,7 +26,7 @@ pub use history::{Covered, PastCopy, list_deletions};
 pub use inspect::{Answer, Inspected, Question, inspect};
 pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};
-pub use request::{BUMP_REVISION, Request, Restored, Source};
+pub use request::{BUMP_REVISION, Request, RestoreSource, Restored};
 pub use run::{run, run_in};
 pub use sources::{Origin, OriginKind};
 pub use temporary::Temporary;

@@ -13,7 +13,7 @@ pub const BUMP_REVISION: i64 = 1_000_000_000;
 
 /// Where the data comes from.
 #[derive(Debug, Clone)]
-pub struct Source {
+pub struct RestoreSource {
     /// A path or a URL: a snapshot file, also a `.gz` or `.zip`; the data directory of a stopped
     /// etcd or metastore; backups; or the client URLs of a running etcd or metastore.
     pub location: String,
@@ -29,7 +29,7 @@ pub struct Source {
     pub access: Access,
 }
 
-impl Source {
+impl RestoreSource {
     pub fn is_running(location: &str) -> bool {
         let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
         ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
@@ -38,7 +38,7 @@ impl Source {
 
 #[derive(Debug, Clone)]
 pub struct Request {
-    pub source: Source,
+    pub source: RestoreSource,
     /// Added to the revision; all history then counts as compacted. 0 keeps both as they are.
     /// `None`: as much as is needed to be above the revisions of earlier restores.
     pub bump_revision: Option<i64>,

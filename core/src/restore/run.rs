@@ -8,7 +8,7 @@ use metastore_domain::{Fault, Machine};
 use super::backup;
 use super::progress::Progress;
 use super::renew::{EPOCH_MS, first_unused_revision, random_id, renew};
-use super::request::{Request, Restored, Source};
+use super::request::{Request, RestoreSource, Restored};
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Origin, Purpose};
 use super::target::Target;
@@ -22,7 +22,7 @@ pub fn run(
     data_dir: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<Restored, Fault> {
-    if request.follows && !Source::is_running(&request.source.location) {
+    if request.follows && !RestoreSource::is_running(&request.source.location) {
         return Err(Fault::setting(
             "--follow requires a running source; give its client URL, such as https://host:2379",
         ));

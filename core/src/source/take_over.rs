@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use metastore_domain::role::{Claim, Standing, Successor};
-use metastore_domain::standby::{Source, SourceMember};
+use metastore_domain::standby::{SourceMember, SourceState};
 use metastore_messages::{etcdserverpb as pb, source as wire};
 use metastore_settings::Settings;
 use pb::alarm_request::AlarmAction;
@@ -127,7 +127,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// What one member reports. No member counts as responding yet.
 #[derive(Debug)]
 pub struct Report {
-    pub source: Source,
+    pub source: SourceState,
     pub term: u64,
     pub members: Vec<pb::Member>,
 }
@@ -152,7 +152,7 @@ impl SourceClient {
             added_by: it.peer_ur_ls.iter().find_map(|url| added_by(url)),
         };
         let header = status.header.unwrap_or_default();
-        let source = Source {
+        let source = SourceState {
             reporter: header.member_id,
             leader: status.leader,
             members: members.iter().map(member).collect(),

@@ -1,6 +1,6 @@
 //! New settings for a process that runs.
 
-use super::effective::{Effective, Source};
+use super::effective::{Effective, ValueSource};
 use super::finding::Warning;
 use super::read::fields;
 use super::settings::Settings;
@@ -35,7 +35,7 @@ impl Settings {
         let mut effective = std::mem::take(&mut self.effective);
         for it in effective.iter_mut().filter(|it| it.text.is_empty()) {
             if let Some((_, urls)) = kept.iter().find(|(name, _)| *name == it.variable.name) {
-                (it.text, it.source) = (urls.join(","), Source::Data);
+                (it.text, it.source) = (urls.join(","), ValueSource::Data);
             }
         }
         *self = self.with(effective);
@@ -43,7 +43,9 @@ impl Settings {
 
     /// Whether the peer URLs are those of [`Self::keep_peer_urls`].
     pub fn has_stored_peer_urls(&self) -> bool {
-        self.effective.iter().any(|it| it.variable.name == ADVERTISED && it.source == Source::Data)
+        self.effective
+            .iter()
+            .any(|it| it.variable.name == ADVERTISED && it.source == ValueSource::Data)
     }
 
     fn sets_peer_urls(&self) -> bool {
@@ -53,7 +55,7 @@ impl Settings {
 
     /// Parses values that were validated before, and so reports no errors.
     fn with(&self, effective: Vec<Effective>) -> Self {
-        let given = effective.iter().filter(|it| it.source != Source::Default);
+        let given = effective.iter().filter(|it| it.source != ValueSource::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
         let fields = fields(texts);
         Self::parse(&fields, effective, self.way, &mut Vec::new())
@@ -66,7 +68,8 @@ impl Settings {
         let pairs = self.effective.iter().zip(&fresh.effective);
         let merged = pairs.map(|(old, new)| {
             let is_reloadable = new.variable.is_at_run_time();
-            if (old.source, &old.text) != (new.source, &new.text) && old.source != Source::Data {
+            if (old.source, &old.text) != (new.source, &new.text) && old.source != ValueSource::Data
+            {
                 if is_reloadable {
                     now.push(new.variable.name);
                 } else if old.text != new.text && self.needs_restart(fresh, new.variable.name) {
@@ -102,7 +105,7 @@ impl Settings {
 /// meant to be removed.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     // A secret and that variable are meant to be removed.
-    let is_lost = matches!(old.source, Source::File | Source::ConfigFile)
+    let is_lost = matches!(old.source, ValueSource::File | ValueSource::ConfigFile)
         && !new.source.is_given()
         && old.text != new.text
         && !new.variable.is_secret()

@@ -9,7 +9,7 @@ use super::variable::Variable;
 
 /// Where the effective text comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum ValueSource {
     Default,
     Process,
     File,
@@ -61,7 +61,7 @@ impl fmt::Display for Written {
 /// The variables of the table that do not have its default.
 pub(crate) type Known = BTreeMap<&'static str, Effective>;
 
-impl Source {
+impl ValueSource {
     /// Whether the operator wrote the value.
     pub fn is_given(self) -> bool {
         matches!(self, Self::Process | Self::File | Self::Flag | Self::ConfigFile)
@@ -86,14 +86,14 @@ impl Source {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Effective {
     pub variable: &'static Variable,
-    pub source: Source,
+    pub source: ValueSource,
     pub(super) text: String,
     /// `None` unless it was given in one of etcd's spellings.
     pub(crate) written: Option<Written>,
 }
 
 impl Effective {
-    pub(super) fn new(variable: &'static Variable, text: String, source: Source) -> Self {
+    pub(super) fn new(variable: &'static Variable, text: String, source: ValueSource) -> Self {
         Self { variable, source, text, written: None }
     }
 

@@ -41,7 +41,7 @@ pub use check::stores::wrong_store;
 pub use check::units::{misses_unit_settings, unit_warnings};
 pub use completions::completions;
 pub use docs::markdown;
-pub use effective::{Effective, Source};
+pub use effective::{Effective, ValueSource};
 pub use etcd::flags::{divide, is_flag};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};

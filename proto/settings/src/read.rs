@@ -9,7 +9,7 @@ use super::check::advice;
 use super::check::first_start;
 use super::check::rules;
 use super::check::suspects;
-use super::effective::{Effective, Known, Source, Way, Written};
+use super::effective::{Effective, Known, ValueSource, Way, Written};
 use super::etcd::entry::Entry;
 use super::etcd::merge::Merge;
 use super::etcd::{defaults, flags};
@@ -116,7 +116,7 @@ fn fields_of(known: &Known) -> Fields {
 }
 
 /// The value and the source of each given variable; the value is `None` if it is not UTF-8.
-type AllGiven = BTreeMap<String, (Option<String>, Source)>;
+type AllGiven = BTreeMap<String, (Option<String>, ValueSource)>;
 
 /// The variables that each release of the chart sets.
 const OF_THE_CHART: [&str; 4] = [
@@ -150,14 +150,14 @@ impl Environment {
                 let remedy = "give it a password, or remove it";
                 environment.findings.warning(Finding::of_name(name.clone(), reason, remedy));
             }
-            add(&mut environment.given, name, text.into_string().ok(), Source::Process);
+            add(&mut environment.given, name, text.into_string().ok(), ValueSource::Process);
         }
         environment
     }
 
     fn add_lines(&mut self, lines: impl IntoIterator<Item = (String, String)>) {
         for (name, text) in lines {
-            add(&mut self.given, name, Some(text), Source::File);
+            add(&mut self.given, name, Some(text), ValueSource::File);
         }
     }
 
@@ -178,10 +178,11 @@ impl Environment {
         self.given.retain(|name, (text, source)| {
             let Some(flag) = Flag::of_etcd_variable(name) else { return true };
             let written = Written::named(name.clone());
-            let text = match self.file.unreadable.remove(name).filter(|_| *source == Source::File) {
-                Some(error) => Err(error),
-                None => text.take().ok_or_else(|| written.not_utf8()),
-            };
+            let text =
+                match self.file.unreadable.remove(name).filter(|_| *source == ValueSource::File) {
+                    Some(error) => Err(error),
+                    None => text.take().ok_or_else(|| written.not_utf8()),
+                };
             entries.push(Entry { flag, text, source: *source, written });
             false
         });
@@ -191,7 +192,7 @@ impl Environment {
     /// The settings, and what is wrong with them.
     fn into_review(mut self, known: &Known, way: Way) -> Review {
         let effective = TABLE.iter().map(|row| {
-            let default = || Effective::new(row, row.default.to_owned(), Source::Default);
+            let default = || Effective::new(row, row.default.to_owned(), ValueSource::Default);
             known.get(row.name).cloned().unwrap_or_else(default)
         });
         let fields = fields_of(known);
@@ -258,17 +259,18 @@ impl Environment {
         is_right: impl Fn(&Finding) -> bool,
     ) -> Suspects {
         let data_dir = settings.effective.iter().find(|it| it.variable.name == DATA_DIR);
-        let source = data_dir.map_or(Source::Default, |it| it.source);
-        let has_own = source.is_given() || source == Source::Installation;
+        let source = data_dir.map_or(ValueSource::Default, |it| it.source);
+        let has_own = source.is_given() || source == ValueSource::Installation;
         let lack = self.file.lacks_data_dir.take().filter(|_| !has_own);
         let findings = self.suspicious.drain(..).chain(lack).filter(is_right).collect();
         let is_in_file =
-            data_dir.is_some_and(|it| it.source == Source::File && it.written.is_none());
-        if source != Source::Default && !is_in_file && !self.file.refused.contains(&DATA_DIR) {
+            data_dir.is_some_and(|it| it.source == ValueSource::File && it.written.is_none());
+        if source != ValueSource::Default && !is_in_file && !self.file.refused.contains(&DATA_DIR) {
             return Suspects { findings, ..Suspects::default() };
         }
         let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
-        let legacy = self.file.legacy_data_dir.as_deref().filter(|_| source != Source::Process);
+        let legacy =
+            self.file.legacy_data_dir.as_deref().filter(|_| source != ValueSource::Process);
         let legacy =
             legacy.map(|text| PathBuf::from(if text.is_empty() { own_default() } else { text }));
         let legacy_data_dir =
@@ -279,16 +281,16 @@ impl Environment {
     /// Where the store is if settings that older releases ignore were added, or if the last of
     /// etcd's settings was removed. `None` where the operator has chosen the directory knowingly.
     fn other_data_dir(&self, known: &Known) -> Option<PathBuf> {
-        let source = |name| known.get(name).map_or(Source::Default, |it| it.source);
+        let source = |name| known.get(name).map_or(ValueSource::Default, |it| it.source);
         let installed = known.get(DEFAULT_DATA_DIR).map(Effective::text);
         let own = self.given.get(DATA_DIR).map(|(_, source)| *source);
         let path = match source(DATA_DIR) {
-            Source::Default => return Some(defaults::data_dir(known).into()),
+            ValueSource::Default => return Some(defaults::data_dir(known).into()),
             // Older releases refuse flags.
-            Source::Flag | Source::Installation => None,
-            Source::ConfigFile if source(CONFIG_FILE) == Source::Flag => None,
+            ValueSource::Flag | ValueSource::Installation => None,
+            ValueSource::ConfigFile if source(CONFIG_FILE) == ValueSource::Flag => None,
             // In an older image, the image's variable overrides the settings file.
-            _ if own == Some(Source::File) => installed,
+            _ if own == Some(ValueSource::File) => installed,
             _ if own.is_some() => None,
             _ => installed.or(Some(own_default())),
         };
@@ -363,7 +365,7 @@ fn has_peers(given: &AllGiven) -> bool {
 }
 
 /// Adds a variable unless it is another program's, empty, or set already.
-fn add(given: &mut AllGiven, name: String, text: Option<String>, source: Source) {
+fn add(given: &mut AllGiven, name: String, text: Option<String>, source: ValueSource) {
     let text = text.map(|text| match is_secret(&name) {
         // The spaces belong to a password. The line break that `echo` leaves in a Secret does not.
         true => text.trim_end_matches(['\r', '\n']).to_owned(),

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::member::Member;
 use super::metrics::BackupMetrics;
-use super::state::{BackupState, Step};
+use super::state::{BackupState, BackupStep};
 
 pub struct Context {
     pub settings: BackupSettings,
@@ -75,7 +75,7 @@ impl Reporter {
     }
 
     /// Counts each failure, and logs the first of a series and the recovery.
-    pub(super) fn record<T>(&self, step: Step, result: Result<T>) -> Option<T> {
+    pub(super) fn record<T>(&self, step: BackupStep, result: Result<T>) -> Option<T> {
         let has_failed = self.state.borrow().failures.contains_key(&step);
         match &result {
             Ok(_) if has_failed => {
@@ -84,7 +84,7 @@ impl Reporter {
             }
             Ok(_) => {}
             Err(error) => {
-                if !has_failed || step == Step::Backup {
+                if !has_failed || step == BackupStep::Backup {
                     warn!(%error, "{}", step.failure());
                 }
                 self.metrics.count_failure(step);

@@ -3,7 +3,7 @@
 use prometheus::core::Collector;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, Opts};
 
-use super::state::{BackupState, Step};
+use super::state::{BackupState, BackupStep};
 use crate::metrics::families::{BACKUP_PREFIX, VALID};
 
 /// Clones share their values.
@@ -26,7 +26,7 @@ impl Default for BackupMetrics {
         };
         let failures = opts("failures_total", "Failed attempts of this member, by kind.");
         let failures = IntCounterVec::new(failures, &["kind"]).expect(VALID);
-        for step in Step::ALL {
+        for step in BackupStep::ALL {
             failures.with_label_values(&[step.name()]).reset();
         }
         let uploaded = opts("uploaded_bytes_total", "Bytes that this member has uploaded.");
@@ -61,7 +61,7 @@ impl BackupMetrics {
         all
     }
 
-    pub(super) fn count_failure(&self, step: Step) {
+    pub(super) fn count_failure(&self, step: BackupStep) {
         self.failures.with_label_values(&[step.name()]).inc();
     }
 

@@ -9,7 +9,7 @@ use super::context::Context;
 use super::head::Head;
 use super::make::Job;
 use super::policy::Own;
-use super::state::Step;
+use super::state::BackupStep;
 
 pub struct Backup {
     pub(super) context: Arc<Context>,
@@ -42,7 +42,7 @@ impl Backup {
         };
         let (made, uploaded_bytes) = job.run();
         report.metrics.uploaded_bytes.inc_by(uploaded_bytes);
-        let stored = report.record(Step::Backup, made);
+        let stored = report.record(BackupStep::Backup, made);
         if let Some(manifest) = &stored {
             let BackupName { revision, timeline, .. } = manifest.name;
             let (bytes, took) = (manifest.bytes(), self.archive.clocks().elapsed(started));
@@ -50,7 +50,8 @@ impl Backup {
         }
         if self.prunes && (stored.is_some() || self.prunes_after_failure) {
             let prune = || self.archive.prune(&settings.keep, holder, || retention.is_closed());
-            let pruned = retention.pass(prune).and_then(|it| report.record(Step::Retention, it));
+            let pruned =
+                retention.pass(prune).and_then(|it| report.record(BackupStep::Retention, it));
             debug!(?pruned, "retention has run");
         }
         stored.is_some()

@@ -19,14 +19,14 @@ const MIXED: &str = "the last backup is encrypted, but METASTORE_BACKUP_RECIPIEN
 
 /// What can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum BackupStep {
     List,
     Backup,
     Log,
     Retention,
 }
 
-impl Step {
+impl BackupStep {
     pub const ALL: [Self; 4] = [Self::List, Self::Backup, Self::Log, Self::Retention];
 
     /// The label of the metric.
@@ -76,7 +76,7 @@ pub struct BackupState {
     /// What the last `verify` has found.
     pub damage: Option<Damage>,
     /// The steps whose last attempt has failed, and why.
-    pub failures: BTreeMap<Step, String>,
+    pub failures: BTreeMap<BackupStep, String>,
     /// The cluster id, if another cluster with the same id writes to the same prefix.
     pub shared_id: Option<u64>,
     /// How far the object store's clock is ahead of this host's; 0 if they agree.
@@ -189,7 +189,7 @@ mod tests {
         let interval = Duration::from_secs(3600);
         let mut state = BackupState { interval, backup_ms: Some(0), ..BackupState::default() };
         assert!(state.warnings(7_200_000).is_empty());
-        state.failures.insert(Step::Log, "403".to_owned());
+        state.failures.insert(BackupStep::Log, "403".to_owned());
         let warnings = state.warnings(3 * 3_600_000);
         assert_eq!(warnings[0], "the log is not being stored: 403");
         assert!(warnings[1].starts_with("the last backup is 3"), "{warnings:?}");

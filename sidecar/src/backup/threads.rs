@@ -18,7 +18,7 @@ use super::context::{Context, Reporter, RetentionGate};
 use super::metrics::BackupMetrics;
 use super::policy::Own;
 use super::socket::SocketMember;
-use super::state::{BackupState, Step};
+use super::state::{BackupState, BackupStep};
 use super::stop::{self, Phase, Round};
 use super::task::{Task, Urgency};
 use crate::health::Observation;
@@ -65,7 +65,7 @@ impl Backups {
                 main.supervise();
                 drop(done);
             });
-            report.record(Step::Backup, started.map(drop));
+            report.record(BackupStep::Backup, started.map(drop));
         }
         Self { state, metrics, phase, retention, flushed }
     }
@@ -121,7 +121,7 @@ impl Main {
             match catch_unwind(AssertUnwindSafe(|| self.run())).unwrap_or_else(|_| Err(panicked()))
             {
                 Ok(()) => return,
-                failed => _ = self.report.record(Step::List, failed),
+                failed => _ = self.report.record(BackupStep::List, failed),
             }
             let ticks = 0..RESTART.as_millis() / TICK.as_millis();
             ticks.take_while(|_| !self.is_exiting()).for_each(|_| sleep(TICK));
@@ -203,7 +203,7 @@ impl Runner {
         }
         let new = || Task::new(Arc::clone(context), repository.archive(own.cluster_id));
         let task = task.get_or_insert_with(new);
-        let failed = |error| context.report.record::<()>(Step::Backup, Err(error)).is_some();
+        let failed = |error| context.report.record::<()>(BackupStep::Backup, Err(error)).is_some();
         if let Some(thread) = backup.take_if(|thread| thread.is_finished()) {
             task.backup_ended(thread.join().unwrap_or_else(|_| failed(panicked())));
         }
@@ -240,7 +240,7 @@ impl Keeper {
         spawn("backup-keep-log", move || {
             while let Some(keeper) = weak.upgrade() {
                 if catch_unwind(AssertUnwindSafe(|| keeper.report())).is_err() {
-                    keeper.context.report.record::<()>(Step::Log, Err(panicked()));
+                    keeper.context.report.record::<()>(BackupStep::Log, Err(panicked()));
                 }
                 drop(keeper);
                 sleep(KEEP_INTERVAL);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_messages::admin::{ConfigureResponse, Setting};
-use metastore_settings::{Process, Source, harmless};
+use metastore_settings::{Process, ValueSource, harmless};
 use prometheus::IntGauge;
 use prometheus::core::Collector;
 use tokio::select;
@@ -37,7 +37,7 @@ pub fn of_core(content: &str) -> ForCore {
     let file = |path: &Path| Ok(if path == "the file" { content } else { "" }.to_owned());
     let review = metastore_settings::review(only_the_file, file);
     let all = review.settings.effective.iter();
-    let given = all.filter(|it| it.source == Source::File && !it.variable.is_secret());
+    let given = all.filter(|it| it.source == ValueSource::File && !it.variable.is_secret());
     let of_core = given.filter(|it| it.variable.process.concerns(Process::Core));
     of_core.map(|it| Setting { name: it.name().to_owned(), text: it.text().to_owned() }).collect()
 }

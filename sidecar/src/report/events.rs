@@ -8,7 +8,7 @@ use metastore_messages::admin::{Consensus, ObserveResponse, Phase};
 use metastore_messages::words::{self, counted};
 use tokio::time::Instant;
 
-use crate::backup::state::{BackupState, Step};
+use crate::backup::state::{BackupState, BackupStep};
 use crate::health::response::{alarm_name, phase};
 use crate::health::warnings::name;
 
@@ -47,7 +47,7 @@ pub struct Events {
     /// By quota and rate limit. `None` before the first response, whose counts may be old.
     refused: Option<BTreeMap<String, u64>>,
     backup_ms: Option<i64>,
-    failing_steps: BTreeSet<Step>,
+    failing_steps: BTreeSet<BackupStep>,
 }
 
 impl EventKind {

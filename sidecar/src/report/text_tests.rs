@@ -30,7 +30,7 @@ fn the_first_lines_tell_most() {
 
 #[test]
 fn backups_show_their_ages_and_failures() {
-    use crate::backup::state::{BackupState, Step};
+    use crate::backup::state::{BackupState, BackupStep};
     let (mut sample, now_ms) = (Sample::healthy(), 1_700_000_000_000);
     assert!(!render(&sample.report(), Colour::Off).contains("BACKUPS"));
     sample.backup = BackupState {
@@ -40,7 +40,7 @@ fn backups_show_their_ages_and_failures() {
         is_listed: true,
         backup_ms: Some(now_ms - 720_000),
         log_ms: Some(now_ms - 40_000),
-        failures: [(Step::Log, "403".to_owned())].into(),
+        failures: [(BackupStep::Log, "403".to_owned())].into(),
         ..BackupState::default()
     };
     let report = sample.report();

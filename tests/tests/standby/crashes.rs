@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{FORWARD, standby_of, take_over};
 use crate::proxy::{Proxies, When};
-use crate::source::Source;
+use crate::source::SourceCluster;
 
 /// A call to etcd, and how many of its kind precede it.
 type Moment = (When, &'static str, usize);
@@ -121,7 +121,7 @@ pub(crate) async fn lock_at(client: Client) -> Instant {
 async fn crash((moment @ (when, method, passing), victim): (Moment, Victim)) {
     let Some(site) = Site::new() else { return };
     eprintln!("{victim:?} is killed at {moment:?}");
-    let mut source = Source::start(&site, 3, "").await;
+    let mut source = SourceCluster::start(&site, 3, "").await;
     let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
     let mut standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
     let stayed = Stayed::start(&source.clients, 3).await;
@@ -183,7 +183,7 @@ async fn clients_that_stay_are_fenced_after_a_kill_between_any_two_steps() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_is_kept_as_long_as_an_etcd_with_a_long_election_timeout_renews_it() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 1, "--election-timeout=3000").await;
+    let source = SourceCluster::start(&site, 1, "--election-timeout=3000").await;
     let standby = standby_of(&site, &source.urls[0], &[FORWARD]).await;
     let stayed = Stayed::start(&source.clients, 5).await;
     let waiter = tokio::spawn(lock_at(standby.client()));

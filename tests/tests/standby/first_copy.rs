@@ -8,7 +8,7 @@ use metastore_tests::member::Core;
 use metastore_tests::operator::logged;
 
 use crate::harness::{assert_equal, shows, take_over};
-use crate::source::{Source, disarm};
+use crate::source::{SourceCluster, disarm};
 
 fn is_empty(core: &Core) -> bool {
     !core.data().join("IDENTITY").exists()
@@ -43,7 +43,7 @@ async fn three_empty_members_wait_for_their_source_and_become_its_standby() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_being_fenced_or_is_fenced_is_not_copied() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 1, "").await;
+    let source = SourceCluster::start(&site, 1, "").await;
     let (etcd, follow) = (&source.clients[0], [("METASTORE_FOLLOW", &*source.urls[0])]);
     etcd.set("old", "1").await;
     etcd.alarms(AlarmAction::Activate, AlarmType::Corrupt).await;

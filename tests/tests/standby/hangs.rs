@@ -12,13 +12,13 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::harness::{FORWARD, reaches, standby_of};
-use crate::source::Source;
+use crate::source::SourceCluster;
 
 /// Twice the time after which the connection is closed, and less than the timeout of any call.
 const SOON: Duration = Duration::from_secs(9);
 
 /// The URLs with that of a follower first, and the index of that follower.
-async fn follower_first(source: &Source<'_>, urls: &[String]) -> (String, usize) {
+async fn follower_first(source: &SourceCluster<'_>, urls: &[String]) -> (String, usize) {
     let follower = (source.leader().await + 1) % 3;
     let urls = [0, 1, 2].map(|offset| urls[(follower + offset) % 3].clone());
     (urls.join(","), follower)
@@ -27,7 +27,7 @@ async fn follower_first(source: &Source<'_>, urls: &[String]) -> (String, usize)
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_and_following_move_on_from_a_frozen_member() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 3, "").await;
+    let source = SourceCluster::start(&site, 3, "").await;
     let relays = Relays::distant(&source.urls);
     let (urls, frozen) = follower_first(&source, &relays.urls).await;
     let forwarding = standby_of(&site, &urls, &[FORWARD]).await;
@@ -57,7 +57,7 @@ async fn calls_and_following_move_on_from_a_frozen_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_connections_move_on_from_a_frozen_member() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 3, "").await;
+    let source = SourceCluster::start(&site, 3, "").await;
     let (urls, frozen) = follower_first(&source, &source.urls).await;
     source.processes[frozen].signal(Signal::STOP);
     let mut standby = Core::launch(&[("METASTORE_FOLLOW", &urls), FORWARD]);

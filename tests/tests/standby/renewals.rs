@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::harness::{FORWARD, standby_of};
 use crate::proxy::{Proxies, When};
-use crate::source::Source;
+use crate::source::SourceCluster;
 
 const TTL: i64 = 10;
 
@@ -55,7 +55,7 @@ async fn ten_thousand_leases_of_one_stream_survive_a_minute_at_a_distant_standby
 
 async fn survive(count: usize, length: Duration) {
     let Some(site) = Site::new() else { return };
-    let etcd = Source::start(&site, 3, "").await;
+    let etcd = SourceCluster::start(&site, 3, "").await;
     // A follower passes each renewal on to its leader.
     let leader = etcd.leader().await;
     let relays = Relays::distant(&etcd.urls);

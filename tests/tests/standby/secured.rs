@@ -19,7 +19,7 @@ use rand::Rng;
 use tokio::task::JoinSet;
 
 use crate::harness::{OFTEN, assert_equal, copy, leader, revision_of, shows, take_over, three_on};
-use crate::source::Source;
+use crate::source::SourceCluster;
 
 /// Writes through every member until it is dropped. Calls fail while members are down.
 fn background_writers(clients: &[Client]) -> JoinSet<()> {
@@ -57,7 +57,8 @@ async fn standby(site: &Site, urls: &str) -> Members {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_follow_etcd_with_tls_and_users_through_kills_at_both_sides() {
     let Some(site) = Site::new() else { return };
-    let (mut source, mut random, mut choices) = (Source::with_tls(&site).await, seeded(), seeded());
+    let (mut source, mut random, mut choices) =
+        (SourceCluster::with_tls(&site).await, seeded(), seeded());
     let client = source.clients[0].clone();
     enable_auth(&client).await;
     let mut workload = Workload::new(&client, &mut random);

@@ -11,7 +11,7 @@ use metastore_tests::pki::Authority;
 
 use crate::harness::cluster_id;
 
-pub(crate) struct Source<'s> {
+pub(crate) struct SourceCluster<'s> {
     site: &'s Site,
     pub(crate) urls: Vec<String>,
     peers: Vec<String>,
@@ -22,7 +22,7 @@ pub(crate) struct Source<'s> {
     pub(crate) clients: Vec<Client>,
 }
 
-impl<'s> Source<'s> {
+impl<'s> SourceCluster<'s> {
     pub(crate) async fn start(site: &'s Site, members: usize, flags: &str) -> Self {
         let urls = urls("http", members);
         let clients = urls.iter().map(|url| Client::new(url)).collect();

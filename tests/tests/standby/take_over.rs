@@ -23,7 +23,7 @@ use crate::harness::{
     FORWARD, assert_equal, check, copy, hash, leader, standby_of, take_over, three_on,
 };
 use crate::proxy::{Proxies, When};
-use crate::source::{Source, disarm};
+use crate::source::{SourceCluster, disarm};
 
 const DONE: &str = "This cluster has taken over from etcd";
 
@@ -60,7 +60,7 @@ async fn clients_are_linearizable_through_a_move_from_etcd_3_4() {
 
 /// The sites are 30 ms apart, and some clients cancel their calls and die.
 async fn move_under_load(site: &Site) {
-    let source = Source::start(site, 3, "").await;
+    let source = SourceCluster::start(site, 3, "").await;
     let relays = Relays::distant(&source.urls);
     let (urls, id) = (relays.urls.join(","), source.id().await);
     let variables = [("METASTORE_FOLLOW", &*urls), FORWARD];
@@ -88,7 +88,7 @@ async fn move_under_load(site: &Site) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_stays_the_same_and_the_saved_snapshot_rebuilds_the_source() {
     let Some(site) = Site::new() else { return };
-    let mut source = Source::start(&site, 1, "").await;
+    let mut source = SourceCluster::start(&site, 1, "").await;
     let (etcd, id) = (source.clients[0].clone(), source.id().await);
     let mut standby = standby_of(&site, &source.urls[0], &[]).await;
     let lease = etcd.granted(600).await;
@@ -142,7 +142,7 @@ async fn the_data_stays_the_same_and_the_saved_snapshot_rebuilds_the_source() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_and_a_missing_right_are_refused_in_words() {
     let Some(site) = Site::new() else { return };
-    let mut source = Source::start(&site, 3, "").await;
+    let mut source = SourceCluster::start(&site, 3, "").await;
     let (kept, id) = (source.leader().await, source.id().await);
     let (etcd, dead) = (source.clients[kept].clone(), (kept + 1) % 3);
     let mut standby = standby_of(&site, &source.urls.join(","), &[]).await;
@@ -173,7 +173,7 @@ async fn a_dead_member_and_a_missing_right_are_refused_in_words() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_who_clears_the_alarm_undoes_the_attempt_or_loses_no_write() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 1, "").await;
+    let source = SourceCluster::start(&site, 1, "").await;
     let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
     let (etcd, client) = (&source.clients[0], standby.client());
@@ -215,7 +215,7 @@ async fn a_user_that_is_changed_under_the_alarm_is_copied_although_that_outdates
     let Some(site) = Site::new() else { return };
     std::fs::write(site.path("jwt"), "a key of sufficient length for HS256").unwrap();
     let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", text(&site.path("jwt")));
-    let source = Source::start(&site, 1, &jwt).await;
+    let source = SourceCluster::start(&site, 1, &jwt).await;
     let (proxies, id, etcd) =
         (Proxies::start(&source.urls).await, source.id().await, &source.clients[0]);
     let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];
@@ -241,7 +241,7 @@ async fn a_user_that_is_changed_under_the_alarm_is_copied_although_that_outdates
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_an_operator_adds_meanwhile_are_removed_too() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 3, "").await;
+    let source = SourceCluster::start(&site, 3, "").await;
     let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
     let standby = standby_of(&site, &proxies.urls, &[]).await;
     let (held, command) = (proxies.hold(When::After, "Alarm", 0), take_over(&standby, &site, id));
@@ -258,7 +258,7 @@ async fn members_that_an_operator_adds_meanwhile_are_removed_too() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_standbys_only_one_takes_over() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 1, "").await;
+    let source = SourceCluster::start(&site, 1, "").await;
     let (etcd, id) = (&source.clients[0], source.id().await);
     let proxies = [Proxies::start(&source.urls).await, Proxies::start(&source.urls).await];
     let first = standby_of(&site, &proxies[0].urls, &[]).await;
@@ -292,7 +292,7 @@ async fn of_two_standbys_only_one_takes_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_another_one_overtakes_reports_the_result_of_that_attempt() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 1, "").await;
+    let source = SourceCluster::start(&site, 1, "").await;
     let proxies = Proxies::start(&source.urls).await;
     let id = source.id().await;
     let standby = standby_of(&site, &proxies.urls, &[]).await;
@@ -309,7 +309,7 @@ async fn a_command_that_another_one_overtakes_reports_the_result_of_that_attempt
 #[tokio::test(flavor = "multi_thread")]
 async fn two_commands_at_once_share_one_attempt_although_a_member_of_etcd_freezes() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 3, "").await;
+    let source = SourceCluster::start(&site, 3, "").await;
     let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
     let (held, kept) = (proxies.hold(When::Before, "MemberRemove", 0), source.leader().await);
@@ -327,7 +327,7 @@ async fn two_commands_at_once_share_one_attempt_although_a_member_of_etcd_freeze
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_members_that_etcd_drops_is_repeated() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 3, "").await;
+    let source = SourceCluster::start(&site, 3, "").await;
     let proxies = Proxies::start(&source.urls).await;
     let standby = standby_of(&site, &proxies.urls, &[]).await;
     let removal = proxies.hold_once("MemberRemove");
@@ -344,7 +344,7 @@ async fn the_standby_logs_in_again_before_the_alarm() {
     std::fs::write(site.path("jwt"), "a key of sufficient length for HS256").unwrap();
     let key = site.path("jwt");
     let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl={TTL:?}", text(&key));
-    let source = Source::start(&site, 1, &jwt).await;
+    let source = SourceCluster::start(&site, 1, &jwt).await;
     let proxies = Proxies::start(&source.urls).await;
     let id = source.id().await;
     let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];

@@ -14,7 +14,7 @@ use pb::compare::{CompareResult, TargetUnion};
 
 use crate::harness::{FORWARD, check, copy, standby_of, take_over, three_on};
 use crate::proxy::{Proxies, When};
-use crate::source::Source;
+use crate::source::SourceCluster;
 
 /// Above etcd's default, whatever the size of the volume.
 const QUOTA: (&str, &str) = ("METASTORE_QUOTA_BACKEND_BYTES", "3000000000");
@@ -34,7 +34,7 @@ async fn assert_warns(core: &Core, texts: &[&str]) -> Ended {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_writes_that_no_member_has_forwarded_are_reported() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 1, "").await;
+    let source = SourceCluster::start(&site, 1, "").await;
     let etcd = &source.clients[0];
     etcd.set("before the copy", "").await;
     let proxies = Proxies::start(&source.urls).await;
@@ -78,7 +78,7 @@ async fn only_writes_that_no_member_has_forwarded_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_could_not_continue_or_would_lock_clients_out_are_named() {
     let Some(site) = Site::new() else { return };
-    let source = Source::start(&site, 3, "").await;
+    let source = SourceCluster::start(&site, 3, "").await;
     let urls = source.urls.join(",");
     let variables = [("METASTORE_FOLLOW", &*urls), FORWARD, QUOTA];
     let mut standby = three_on(&copy(&site, &urls, &[]).await, &variables).await;
@@ -105,7 +105,7 @@ async fn members_that_could_not_continue_or_would_lock_clients_out_are_named() {
 async fn higher_limits_and_an_alarm_of_the_source_are_reported() {
     let Some(site) = Site::new() else { return };
     let flags = "--max-txn-ops=129 --max-request-bytes=1600000 --quota-backend-bytes=4294967296";
-    let source = Source::start(&site, 1, flags).await;
+    let source = SourceCluster::start(&site, 1, flags).await;
     let mut standby = standby_of(&site, &source.urls[0], &[QUOTA]).await;
     let limits = ["METASTORE_MAX_TXN_OPS", "METASTORE_MAX_REQUEST_BYTES", "quota is 4"];
     assert_warns(&standby, &limits).await;
@@ -123,7 +123,8 @@ async fn higher_limits_and_an_alarm_of_the_source_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_version_the_quota_and_the_v2_keys_of_etcd_3_4_are_reported() {
     let Some(site) = Site::of("etcd-3.4") else { return };
-    let source = Source::start(&site, 1, "--enable-v2 --quota-backend-bytes=4294967296").await;
+    let source =
+        SourceCluster::start(&site, 1, "--enable-v2 --quota-backend-bytes=4294967296").await;
     let standby = standby_of(&site, &source.urls[0], &[QUOTA]).await;
     let old = ["the source is etcd 3.4.16", "quota is 4"];
     assert_warns(&standby, &old).await;
@@ -136,7 +137,7 @@ async fn the_version_the_quota_and_the_v2_keys_of_etcd_3_4_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_would_not_know_the_users_of_certificates_is_reported() {
     let Some(site) = Site::new() else { return };
-    let source = Source::with_tls(&site).await;
+    let source = SourceCluster::with_tls(&site).await;
     enable_auth(&source.clients[0]).await;
     let (urls, [ca, root]) = (source.urls.join(","), ["ca", "root"].map(|it| site.path(it)));
     let standby = Core::start_with(&[

@@ -37,7 +37,7 @@ pub struct Candidate {
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum BootstrapStep {
     /// Remember this list for ever, and tell the others.
     Agree(Vec<u64>),
     /// Create this member's data for the cluster of these incarnations.
@@ -77,23 +77,23 @@ pub enum Reason {
 
 /// The next step of the member at index `index`. `members` has every listed member, including this
 /// member, sorted by name and with its newest response.
-pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> Step {
+pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapStep {
     let Some((_, Some(me))) = members.get(index) else {
-        return Step::Wait(Reason::Silent("this member".to_owned()));
+        return BootstrapStep::Wait(Reason::Silent("this member".to_owned()));
     };
     let responses = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
     let same = |it: &&Candidate| it.environment == me.environment;
     let mut begun = responses().filter(|it| it.cluster_id != 0).peekable();
     if begun.peek().is_some() {
         let is_mine = !me.agreed.is_empty() && begun.any(|it| it.agreed == me.agreed && same(&it));
-        return if is_mine { Step::Begin(me.agreed.clone()) } else { Step::Join };
+        return if is_mine { BootstrapStep::Begin(me.agreed.clone()) } else { BootstrapStep::Join };
     }
     // A member that answers at two listed URLs must not count as two members.
     let mut seen: BTreeMap<u64, &String> = BTreeMap::new();
     for (name, candidate) in members {
         let Some(candidate) = candidate else { continue };
         if let Some(first) = seen.insert(candidate.incarnation, name) {
-            return Step::Wait(Reason::Same(first.clone(), name.clone()));
+            return BootstrapStep::Wait(Reason::Same(first.clone(), name.clone()));
         }
     }
     let lists = || responses().map(|it| &it.agreed).filter(|list| !list.is_empty());
@@ -101,15 +101,15 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> Step {
     if me.agreed.is_empty()
         && let Some(list) = lists().find(|list| list.contains(&me.incarnation))
     {
-        return Step::Agree(list.clone());
+        return BootstrapStep::Agree(list.clone());
     }
     if let Some(other) = responses().find(|it| !same(it)) {
-        return Step::Wait(Reason::Differs(other.name.clone()));
+        return BootstrapStep::Wait(Reason::Differs(other.name.clone()));
     }
     // A member that is silent may have data.
     let all_respond = members.iter().all(|(_, candidate)| candidate.is_some());
     if me.agreed.is_empty() && all_respond && lists().next().is_some() {
-        return Step::Wait(Reason::Lost(me.name.clone()));
+        return BootstrapStep::Wait(Reason::Lost(me.name.clone()));
     }
     let names = |is: &dyn Fn(&Option<Candidate>) -> bool| {
         let names =
@@ -118,24 +118,24 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> Step {
     };
     let silent = names(&Option::is_none);
     if !silent.is_empty() {
-        return Step::Wait(Reason::Silent(silent));
+        return BootstrapStep::Wait(Reason::Silent(silent));
     }
     if me.agreed.is_empty() && members.len() > VOTERS_MAX {
-        return Step::Wait(Reason::TooMany(members.len()));
+        return BootstrapStep::Wait(Reason::TooMany(members.len()));
     }
     if me.agreed.is_empty() {
-        return Step::Agree(responses().map(|it| it.incarnation).collect());
+        return BootstrapStep::Agree(responses().map(|it| it.incarnation).collect());
     }
     let lost =
         responses().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
     if let Some((lost, _)) = lost {
-        return Step::Wait(Reason::Lost(lost.name.clone()));
+        return BootstrapStep::Wait(Reason::Lost(lost.name.clone()));
     }
     let unconfirmed = names(&|it| it.as_ref().is_some_and(|it| it.agreed != me.agreed));
     if unconfirmed.is_empty() {
-        return Step::Begin(me.agreed.clone());
+        return BootstrapStep::Begin(me.agreed.clone());
     }
-    Step::Wait(Reason::Unconfirmed(unconfirmed))
+    BootstrapStep::Wait(Reason::Unconfirmed(unconfirmed))
 }
 
 #[cfg(test)]
@@ -174,28 +174,28 @@ mod tests {
             Candidate { environment, name, incarnation: self.incarnations, ..Candidate::default() }
         }
 
-        fn decide(&mut self, index: usize) -> Step {
+        fn decide(&mut self, index: usize) -> BootstrapStep {
             let mut heard = self.heard[index].clone();
             heard[index] = Some(self.members[index].clone());
             let named = heard.into_iter().enumerate().map(|(at, it)| (at.to_string(), it));
             next(index, &named.collect::<Vec<_>>())
         }
 
-        fn step(&mut self, index: usize) -> Step {
+        fn step(&mut self, index: usize) -> BootstrapStep {
             let step = self.decide(index);
             let member = &mut self.members[index];
             match &step {
-                Step::Agree(list) => {
+                BootstrapStep::Agree(list) => {
                     assert!(member.agreed.is_empty(), "an incarnation agrees once");
                     member.agreed.clone_from(list);
                 }
-                Step::Begin(list) => {
+                BootstrapStep::Begin(list) => {
                     member.cluster_id = 1;
                     if !self.clusters.contains(list) {
                         self.clusters.push(list.clone());
                     }
                 }
-                Step::Join | Step::Wait(_) => {}
+                BootstrapStep::Join | BootstrapStep::Wait(_) => {}
             }
             step
         }
@@ -259,7 +259,7 @@ mod tests {
         let wait = |others: [Option<Candidate>; 2]| {
             let [b, c] = others;
             match next(0, &[me(), ("b".to_owned(), b), ("c".to_owned(), c)]) {
-                Step::Wait(reason) => reason.to_string(),
+                BootstrapStep::Wait(reason) => reason.to_string(),
                 other => panic!("{other:?}"),
             }
         };
@@ -271,13 +271,17 @@ mod tests {
         let corrected =
             Candidate { agreed: vec![1, 2, 3], environment: "old".to_owned(), ..candidate("b", 2) };
         let step = next(0, &[me(), ("b".to_owned(), Some(corrected)), ("c".to_owned(), None)]);
-        assert_eq!(step, Step::Agree(vec![1, 2, 3]), "the list was corrected after b had agreed");
+        assert_eq!(
+            step,
+            BootstrapStep::Agree(vec![1, 2, 3]),
+            "the list was corrected after b had agreed"
+        );
         let agreed = || Some(Candidate { agreed: vec![9, 2, 3], ..candidate("b", 2) });
         assert!(wait([agreed(), None]).starts_with("no response yet from c; "), "it may have data");
         let lost = wait([agreed(), Some(candidate("c", 3))]);
         assert!(lost.starts_with("a has lost its data directory"));
         let member = Candidate { cluster_id: 7, agreed: vec![9, 2, 3], ..candidate("b", 2) };
         let step = next(0, &[me(), ("b".to_owned(), Some(member)), ("c".to_owned(), None)]);
-        assert_eq!(step, Step::Join);
+        assert_eq!(step, BootstrapStep::Join);
     }
 }

@@ -43,7 +43,7 @@ pub enum Replicas {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum DiscoveryStep {
     /// Join the cluster of these pods.
     Join(Vec<u32>),
     /// Bootstrap with this many pods.
@@ -63,7 +63,7 @@ pub enum Step {
 }
 
 /// The next step of the pod `own`, which has agreed to the list `agreed` if that is not empty.
-pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> Step {
+pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> DiscoveryStep {
     let those = |is: &dyn Fn(u32, &Sibling) -> bool| -> Vec<u32> {
         siblings.iter().filter(|(at, it)| is(**at, it)).map(|(at, _)| *at).collect()
     };
@@ -71,15 +71,15 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
     let partners =
         those(&|_, it| matches!(it, Sibling::Member { agreed: its, .. } if its == agreed));
     if !agreed.is_empty() && (members.is_empty() || !partners.is_empty()) {
-        return Step::Resume;
+        return DiscoveryStep::Resume;
     }
     if !members.is_empty() {
-        return Step::Join(members);
+        return DiscoveryStep::Join(members);
     }
     let (count, is_certain) = match replicas {
         Replicas::Known(count) => (*count, true),
         Replicas::Configured(count) => (*count, false),
-        Replicas::Unknown(why) => return Step::WaitForReplicas(why.clone()),
+        Replicas::Unknown(why) => return DiscoveryStep::WaitForReplicas(why.clone()),
     };
     let first = first_pods(count);
     let silent = those(&|at, it| match it {
@@ -89,18 +89,23 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
         Sibling::Absent => at < first,
     });
     if !silent.is_empty() {
-        return Step::WaitFor(silent);
+        return DiscoveryStep::WaitFor(silent);
     }
-    if own < first { Step::Bootstrap(first) } else { Step::WaitForCluster }
+    if own < first { DiscoveryStep::Bootstrap(first) } else { DiscoveryStep::WaitForCluster }
 }
 
 /// As [`next`], for a pod whose settings name data to restore. It never begins an empty cluster,
 /// not even one to which it has agreed before it had these settings.
-pub fn next_to_restore(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> Step {
+pub fn next_to_restore(
+    own: u32,
+    agreed: &[u64],
+    replicas: &Replicas,
+    siblings: &Siblings,
+) -> DiscoveryStep {
     let has_cluster = siblings.values().any(|it| matches!(it, Sibling::Member { .. }));
     match next(own, if has_cluster { agreed } else { &[] }, replicas, siblings) {
-        Step::Bootstrap(_) if own == 0 => Step::Restore,
-        Step::Bootstrap(_) => Step::WaitForRestore,
+        DiscoveryStep::Bootstrap(_) if own == 0 => DiscoveryStep::Restore,
+        DiscoveryStep::Bootstrap(_) => DiscoveryStep::WaitForRestore,
         step => step,
     }
 }
@@ -129,14 +134,17 @@ mod tests {
     }
 
     /// Pod 0 sees these as pods 1 and 2.
-    fn of_first(agreed: &[u64], replicas: &Replicas, others: [Sibling; 2]) -> Step {
+    fn of_first(agreed: &[u64], replicas: &Replicas, others: [Sibling; 2]) -> DiscoveryStep {
         next(0, agreed, replicas, &(1..).zip(others).collect())
     }
 
     #[test]
     fn a_pod_joins_a_sibling_with_data_whatever_the_number_of_pods_is() {
         for replicas in [Known(1), Configured(1), Unknown("away".to_owned())] {
-            assert_eq!(of_first(&[], &replicas, [Absent, member(&[])]), Step::Join(vec![2]));
+            assert_eq!(
+                of_first(&[], &replicas, [Absent, member(&[])]),
+                DiscoveryStep::Join(vec![2])
+            );
         }
     }
 
@@ -145,16 +153,20 @@ mod tests {
         let no_dns = || Sibling::Unresolved("timeout".to_owned());
         let down = || Sibling::Unreachable("connection refused".to_owned());
         for (replicas, others, expected) in [
-            (Known(1), [Absent, Absent], Step::Bootstrap(1)),
-            (Known(3), [Empty, Empty], Step::Bootstrap(3)),
-            (Known(3), [Empty, Absent], Step::WaitFor(vec![2])),
-            (Known(3), [down(), Empty], Step::WaitFor(vec![1])),
-            (Known(1), [Starting, down()], Step::WaitFor(vec![1, 2])),
-            (Known(1), [no_dns(), no_dns()], Step::Bootstrap(1)),
-            (Known(0), [Absent, Absent], Step::WaitForCluster),
-            (Configured(1), [Absent, Absent], Step::Bootstrap(1)),
-            (Configured(1), [Absent, no_dns()], Step::WaitFor(vec![2])),
-            (Unknown("away".to_owned()), [Absent, Absent], Step::WaitForReplicas("away".into())),
+            (Known(1), [Absent, Absent], DiscoveryStep::Bootstrap(1)),
+            (Known(3), [Empty, Empty], DiscoveryStep::Bootstrap(3)),
+            (Known(3), [Empty, Absent], DiscoveryStep::WaitFor(vec![2])),
+            (Known(3), [down(), Empty], DiscoveryStep::WaitFor(vec![1])),
+            (Known(1), [Starting, down()], DiscoveryStep::WaitFor(vec![1, 2])),
+            (Known(1), [no_dns(), no_dns()], DiscoveryStep::Bootstrap(1)),
+            (Known(0), [Absent, Absent], DiscoveryStep::WaitForCluster),
+            (Configured(1), [Absent, Absent], DiscoveryStep::Bootstrap(1)),
+            (Configured(1), [Absent, no_dns()], DiscoveryStep::WaitFor(vec![2])),
+            (
+                Unknown("away".to_owned()),
+                [Absent, Absent],
+                DiscoveryStep::WaitForReplicas("away".into()),
+            ),
         ] {
             assert_eq!(
                 of_first(&[], &replicas, others.clone()),
@@ -167,15 +179,15 @@ mod tests {
     #[test]
     fn only_pod_0_restores_and_only_when_no_sibling_can_have_data() {
         for (own, agreed, others, expected) in [
-            (0, &[][..], [Empty, Empty], Step::Restore),
-            (1, &[], [Empty, Empty], Step::WaitForRestore),
-            (0, &[], [Empty, Absent], Step::WaitFor(vec![2])),
-            (0, &[], [Empty, member(&[])], Step::Join(vec![2])),
-            (1, &[], [member(&[]), Empty], Step::Join(vec![0])),
-            (0, &[4, 5], [Empty, Empty], Step::Restore),
-            (2, &[4, 5], [Empty, Empty], Step::WaitForRestore),
-            (0, &[4, 5], [Starting, Empty], Step::WaitFor(vec![1])),
-            (0, &[4, 5], [Empty, member(&[4, 5])], Step::Resume),
+            (0, &[][..], [Empty, Empty], DiscoveryStep::Restore),
+            (1, &[], [Empty, Empty], DiscoveryStep::WaitForRestore),
+            (0, &[], [Empty, Absent], DiscoveryStep::WaitFor(vec![2])),
+            (0, &[], [Empty, member(&[])], DiscoveryStep::Join(vec![2])),
+            (1, &[], [member(&[]), Empty], DiscoveryStep::Join(vec![0])),
+            (0, &[4, 5], [Empty, Empty], DiscoveryStep::Restore),
+            (2, &[4, 5], [Empty, Empty], DiscoveryStep::WaitForRestore),
+            (0, &[4, 5], [Starting, Empty], DiscoveryStep::WaitFor(vec![1])),
+            (0, &[4, 5], [Empty, member(&[4, 5])], DiscoveryStep::Resume),
         ] {
             let siblings = (0..3).filter(|at| *at != own).zip(others).collect();
             assert_eq!(
@@ -189,14 +201,20 @@ mod tests {
     #[test]
     fn at_most_seven_pods_bootstrap() {
         let others = |own| (0..9).filter(|at| *at != own).map(|at| (at, Empty)).collect();
-        assert_eq!(next(6, &[], &Known(9), &others(6)), Step::Bootstrap(7));
-        assert_eq!(next(7, &[], &Known(9), &others(7)), Step::WaitForCluster);
+        assert_eq!(next(6, &[], &Known(9), &others(6)), DiscoveryStep::Bootstrap(7));
+        assert_eq!(next(7, &[], &Known(9), &others(7)), DiscoveryStep::WaitForCluster);
     }
 
     #[test]
     fn an_agreement_holds_unless_other_pods_have_a_cluster() {
-        assert_eq!(of_first(&[4, 5], &Known(1), [Absent, Absent]), Step::Resume);
-        assert_eq!(of_first(&[4, 5], &Known(3), [member(&[4, 5]), member(&[])]), Step::Resume);
-        assert_eq!(of_first(&[4, 5], &Known(3), [Empty, member(&[])]), Step::Join(vec![2]));
+        assert_eq!(of_first(&[4, 5], &Known(1), [Absent, Absent]), DiscoveryStep::Resume);
+        assert_eq!(
+            of_first(&[4, 5], &Known(3), [member(&[4, 5]), member(&[])]),
+            DiscoveryStep::Resume
+        );
+        assert_eq!(
+            of_first(&[4, 5], &Known(3), [Empty, member(&[])]),
+            DiscoveryStep::Join(vec![2])
+        );
     }
 }

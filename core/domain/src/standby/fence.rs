@@ -33,7 +33,7 @@ enum Copied {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// `None`: no member responds.
-    pub source: Option<Source>,
+    pub source: Option<SourceState>,
     /// The standby has stopped following.
     pub is_stopped: bool,
     /// The source has had a leader for longer than fencing should take.
@@ -42,7 +42,7 @@ pub struct Facts {
 
 /// Each call goes to the member that has reported the facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Step {
+pub enum FenceStep {
     /// Raises CORRUPT, under which etcd refuses writes.
     RaiseAlarm,
     /// Waits until the standby has the revision, and copies the leases.
@@ -109,14 +109,14 @@ impl Attempt {
         !self.is_intact
     }
 
-    pub fn next(&mut self, facts: &Facts) -> Step {
-        let Some(source) = &facts.source else { return Step::Wait(Waiting::ForResponse) };
+    pub fn next(&mut self, facts: &Facts) -> FenceStep {
+        let Some(source) = &facts.source else { return FenceStep::Wait(Waiting::ForResponse) };
         match source.fenced_by() {
-            Some(by) if by != self.own => return Step::Undo(Cause::OtherTakeOver),
-            Some(_) if facts.is_stopped => return Step::Undo(Cause::Stopped),
+            Some(by) if by != self.own => return FenceStep::Undo(Cause::OtherTakeOver),
+            Some(_) if facts.is_stopped => return FenceStep::Undo(Cause::Stopped),
             // Also while the attempt is being undone: the source cannot serve again.
             Some(_) => return self.finish(source),
-            None if source.leader == 0 => return Step::Wait(Waiting::ForLeader),
+            None if source.leader == 0 => return FenceStep::Wait(Waiting::ForLeader),
             None => {}
         }
         self.undoing = self.undoing.or_else(|| self.cause(source, facts));
@@ -126,7 +126,7 @@ impl Attempt {
         }
     }
 
-    fn cause(&self, source: &Source, facts: &Facts) -> Option<Cause> {
+    fn cause(&self, source: &SourceState, facts: &Facts) -> Option<Cause> {
         // The report of another member may be old.
         let lacks_alarm = source.leader == source.reporter && !source.alarms.contains(&self.own);
         let causes = [
@@ -140,65 +140,68 @@ impl Attempt {
         causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
     }
 
-    fn fence(&self, source: &Source) -> Step {
+    fn fence(&self, source: &SourceState) -> FenceStep {
         if source.leader != source.reporter {
-            Step::Wait(Waiting::ForLeader)
+            FenceStep::Wait(Waiting::ForLeader)
         } else if !source.alarms.contains(&self.own) {
-            Step::RaiseAlarm
+            FenceStep::RaiseAlarm
         } else if self.copied != Some((source.revision, Copied::UnderAlarm)) {
-            Step::Copy { revision: source.revision }
+            FenceStep::Copy { revision: source.revision }
         } else {
-            source.removals().first().map_or(Step::AddVoter, |&member| Step::Remove { member })
+            source
+                .removals()
+                .first()
+                .map_or(FenceStep::AddVoter, |&member| FenceStep::Remove { member })
         }
     }
 
-    fn finish(&self, source: &Source) -> Step {
+    fn finish(&self, source: &SourceState) -> FenceStep {
         let revision = source.revision;
         let copied = self.copied.filter(|it| it.0 == revision).map(|it| it.1);
         // Without the alarm, a write may be committed that the member does not report yet.
         let has_alarm = source.alarms.contains(&self.own);
         match copied {
-            _ if !source.is_applied => Step::Wait(Waiting::ForLastEntries),
-            Some(Copied::Finally) => Step::Serve { revision },
-            Some(Copied::Verified) if has_alarm => Step::Serve { revision },
-            Some(Copied::UnderAlarm) if has_alarm => Step::Verify { revision },
-            _ if source.leader != 0 => Step::Wait(Waiting::ForLastEntries),
-            _ => Step::CopyRest { revision },
+            _ if !source.is_applied => FenceStep::Wait(Waiting::ForLastEntries),
+            Some(Copied::Finally) => FenceStep::Serve { revision },
+            Some(Copied::Verified) if has_alarm => FenceStep::Serve { revision },
+            Some(Copied::UnderAlarm) if has_alarm => FenceStep::Verify { revision },
+            _ if source.leader != 0 => FenceStep::Wait(Waiting::ForLastEntries),
+            _ => FenceStep::CopyRest { revision },
         }
     }
 
-    fn undo(&self, source: &Source, cause: Cause) -> Step {
+    fn undo(&self, source: &SourceState, cause: Cause) -> FenceStep {
         if let Some(voter) = source.members.iter().find(|it| it.added_by == Some(self.own)) {
-            Step::Remove { member: voter.id }
+            FenceStep::Remove { member: voter.id }
         } else if !self.has_cleared || source.alarms.contains(&self.own) {
             // Also if none is reported: a call that raises it may have timed out.
-            Step::ClearAlarm
+            FenceStep::ClearAlarm
         } else {
-            Step::Undo(cause)
+            FenceStep::Undo(cause)
         }
     }
 
-    pub fn record(&mut self, step: Step, outcome: Outcome) {
+    pub fn record(&mut self, step: FenceStep, outcome: Outcome) {
         let is_done = outcome == Outcome::Done;
         match step {
-            Step::RaiseAlarm | Step::Remove { .. } | Step::AddVoter
+            FenceStep::RaiseAlarm | FenceStep::Remove { .. } | FenceStep::AddVoter
                 if outcome == Outcome::Refused && self.is_intact =>
             {
                 self.undoing = self.undoing.or(Some(Cause::Refused));
             }
-            Step::RaiseAlarm => self.may_raise = false,
-            Step::Remove { .. } | Step::AddVoter => self.is_intact = false,
-            Step::Copy { revision } => {
+            FenceStep::RaiseAlarm => self.may_raise = false,
+            FenceStep::Remove { .. } | FenceStep::AddVoter => self.is_intact = false,
+            FenceStep::Copy { revision } => {
                 self.copied = is_done.then_some((revision, Copied::UnderAlarm));
             }
-            Step::Verify { revision } => {
+            FenceStep::Verify { revision } => {
                 self.copied = is_done.then_some((revision, Copied::Verified));
             }
-            Step::CopyRest { revision } => {
+            FenceStep::CopyRest { revision } => {
                 self.copied = is_done.then_some((revision, Copied::Finally));
             }
-            Step::ClearAlarm => self.has_cleared |= outcome != Outcome::Unknown,
-            Step::Serve { .. } | Step::Undo(_) | Step::Wait(_) => {}
+            FenceStep::ClearAlarm => self.has_cleared |= outcome != Outcome::Unknown,
+            FenceStep::Serve { .. } | FenceStep::Undo(_) | FenceStep::Wait(_) => {}
         }
     }
 }
@@ -207,7 +210,7 @@ impl Attempt {
 
 /// The state that the member `reporter` has applied.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Source {
+pub struct SourceState {
     pub reporter: u64,
     /// 0 if it knows none.
     pub leader: u64,
@@ -240,7 +243,7 @@ pub enum Obstacle {
     OtherTakeOver(u64),
 }
 
-impl Source {
+impl SourceState {
     /// The standby that has taken the source's quorum: the reporter and that standby's voter are
     /// the only voters. No entry can be committed any more, so this never changes.
     pub fn fenced_by(&self) -> Option<u64> {

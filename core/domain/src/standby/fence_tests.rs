@@ -28,10 +28,10 @@ struct Standby {
     id: u64,
     attempt: Attempt,
     /// A step that is decided, and the member that it goes to.
-    pending: Option<(Step, u64)>,
+    pending: Option<(FenceStep, u64)>,
     data: Data,
     /// The last step, once it is `Serve` or `Undo`.
-    ended: Option<Step>,
+    ended: Option<FenceStep>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -60,7 +60,7 @@ impl Etcd {
         id != ADDED && self.running.contains(&id) && self.voters.contains(&id)
     }
 
-    fn report(&self) -> Option<Source> {
+    fn report(&self) -> Option<SourceState> {
         let reporter =
             [self.leader].iter().chain(&self.voters).copied().find(|id| self.responds(*id))?;
         let member = |&id: &u64| SourceMember {
@@ -69,7 +69,7 @@ impl Etcd {
             responds: self.responds(id),
             added_by: STANDBYS.contains(&id).then_some(id),
         };
-        Some(Source {
+        Some(SourceState {
             reporter,
             leader: self.leader,
             members: self.voters.iter().map(member).collect(),
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Observes the source, or performs the step that was decided. Returns a performed step.
-    fn advance(&mut self, index: usize, is_overdue: bool) -> Option<(Step, Outcome)> {
+    fn advance(&mut self, index: usize, is_overdue: bool) -> Option<(FenceStep, Outcome)> {
         let (etcd, standby) = (&mut self.etcd, &mut self.standbys[index]);
         let Some((step, at)) = standby.pending.take() else {
             let facts = Facts { source: etcd.report(), is_stopped: false, is_overdue };
@@ -122,17 +122,17 @@ impl World {
         };
         let commits = etcd.commits(at);
         let is_done = match step {
-            Step::RaiseAlarm if commits => etcd.alarms.insert(standby.id) | true,
-            Step::ClearAlarm if commits => etcd.alarms.remove(&standby.id) | true,
-            Step::Remove { member } if commits => etcd.voters.remove(&member) | true,
-            Step::AddVoter if commits => etcd.voters.insert(standby.id) | true,
-            Step::Copy { .. } | Step::CopyRest { .. } if etcd.responds(at) => {
+            FenceStep::RaiseAlarm if commits => etcd.alarms.insert(standby.id) | true,
+            FenceStep::ClearAlarm if commits => etcd.alarms.remove(&standby.id) | true,
+            FenceStep::Remove { member } if commits => etcd.voters.remove(&member) | true,
+            FenceStep::AddVoter if commits => etcd.voters.insert(standby.id) | true,
+            FenceStep::Copy { .. } | FenceStep::CopyRest { .. } if etcd.responds(at) => {
                 standby.data = etcd.data;
                 true
             }
-            Step::Verify { .. } => etcd.responds(at) && standby.data.1 == etcd.data.1,
-            Step::Serve { revision } if revision != standby.data.0 => false,
-            Step::Serve { .. } | Step::Undo(_) => standby.ended.insert(step) == &step,
+            FenceStep::Verify { .. } => etcd.responds(at) && standby.data.1 == etcd.data.1,
+            FenceStep::Serve { revision } if revision != standby.data.0 => false,
+            FenceStep::Serve { .. } | FenceStep::Undo(_) => standby.ended.insert(step) == &step,
             _ => false,
         };
         if !etcd.voters.contains(&etcd.leader) {
@@ -203,7 +203,7 @@ impl World {
     fn assert_safe(&self) {
         let mut revived = self.etcd.clone();
         revived.running.extend([1, 2, 3, ADDED]);
-        let serves = |it: &&Standby| matches!(it.ended, Some(Step::Serve { .. }));
+        let serves = |it: &&Standby| matches!(it.ended, Some(FenceStep::Serve { .. }));
         let serving: Vec<_> = self.standbys.iter().filter(serves).collect();
         assert!(serving.len() <= 1, "two standbys accept writes: {self:?}");
         for standby in serving {
@@ -214,7 +214,7 @@ impl World {
 
     /// Once all members run and nothing else goes wrong, exactly one side accepts writes, unless
     /// the operator's member is all that remains of the source's quorum.
-    fn assert_ends(mut self) -> Option<Step> {
+    fn assert_ends(mut self) -> Option<FenceStep> {
         const OVERDUE_AFTER: usize = 40;
         let start = self.clone();
         self.etcd.running.extend([1, 2, 3, ADDED]);
@@ -227,7 +227,8 @@ impl World {
         }
         self.assert_safe();
         assert!(self.standbys.iter().all(|it| it.ended.is_some()), "stuck: {start:?} at {self:?}");
-        let serves = self.standbys.iter().any(|it| matches!(it.ended, Some(Step::Serve { .. })));
+        let serves =
+            self.standbys.iter().any(|it| matches!(it.ended, Some(FenceStep::Serve { .. })));
         let source_serves = self.etcd.has_quorum() && self.etcd.alarms.is_empty();
         assert!(serves != source_serves, "no side accepts writes: {start:?} ends in {self:?}");
         self.standbys[0].ended
@@ -235,7 +236,7 @@ impl World {
 }
 
 /// Returns how the first standby's attempts have ended.
-fn walk(start: World) -> HashSet<Step> {
+fn walk(start: World) -> HashSet<FenceStep> {
     let (mut seen, mut open) = (HashSet::from([start.clone()]), vec![start]);
     let mut ends = HashSet::new();
     while let Some(world) = open.pop() {
@@ -254,11 +255,17 @@ fn an_undisturbed_take_over_reads_no_snapshot_and_keeps_the_leader() {
         steps.extend(world.standbys[0].pending.map(|(step, _)| step));
         world.step(0, false);
     }
-    let (revision, remove) = (1, |member| Step::Remove { member });
-    let fence = [Step::RaiseAlarm, Step::Copy { revision }, remove(1), remove(3), Step::AddVoter];
+    let (revision, remove) = (1, |member| FenceStep::Remove { member });
+    let fence = [
+        FenceStep::RaiseAlarm,
+        FenceStep::Copy { revision },
+        remove(1),
+        remove(3),
+        FenceStep::AddVoter,
+    ];
     assert_eq!(
         steps,
-        [&fence[..], &[Step::Verify { revision }, Step::Serve { revision }]].concat()
+        [&fence[..], &[FenceStep::Verify { revision }, FenceStep::Serve { revision }]].concat()
     );
 }
 
@@ -266,8 +273,8 @@ fn an_undisturbed_take_over_reads_no_snapshot_and_keeps_the_leader() {
 fn after_any_three_accidents_one_side_accepts_writes_and_has_all_data() {
     for members in [1, 3] {
         let ends = walk(World::new(members, 1, 3));
-        let undone = [Cause::NoAlarm, Cause::Refused, Cause::TimedOut].map(Step::Undo);
-        let served = [1, 2, 3].map(|revision| Step::Serve { revision });
+        let undone = [Cause::NoAlarm, Cause::Refused, Cause::TimedOut].map(FenceStep::Undo);
+        let served = [1, 2, 3].map(|revision| FenceStep::Serve { revision });
         assert_eq!(ends, undone.into_iter().chain(served).collect());
     }
 }
@@ -275,9 +282,9 @@ fn after_any_three_accidents_one_side_accepts_writes_and_has_all_data() {
 #[test]
 fn of_two_standbys_at_most_one_takes_over() {
     let ends = walk(World::new(3, 2, 1));
-    let undone = [Cause::OtherAlarm, Cause::OtherTakeOver].map(Step::Undo);
+    let undone = [Cause::OtherAlarm, Cause::OtherTakeOver].map(FenceStep::Undo);
     assert!(
-        undone.iter().chain(&[Step::Serve { revision: 1 }]).all(|it| ends.contains(it)),
+        undone.iter().chain(&[FenceStep::Serve { revision: 1 }]).all(|it| ends.contains(it)),
         "{ends:?}"
     );
 }

@@ -27,7 +27,7 @@ pub(crate) mod revision;
 pub use asking::{Asking, AskingFacts, AskingStep};
 pub use catch_up::{Assembler, Gap, Part};
 pub use condense::Condenser;
-pub use fence::{Attempt, Facts, Obstacle, Outcome, Source, SourceMember, Step, Waiting};
+pub use fence::{Attempt, Facts, FenceStep, Obstacle, Outcome, SourceMember, SourceState, Waiting};
 pub use forwarded::Forwarded;
 pub use lag::Lag;
 pub use leases::UNKNOWN_TTL;

@@ -20,10 +20,10 @@ pub struct Context<'c> {
 /// A transaction whose branches are chosen, nested ones included.
 struct Chosen {
     succeeded: bool,
-    steps: Vec<Step>,
+    steps: Vec<TxnStep>,
 }
 
-enum Step {
+enum TxnStep {
     Range(Range),
     Put(Put),
     DeleteRange(DeleteRange),
@@ -60,10 +60,10 @@ fn choose(view: &impl View, txn: Txn, reads: &mut u32) -> Result<Chosen, Fault> 
     let mut steps = Vec::with_capacity(branch.len());
     for operation in branch {
         steps.push(match operation {
-            Operation::Range(range) => Step::Range(range),
-            Operation::Put(put) => Step::Put(put),
-            Operation::DeleteRange(delete) => Step::DeleteRange(delete),
-            Operation::Txn(nested) => Step::Txn(choose(view, nested, reads)?),
+            Operation::Range(range) => TxnStep::Range(range),
+            Operation::Put(put) => TxnStep::Put(put),
+            Operation::DeleteRange(delete) => TxnStep::DeleteRange(delete),
+            Operation::Txn(nested) => TxnStep::Txn(choose(view, nested, reads)?),
         });
     }
     Ok(Chosen { succeeded, steps })
@@ -77,13 +77,13 @@ fn check(
 ) -> Result<Result<(), Rejection>, Fault> {
     for step in &chosen.steps {
         let verdict = match step {
-            Step::Range(range) => readable(context, range),
-            Step::Put(it) => {
+            TxnStep::Range(range) => readable(context, range),
+            TxnStep::Put(it) => {
                 *reads += u32::from(put::reads_previous(it));
                 put::check(view, context.leases, it)?
             }
-            Step::DeleteRange(_) => Ok(()),
-            Step::Txn(nested) => check(view, context, nested, reads)?,
+            TxnStep::DeleteRange(_) => Ok(()),
+            TxnStep::Txn(nested) => check(view, context, nested, reads)?,
         };
         if verdict.is_err() {
             return Ok(verdict);
@@ -106,13 +106,13 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
     let mut results = Vec::with_capacity(chosen.steps.len());
     for step in chosen.steps {
         let response = match step {
-            Step::Range(query) => {
+            TxnStep::Range(query) => {
                 writer.tally().ranges += 1;
                 OperationResponse::Range(position_of(writer, query))
             }
-            Step::Put(it) => OperationResponse::Put { previous: put::write(writer, it)? },
-            Step::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
-            Step::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
+            TxnStep::Put(it) => OperationResponse::Put { previous: put::write(writer, it)? },
+            TxnStep::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
+            TxnStep::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
         };
         results.push(OperationOutcome { revision: writer.revision(), response });
     }

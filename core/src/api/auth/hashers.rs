@@ -34,7 +34,7 @@ pub(super) const BUSY: TooMany = TooMany { again_after: Duration::from_secs(1) }
 
 /// What a hash is computed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum HashPurpose {
     NewPassword,
     Login(Origin),
 }
@@ -48,7 +48,7 @@ struct Job {
 }
 
 struct Lane {
-    source: Source,
+    source: HashPurpose,
     jobs: VecDeque<Job>,
     paused_until: Option<Instant>,
 }
@@ -63,14 +63,14 @@ struct Queue {
 
 impl Queue {
     /// Takes the lane out of the order, or makes one.
-    fn remove(&mut self, source: Source) -> Lane {
+    fn remove(&mut self, source: HashPurpose) -> Lane {
         let at = self.lanes.iter().position(|lane| lane.source == source);
         let known = at.and_then(|at| self.lanes.remove(at));
         known.unwrap_or(Lane { source, jobs: VecDeque::new(), paused_until: None })
     }
 
     /// If the whole queue is full, the longest lane loses its newest job.
-    fn push(&mut self, source: Source, job: Job) -> Result<(), TooMany> {
+    fn push(&mut self, source: HashPurpose, job: Job) -> Result<(), TooMany> {
         let own = self.lanes.iter_mut().find(|lane| lane.source == source);
         let waiting = own.map_or(0, |lane| {
             lane.jobs.retain(|job| !job.reply.is_closed());
@@ -91,7 +91,7 @@ impl Queue {
     }
 
     /// The next job whose caller still waits.
-    fn pop(&mut self, now: Instant) -> Option<(Source, Job)> {
+    fn pop(&mut self, now: Instant) -> Option<(HashPurpose, Job)> {
         self.lanes.retain_mut(|lane| {
             lane.jobs.retain(|job| !job.reply.is_closed());
             lane.paused_until = lane.paused_until.filter(|until| *until > now);
@@ -104,7 +104,7 @@ impl Queue {
         job.map(|job| (source, job))
     }
 
-    fn pause(&mut self, source: Source, until: Instant) {
+    fn pause(&mut self, source: HashPurpose, until: Instant) {
         let lane = self.remove(source);
         self.lanes.push_back(Lane { paused_until: Some(until), ..lane });
     }
@@ -132,7 +132,7 @@ impl Shared {
     }
 
     /// Waits for a job. `None`: the thread must end.
-    fn next(&self) -> Option<(Source, Job)> {
+    fn next(&self) -> Option<(HashPurpose, Job)> {
         let mut queue = self.queue.lock();
         while !queue.is_closed {
             if let Some(next) = queue.pop(Instant::now()) {
@@ -156,7 +156,7 @@ impl Hashers {
     /// Runs `work` on one of the threads, unless the future is dropped before its turn.
     pub(super) async fn run(
         &self,
-        source: Source,
+        source: HashPurpose,
         work: impl FnOnce() -> Option<Bytes> + Send + 'static,
     ) -> Result<Option<Bytes>, TooMany> {
         let (reply, replied) = oneshot::channel();
@@ -164,7 +164,7 @@ impl Hashers {
         tokio::time::timeout(WAIT_MAX, replied).await.ok().and_then(Result::ok).ok_or(BUSY)
     }
 
-    fn submit(&self, source: Source, job: Job) -> Result<(), TooMany> {
+    fn submit(&self, source: HashPurpose, job: Job) -> Result<(), TooMany> {
         let mut queue = self.0.queue.lock();
         if queue.threads == 0 {
             queue.threads = self.start_threads();
@@ -207,20 +207,20 @@ mod tests {
 
     type Replied = oneshot::Receiver<Option<Bytes>>;
 
-    fn login(address: u32) -> Source {
-        Source::Login(Origin::Network(IpAddr::V4(Ipv4Addr::from_bits(address)).into()))
+    fn login(address: u32) -> HashPurpose {
+        HashPurpose::Login(Origin::Network(IpAddr::V4(Ipv4Addr::from_bits(address)).into()))
     }
 
-    fn push(queue: &mut Queue, source: Source) -> Option<Replied> {
+    fn push(queue: &mut Queue, source: HashPurpose) -> Option<Replied> {
         let (reply, replied) = oneshot::channel();
         queue.push(source, Job { work: Box::new(|| None), reply }).ok().map(|()| replied)
     }
 
-    fn flood(queue: &mut Queue, source: Source) -> Vec<Replied> {
+    fn flood(queue: &mut Queue, source: HashPurpose) -> Vec<Replied> {
         std::iter::from_fn(|| push(queue, source)).collect()
     }
 
-    fn next(queue: &mut Queue, now: Instant) -> Option<Source> {
+    fn next(queue: &mut Queue, now: Instant) -> Option<HashPurpose> {
         queue.pop(now).map(|(source, _)| source)
     }
 
@@ -229,8 +229,8 @@ mod tests {
         let (mut queue, now) = (Queue::default(), Instant::now());
         let waiting = flood(&mut queue, login(1));
         assert_eq!(waiting.len(), LANE_JOBS_MAX);
-        let _others = [login(2), Source::NewPassword].map(|it| push(&mut queue, it).unwrap());
-        for expected in [login(1), login(2), Source::NewPassword, login(1), login(1)] {
+        let _others = [login(2), HashPurpose::NewPassword].map(|it| push(&mut queue, it).unwrap());
+        for expected in [login(1), login(2), HashPurpose::NewPassword, login(1), login(1)] {
             assert_eq!(next(&mut queue, now), Some(expected));
         }
     }
@@ -239,7 +239,7 @@ mod tests {
     fn a_full_queue_makes_room_for_a_short_lane() {
         let mut queue = Queue::default();
         let _waiting: Vec<_> = (0..20).map(|address| flood(&mut queue, login(address))).collect();
-        assert!(push(&mut queue, Source::NewPassword).is_some());
+        assert!(push(&mut queue, HashPurpose::NewPassword).is_some());
         assert_eq!(queue.lanes.iter().map(|lane| lane.jobs.len()).sum::<usize>(), JOBS_MAX);
     }
 

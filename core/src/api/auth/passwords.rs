@@ -21,7 +21,7 @@ use bytes::Bytes;
 use metastore_settings::PASSWORD_BYTES_MAX;
 use parking_lot::Mutex;
 
-use super::hashers::{BUSY, Hashers, Source, WAIT_MAX};
+use super::hashers::{BUSY, HashPurpose, Hashers, WAIT_MAX};
 use super::throttle::{Caller, Origin, Throttle};
 use crate::api::limits::TooMany;
 
@@ -86,7 +86,7 @@ impl fmt::Debug for Passwords {
 }
 
 /// What the throttle and the recent logins say about a login.
-enum Step {
+enum LoginStep {
     Wait(Duration),
     Accept,
     Refuse,
@@ -113,7 +113,8 @@ impl Passwords {
             return Err(PasswordError::TooLong);
         }
         let cost = self.cost;
-        let hash = self.hashers.run(Source::NewPassword, move || new_hash(&password, cost)).await;
+        let hash =
+            self.hashers.run(HashPurpose::NewPassword, move || new_hash(&password, cost)).await;
         hash.and_then(|hash| hash.ok_or(BUSY)).map_err(PasswordError::TooMany)
     }
 
@@ -138,13 +139,13 @@ impl Passwords {
         let origin = loop {
             let now = Instant::now();
             match self.step(caller, digest, attempt, now) {
-                Step::Wait(delay) if now + delay > deadline => {
+                LoginStep::Wait(delay) if now + delay > deadline => {
                     return Err(TooMany { again_after: delay });
                 }
-                Step::Wait(delay) => tokio::time::sleep(delay).await,
-                Step::Accept => return Ok(true),
-                Step::Refuse => return Ok(false),
-                Step::Hash(origin) => break origin,
+                LoginStep::Wait(delay) => tokio::time::sleep(delay).await,
+                LoginStep::Accept => return Ok(true),
+                LoginStep::Refuse => return Ok(false),
+                LoginStep::Hash(origin) => break origin,
             }
         };
         let cost = self.cost;
@@ -160,7 +161,7 @@ impl Passwords {
                 None
             }
         };
-        let is_right = self.hashers.run(Source::Login(origin), work).await?.is_some();
+        let is_right = self.hashers.run(HashPurpose::Login(origin), work).await?.is_some();
         if is_right {
             self.throttle.lock().refund(origin, caller.user, Instant::now());
         }
@@ -168,19 +169,19 @@ impl Passwords {
     }
 
     /// Charges before the hash: a guesser learns enough from not being accepted at once.
-    fn step(&self, caller: Caller, digest: u128, attempt: u128, now: Instant) -> Step {
+    fn step(&self, caller: Caller, digest: u128, attempt: u128, now: Instant) -> LoginStep {
         let mut throttle = self.throttle.lock();
         let delay = throttle.delay(caller, now);
         if !delay.is_zero() {
-            return Step::Wait(delay);
+            return LoginStep::Wait(delay);
         }
         if self.right_logins.lock().touch(digest) {
-            return Step::Accept;
+            return LoginStep::Accept;
         }
         if self.wrong_logins.lock().touch(attempt) {
-            return Step::Refuse;
+            return LoginStep::Refuse;
         }
-        Step::Hash(throttle.charge(caller, now))
+        LoginStep::Hash(throttle.charge(caller, now))
     }
 
     /// The digest of a login at one address.

@@ -106,7 +106,10 @@ async fn a_repeated_wrong_password_counts_once_for_each_address_and_stored_hash(
     let elsewhere = Caller { address: IpAddr::from([192, 0, 2, 2]), ..caller(&passwords) };
     let digest = passwords.digest(&[b"root", &hash, b"old"]);
     let attempt = passwords.attempt(digest, elsewhere.address);
-    assert!(matches!(passwords.step(elsewhere, digest, attempt, Instant::now()), Step::Hash(_)));
+    assert!(matches!(
+        passwords.step(elsewhere, digest, attempt, Instant::now()),
+        LoginStep::Hash(_)
+    ));
 
     let reverted = passwords.hash("old".into()).await.unwrap();
     assert_eq!(passwords.verify(login("old", &reverted)).await, Ok(true));

@@ -15,5 +15,5 @@ mod writes;
 
 pub use reads::{ask, catch_up, linearize};
 pub use recording::key_hash;
-pub use route::{Source, forwards, is_read_only};
+pub use route::{SourceConnection, forwards, is_read_only};
 pub use writes::{Written, write, write_as_member};

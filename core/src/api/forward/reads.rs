@@ -3,7 +3,7 @@
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::route::{self, Kind, RETRY, Source};
+use super::route::{self, Kind, RETRY, SourceConnection};
 use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
@@ -33,7 +33,9 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
 pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
     let (context, link) = (&worker.context, &worker.context.following.link);
     while !route::is_read_only(context) {
-        if let Some(revision) = ask(worker, async |it: Source| link.revision(&it).await).await? {
+        if let Some(revision) =
+            ask(worker, async |it: SourceConnection| link.revision(&it).await).await?
+        {
             return reach(worker, revision).await;
         }
         worker.linearize().await?;
@@ -55,7 +57,7 @@ pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestE
 /// Makes a call at the source until it succeeds. `None`: this cluster has to respond itself.
 pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     worker: &Worker,
-    call: impl Fn(Source) -> F,
+    call: impl Fn(SourceConnection) -> F,
 ) -> Result<Option<T>, RequestError> {
     if !route::forwards(&worker.context) {
         return Ok(None);
@@ -64,11 +66,10 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     let asking = async {
         while let Some(source) = route::source(worker, Kind::Read).await? {
             let mut connected = link.subscribe();
-            let is_replaced =
-                |now: &Connected| !matches!(now, Connected::To(it) if Source::ptr_eq(it, &source));
+            let is_replaced = |now: &Connected| !matches!(now, Connected::To(it) if SourceConnection::ptr_eq(it, &source));
             // A member that hangs, or has been fenced, does not respond.
             let outcome = tokio::select! {
-                outcome = call(Source::clone(&source)) => outcome,
+                outcome = call(SourceConnection::clone(&source)) => outcome,
                 _replaced = connected.wait_for(is_replaced) => continue,
                 () = worker.context.until(|state| state.standby.is_none()) => break,
             };

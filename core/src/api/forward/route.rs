@@ -16,7 +16,7 @@ use crate::source::{Connected, SourceClient};
 pub(super) const RETRY: Duration = Duration::from_millis(20);
 pub(super) const UNREACHABLE: &str = "this member of the standby cannot reach the source";
 
-pub type Source = Arc<SourceClient>;
+pub type SourceConnection = Arc<SourceClient>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -36,7 +36,10 @@ pub fn forwards(context: &Context) -> bool {
 /// The connection for a request; `None` if this cluster has become a primary. Waits for a
 /// connection. A write also waits for a leader, and while the source is being fenced. The caller
 /// sets the timeout.
-pub(super) async fn source(worker: &Worker, kind: Kind) -> Result<Option<Source>, Status> {
+pub(super) async fn source(
+    worker: &Worker,
+    kind: Kind,
+) -> Result<Option<SourceConnection>, Status> {
     let status = &worker.context.replica.status;
     let mut link = worker.context.following.link.subscribe();
     loop {

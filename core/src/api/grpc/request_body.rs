@@ -50,7 +50,7 @@ enum Codec {
 }
 
 /// Where the bytes of a body come from.
-pub enum Source {
+pub enum BodySource {
     Http1(Incoming),
     Http2(RecvStream),
     /// A stream of messages over HTTP/2.
@@ -63,14 +63,14 @@ pub enum Source {
 struct Rest {
     worker: Arc<Worker>,
     connection: Arc<Connection>,
-    source: Source,
+    source: BodySource,
     /// Taken while the call waits for more bytes.
     permit: Option<Permit>,
     memory: Option<Arc<CallMemory>>,
 }
 
 impl RequestBody {
-    pub fn new(worker: &Arc<Worker>, connection: &Arc<Connection>, source: Source) -> Self {
+    pub fn new(worker: &Arc<Worker>, connection: &Arc<Connection>, source: BodySource) -> Self {
         let framing = Framing::new(worker.context.max_message_bytes());
         Self::of(worker, connection, source, Codec::Grpc(framing))
     }
@@ -78,7 +78,7 @@ impl RequestBody {
     pub fn json(
         worker: &Arc<Worker>,
         connection: &Arc<Connection>,
-        source: Source,
+        source: BodySource,
         requests: JsonRequests,
     ) -> Self {
         Self::of(worker, connection, source, Codec::Json(requests))
@@ -87,7 +87,7 @@ impl RequestBody {
     fn of(
         worker: &Arc<Worker>,
         connection: &Arc<Connection>,
-        source: Source,
+        source: BodySource,
         codec: Codec,
     ) -> Self {
         let connection = Arc::clone(connection);
@@ -216,7 +216,7 @@ impl Codec {
     }
 }
 
-impl Source {
+impl BodySource {
     fn poll(&mut self, cx: &mut Task<'_>) -> Poll<Next> {
         match self {
             Self::Http2(stream) => poll_data(stream, cx).map_ok(|bytes| {
@@ -286,8 +286,8 @@ impl Rest {
 
     fn reading_ahead(self) -> Self {
         let source = match self.source {
-            Source::Http2(stream) => {
-                Source::ReadAhead(Box::new(ReadAhead::start(stream, self.memory.clone())))
+            BodySource::Http2(stream) => {
+                BodySource::ReadAhead(Box::new(ReadAhead::start(stream, self.memory.clone())))
             }
             other => other,
         };

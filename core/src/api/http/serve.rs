@@ -13,7 +13,7 @@ use super::gateway::{self, Exchange, is_gateway_path};
 use super::probes;
 use super::response::{json, not_found, retry_after, text, text_bytes};
 use crate::api::auth::{Remote, Serves};
-use crate::api::grpc::request_body::Source;
+use crate::api::grpc::request_body::BodySource;
 use crate::api::limits::TooMany;
 use crate::api::status::{self, StaticStatus};
 use crate::api::version;
@@ -25,7 +25,7 @@ use crate::replica::Role;
 /// serves gRPC. Unauthenticated requests take turns, and the calls of users run between two turns.
 static UNAUTHENTICATED_TURN: Mutex<()> = Mutex::const_new(());
 
-pub(in crate::api) async fn serve(exchange: Exchange, body: Source) -> Response<Body> {
+pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Response<Body> {
     let Exchange { worker, remote, head, .. } = &exchange;
     // No other path reads a body, and it would stay in memory while a probe waits.
     let body = is_gateway_path(head.uri.path()).then_some(body);

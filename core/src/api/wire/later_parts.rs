@@ -33,7 +33,7 @@ pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + S
 pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     let Later { len, longest, next } = later;
     let rest = Rest { len, longest, memory };
-    Box::pin(try_unfold((rest, Source::Idle(next)), |(rest, source)| rest.next_part(source)))
+    Box::pin(try_unfold((rest, PartSource::Idle(next)), |(rest, source)| rest.next_part(source)))
 }
 
 /// The bytes of a message that the connection has not taken.
@@ -43,7 +43,7 @@ struct Rest {
     memory: Option<Share>,
 }
 
-enum Source {
+enum PartSource {
     Idle(Next),
     Reading(Reading),
 }
@@ -57,10 +57,13 @@ struct Reading {
 type Read = (Result<Option<Bytes>, Status>, Next);
 
 impl Rest {
-    async fn next_part(mut self, source: Source) -> Result<Option<(Part, (Self, Source))>, Status> {
+    async fn next_part(
+        mut self,
+        source: PartSource,
+    ) -> Result<Option<(Part, (Self, PartSource))>, Status> {
         let Reading { mut task, memory } = match source {
-            Source::Reading(reading) => reading,
-            Source::Idle(next) => Reading::start(next, LATER_PART_BYTES, self.wait().await?),
+            PartSource::Reading(reading) => reading,
+            PartSource::Idle(next) => Reading::start(next, LATER_PART_BYTES, self.wait().await?),
         };
         let read = task.join_next().await.and_then(Result::ok).flatten();
         let (part, next) = read.ok_or(status::STOPPED)?;
@@ -76,8 +79,8 @@ impl Rest {
         let mut ahead = self.memory.as_ref().filter(|it| it.is_ample()).map(Share::another);
         let has_memory = |share: &mut Share| share.grow(self.counted(LONG_PART_BYTES));
         let source = match self.len > 0 && ahead.as_mut().is_some_and(has_memory) {
-            true => Source::Reading(Reading::start(next, LONG_PART_BYTES, ahead)),
-            false => Source::Idle(next),
+            true => PartSource::Reading(Reading::start(next, LONG_PART_BYTES, ahead)),
+            false => PartSource::Idle(next),
         };
         Ok(Some(((part, memory), (self, source))))
     }

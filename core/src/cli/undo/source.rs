@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use metastore_core::restore::{Source, Temporary};
+use metastore_core::restore::{RestoreSource, Temporary};
 use metastore_domain::{Fault, FaultKind};
 use metastore_settings::Settings;
 
@@ -17,7 +17,10 @@ impl Undo {
     }
 
     /// The source in `--from`, or else `own_backups`, and the directory for its copy.
-    pub(super) fn source(&self, own_backups: Option<String>) -> Result<(Source, Temporary), Fault> {
+    pub(super) fn source(
+        &self,
+        own_backups: Option<String>,
+    ) -> Result<(RestoreSource, Temporary), Fault> {
         let directory = self.copy_directory()?;
         let missing = "only backups record times; name them with --from, or omit the time";
         let arguments = SourceArguments {

@@ -14,7 +14,7 @@ use super::{etcd_member, running, stopped};
 use crate::disk::faults::io_fault;
 use crate::restore::backup::{self, BackupSource, Mode};
 use crate::restore::progress::Progress;
-use crate::restore::request::Source;
+use crate::restore::request::RestoreSource;
 use crate::restore::scratch::{Scratch, unreadable};
 use crate::store::directory::Name;
 use crate::store::snapshot::has_unfinished_change;
@@ -32,8 +32,8 @@ enum Kind {
 }
 
 /// The path of a source on this machine.
-pub(in crate::restore) fn local(source: &Source) -> Result<Option<PathBuf>, Fault> {
-    if Source::is_running(&source.location) {
+pub(in crate::restore) fn local(source: &RestoreSource) -> Result<Option<PathBuf>, Fault> {
+    if RestoreSource::is_running(&source.location) {
         return Ok(None);
     }
     if source.location.contains("://") {
@@ -43,14 +43,14 @@ pub(in crate::restore) fn local(source: &Source) -> Result<Option<PathBuf>, Faul
 }
 
 pub(in crate::restore) fn is_backups(
-    source: &Source,
+    source: &RestoreSource,
     progress: &dyn Fn(Progress),
 ) -> Result<bool, Fault> {
     Ok(matches!(kind(source, progress)?, Kind::Backups))
 }
 
-fn kind(source: &Source, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
-    if Source::is_running(&source.location) {
+fn kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
+    if RestoreSource::is_running(&source.location) {
         return source_urls(&source.location).map(Kind::Running).map_err(Fault::setting);
     }
     let Some(path) = local(source)? else {
@@ -134,7 +134,7 @@ fn below(path: &Path) -> Result<Option<PathBuf>, Fault> {
 }
 
 pub(in crate::restore) fn load(
-    source: &Source,
+    source: &RestoreSource,
     purpose: Purpose,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
@@ -147,8 +147,12 @@ pub(in crate::restore) fn load(
     Ok(loaded)
 }
 
-fn load_kind(source: &Source, purpose: Purpose, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
-    let Source { location, until, identity_file, skip_hash_check, command, access } =
+fn load_kind(
+    source: &RestoreSource,
+    purpose: Purpose,
+    scratch: Scratch<'_>,
+) -> Result<Loaded, Fault> {
+    let RestoreSource { location, until, identity_file, skip_hash_check, command, access } =
         source.clone();
     let reading = Reading { name: &location, skip_hash_check, purpose };
     match kind(source, scratch.progress)? {
@@ -197,7 +201,10 @@ fn load_downloaded(
 }
 
 /// Refuses a target in the data directory that is read: that must stay untouched.
-pub(in crate::restore) fn refuse_inside(source: &Source, target: &Path) -> Result<(), Fault> {
+pub(in crate::restore) fn refuse_inside(
+    source: &RestoreSource,
+    target: &Path,
+) -> Result<(), Fault> {
     let Some(source) = local(source)?.and_then(|path| path.canonicalize().ok()) else {
         return Ok(());
     };

@@ -9,7 +9,7 @@ use metastore_settings::Settings;
 use tonic::Status;
 
 use super::relocation;
-use super::resync::{self, BESIDE_SNAPSHOT, Source};
+use super::resync::{self, BESIDE_SNAPSHOT, SnapshotSource};
 use super::transfer::FetchError;
 use crate::api::transport::{call_with_timeout, dial, peer_errors};
 use crate::server::open::{self, Opening, Roster};
@@ -95,7 +95,8 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
         tracing::info!(member = format!("{id:x}"), "{JOINING}");
         status.set_waiting(JOINING);
     };
-    let source = Source::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
+    let source =
+        SnapshotSource::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
     let peeked = source.get(settings, request, begins, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
     open::adopt(opening, peeked, &identity).map_err(|fault| fault.to_string().into())

@@ -59,13 +59,13 @@ pub(super) fn request(cluster_id: u64, member_id: u64, free: u64, kept_bytes: u6
 /// Each member has its own tables, so another sender would begin from zero. The member that has
 /// sent a part is therefore asked for the rest, also if it no longer leads: what it has applied is
 /// committed. After an attempt that has brought nothing, the leader is asked.
-pub(super) struct Source {
+pub(super) struct SnapshotSource {
     urls: Vec<String>,
     /// The bytes that were here before the attempt, if it does not ask the leader.
     had_bytes: Option<u64>,
 }
 
-impl Source {
+impl SnapshotSource {
     pub(super) fn choose(settings: &Settings, former: &FormerUrls, leader_urls: &[String]) -> Self {
         let incoming = Incoming::of(&settings.member.data_dir);
         let sender =
@@ -204,7 +204,8 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
     let (settings, request) =
         (context.settings().clone(), request_while_serving(context, incoming)?);
-    let source = Source::choose(&settings, &context.peers.former_urls(), &leader.checked_urls());
+    let source =
+        SnapshotSource::choose(&settings, &context.peers.former_urls(), &leader.checked_urls());
     let members = context.replica.status.members();
     let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use super::traffic::BLOCKED_BYTES;
 use crate::api::Worker;
 use crate::api::auth::Remote;
-use crate::api::grpc::request_body::Source;
+use crate::api::grpc::request_body::BodySource;
 use crate::api::http::gateway::is_gateway_path;
 use crate::api::router::{self, CountedBody};
 use crate::tls::Connection;
@@ -163,7 +163,7 @@ impl Service<Request<Incoming>> for Requests {
             });
             let (worker, remote) = (worker.await, Arc::clone(&place.remote));
             let has_body = !request.body().is_end_stream();
-            let response = router::serve(worker, remote, request.map(Source::Http1)).await?;
+            let response = router::serve(worker, remote, request.map(BodySource::Http1)).await?;
             let is_read = is_json && response.status().is_success();
             place.has_unread_body.store(has_body && !is_read, Ordering::Relaxed);
             place.is_handling.store(false, Ordering::Relaxed);

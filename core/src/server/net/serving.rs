@@ -15,7 +15,7 @@ use super::http1::Http1;
 use super::http2;
 use super::mailboxes::Mailboxes;
 use crate::api::auth::{Remote, Serves};
-use crate::api::grpc::request_body::Source;
+use crate::api::grpc::request_body::BodySource;
 use crate::api::limits::{ConnectionMemory, UnauthenticatedBudget};
 use crate::api::{Context, Worker, router};
 use crate::replica::write::proposer::THREADS_MAX;
@@ -256,7 +256,7 @@ impl Thread {
         let worker = &self.worker;
         let streams_max = worker.context.settings().listen.max_concurrent_streams;
         let route = |request: Request<RecvStream>| {
-            router::serve(Arc::clone(worker), Arc::clone(&remote), request.map(Source::Http2))
+            router::serve(Arc::clone(worker), Arc::clone(&remote), request.map(BodySource::Http2))
         };
         let note_buffers = |bytes| remote.memory.note_buffers(bytes);
         let serving = http2::serve(stream, streams_max, route, note_buffers, self.goes_away());

@@ -2,7 +2,7 @@
 
 use metastore_domain::Fault;
 use metastore_domain::cluster::siblings::{Replicas, Siblings};
-use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, Step, Wait};
+use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, StartStep, Wait};
 use metastore_messages::data_dir::{foreign, unconverted};
 use metastore_settings::{Finding, Settings, harmless, omitted_peers};
 
@@ -34,13 +34,13 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
     loop {
         let step = start::next(&facts);
         lines.push(match step {
-            Step::Refuse(refusal) => exit(fault(settings, refusal)),
-            Step::Force => format!("{step}{}", behind_backups(settings).unwrap_or_default()),
+            StartStep::Refuse(refusal) => exit(fault(settings, refusal)),
+            StartStep::Force => format!("{step}{}", behind_backups(settings).unwrap_or_default()),
             _ => step.to_string(),
         });
         match step {
-            Step::Refuse(_) | Step::Create(_) | Step::Open => return lines,
-            Step::AskForQuorum | Step::AskSiblings | Step::AskListed => {
+            StartStep::Refuse(_) | StartStep::Create(_) | StartStep::Open => return lines,
+            StartStep::AskForQuorum | StartStep::AskSiblings | StartStep::AskListed => {
                 lines.push("go on according to their answers".to_owned());
                 return lines;
             }

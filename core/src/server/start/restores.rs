@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use metastore_backups::{Until, shown_time};
 use metastore_domain::Fault;
-use metastore_domain::cluster::start::Step;
+use metastore_domain::cluster::start::StartStep;
 use tokio::time::Instant;
 
 use crate::replica::Phase;
 use crate::restore::backup::Command;
-use crate::restore::{self, Progress, Request, Restored, Source, Stage};
+use crate::restore::{self, Progress, Request, RestoreSource, Restored, Stage};
 use crate::server::open::Opening;
 use crate::server::pod::token;
 use crate::source::Access;
@@ -37,15 +37,15 @@ impl Attempts {
     pub(super) async fn next(
         &mut self,
         opening: &Opening,
-        step: &Step,
+        step: &StartStep,
     ) -> Result<Option<String>, Fault> {
         let (status, began) = (&opening.status, Instant::now());
         if let Some((_, why)) = self.failure.as_ref().filter(|it| it.0.elapsed() < self.pause) {
             return Ok(Some(why.clone()));
         }
         let attempt = match step {
-            Step::Copy => copy,
-            Step::Promote => promote,
+            StartStep::Copy => copy,
+            StartStep::Promote => promote,
             _ => restore_from,
         };
         let outcome = opening.blocking(move |it| Ok(attempt(it))).await?;
@@ -63,7 +63,7 @@ impl Attempts {
             }
             Err(why) => {
                 self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-                if *step == Step::Copy {
+                if *step == StartStep::Copy {
                     let by_cost = PAUSE_MAX_CHEAP.max(PAUSE_FACTOR * began.elapsed());
                     self.pause = self.pause.min(by_cost);
                 }
@@ -83,7 +83,7 @@ fn restore_from(opening: &Opening) -> Result<Restored, String> {
     let (from, until) = (restore.from.clone(), restore.to);
     tracing::info!(from, to = until.to_string(), "no pod has data, so this one restores it");
     let identity_file = opening.settings.backup.identity_file.clone();
-    let source = Source { until, identity_file, ..source(opening, from) };
+    let source = RestoreSource { until, identity_file, ..source(opening, from) };
     let bump_revision = Some(restore.bump_revision).filter(|it| *it != restore::BUMP_REVISION);
     run(opening, &Request { source, bump_revision, follows: false })
         .map_err(|fault| format!("the restore has failed: {fault}"))
@@ -103,8 +103,8 @@ fn promote(opening: &Opening) -> Result<Restored, String> {
         .map_err(|fault| format!("the promotion has failed: {fault}"))
 }
 
-fn source(opening: &Opening, location: String) -> Source {
-    Source {
+fn source(opening: &Opening, location: String) -> RestoreSource {
+    RestoreSource {
         location,
         until: Until::Newest,
         identity_file: None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::cluster::siblings::Replicas;
-use metastore_domain::cluster::start::{self, Data, Disk, Facts, Known, Rejoin, Step};
+use metastore_domain::cluster::start::{self, Data, Disk, Facts, Known, Rejoin, StartStep};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
@@ -67,8 +67,8 @@ impl Start {
             let step = start::next(&facts);
             tracing::debug!(%step, "the start takes a step");
             match step {
-                Step::Open => break self.opening.blocking(open::open).await?,
-                Step::Create(list) => {
+                StartStep::Open => break self.opening.blocking(open::open).await?,
+                StartStep::Create(list) => {
                     let roster = self.roster.clone();
                     break self
                         .opening
@@ -91,45 +91,45 @@ impl Start {
     }
 
     /// Performs the steps that need other members.
-    async fn perform(&mut self, step: &Step, facts: &Facts) -> Result<(), Fault> {
+    async fn perform(&mut self, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
         let opening = &self.opening.clone();
         let Opening { settings, directory, status, .. } = opening;
         match step {
-            Step::Refuse(refusal) => return Err(explain::fault(settings, *refusal)),
-            Step::Wait(why) => {
+            StartStep::Refuse(refusal) => return Err(explain::fault(settings, *refusal)),
+            StartStep::Wait(why) => {
                 self.wait(explain::wait(settings, facts, &self.responses, why)).await;
             }
-            Step::Listen => self.listen(&facts.disk).await?,
-            Step::AskForQuorum => {
+            StartStep::Listen => self.listen(&facts.disk).await?,
+            StartStep::AskForQuorum => {
                 self.keeps_damage = !rejoin::others_have_quorum(opening).await;
                 self.known.others_have_quorum = Some(!self.keeps_damage);
             }
-            Step::AskSiblings => self.ask_siblings(facts.disk.is_restored).await?,
-            Step::AskListed => {
+            StartStep::AskSiblings => self.ask_siblings(facts.disk.is_restored).await?,
+            StartStep::AskListed => {
                 let (incarnation, me) = self.introduce()?;
                 let (listed, responses) =
                     bootstrap::ask_listed(&self.roster, &incarnation, &me).await;
                 (self.known.listed, self.responses) = (Some(listed), responses);
             }
-            Step::Agree(list) => self.responses.agree(directory, list)?,
-            Step::Join(pods) => self.join(pods).await,
-            Step::Restore | Step::Copy | Step::Promote => {
+            StartStep::Agree(list) => self.responses.agree(directory, list)?,
+            StartStep::Join(pods) => self.join(pods).await,
+            StartStep::Restore | StartStep::Copy | StartStep::Promote => {
                 if let Some(failure) = self.attempts.next(opening, step).await? {
                     self.wait(failure).await;
                 }
             }
-            Step::CheckCluster => {
+            StartStep::CheckCluster => {
                 if let Some(pod) = &settings.pod {
                     let cluster_id = opening.identity()?.cluster_id;
                     discovery::refuse_second_cluster(pod, cluster_id, status).await;
                 }
             }
-            Step::Replace => resync::replace_different(opening).await?,
-            Step::Repair => repair::before_opening(opening).await?,
+            StartStep::Replace => resync::replace_different(opening).await?,
+            StartStep::Repair => repair::before_opening(opening).await?,
             _ => {
                 let (local, facts) = (step.clone(), facts.clone());
                 let done = opening.blocking(move |it| perform_locally(it, &local, &facts)).await;
-                self.keeps_damage |= done.is_err() && matches!(step, Step::SetAside(_));
+                self.keeps_damage |= done.is_err() && matches!(step, StartStep::SetAside(_));
                 done?;
             }
         }
@@ -226,28 +226,28 @@ impl Start {
 }
 
 /// Performs the steps that need only the disk. Blocks.
-fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), Fault> {
+fn perform_locally(opening: &Opening, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
     let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
     match step {
-        Step::KeepDamaged => {
+        StartStep::KeepDamaged => {
             tracing::error!("the other pods have no quorum, so this one keeps its damaged data");
             directory.record(Name::Rejoin).remove()
         }
-        Step::SetAside(reason) => rejoin::set_aside(opening, *reason),
-        Step::BeginPromotion => Aside::of(directory.path()).request(Rejoin::Promoted),
-        Step::DiscardUnfinished => directory.discard_unfinished(),
-        Step::FinishCreation => directory.record(Name::Creating).remove(),
-        Step::Migrate => format1::migrate(settings, directory, status),
-        Step::Guard => {
+        StartStep::SetAside(reason) => rejoin::set_aside(opening, *reason),
+        StartStep::BeginPromotion => Aside::of(directory.path()).request(Rejoin::Promoted),
+        StartStep::DiscardUnfinished => directory.discard_unfinished(),
+        StartStep::FinishCreation => directory.record(Name::Creating).remove(),
+        StartStep::Migrate => format1::migrate(settings, directory, status),
+        StartStep::Guard => {
             directory.guard();
             Ok(())
         }
-        Step::DiscardRestore => {
+        StartStep::DiscardRestore => {
             tracing::info!("an unfinished restore is discarded");
             let stage = directory.stage(Name::Restoring);
             stage.refuse_foreign().and_then(|()| stage.remove())
         }
-        Step::RecordForce => {
+        StartStep::RecordForce => {
             if !facts.known.has_forced && !facts.disk.omits_peers {
                 let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
                 tracing::warn!(
@@ -256,12 +256,12 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
             }
             directory.record(Name::Forced).write_number(facts.wishes.force)
         }
-        Step::RecordRecovery => {
+        StartStep::RecordRecovery => {
             directory.record(Name::Recovered).replace_with(&directory.record(Name::Recover).path())
         }
-        Step::DropRequest => directory.record(Name::Recover).remove(),
-        Step::MarkJoining => directory.record(Name::Joining).mark(),
-        Step::NameMembers => {
+        StartStep::DropRequest => directory.record(Name::Recover).remove(),
+        StartStep::MarkJoining => directory.record(Name::Joining).mark(),
+        StartStep::NameMembers => {
             if facts.disk.omits_peers {
                 let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
                 tracing::warn!(
@@ -270,20 +270,20 @@ fn perform_locally(opening: &Opening, step: &Step, facts: &Facts) -> Result<(), 
             }
             restored::name_members(opening)
         }
-        Step::Prepare => {
+        StartStep::Prepare => {
             if !facts.known.has_tried_guard {
                 directory.guard();
             }
             prepare(opening, facts.disk.is_damaged)
         }
-        Step::Install => {
+        StartStep::Install => {
             if facts.disk.is_damaged || incoming.stage.has(Name::Differs) {
                 status.set_was_different();
             }
             incoming.install(|| open::move_log(opening))
         }
-        Step::Force => force::recover(opening),
-        Step::ClearMarkers => {
+        StartStep::Force => force::recover(opening),
+        StartStep::ClearMarkers => {
             directory.record(Name::Duplicate).remove()?;
             incoming.stage.discard(&[Name::Differs, Name::Diverged, Name::Damaged])?;
             incoming.tidy()

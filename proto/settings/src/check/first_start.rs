@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use metastore_messages::data_dir::{self, Name};
 
-use crate::effective::Source;
+use crate::effective::ValueSource;
 use crate::finding::{ConfigError, Finding};
 use crate::settings::{Settings, members};
 use crate::table::{DATA_DIR, Fields};
@@ -156,7 +156,7 @@ fn addresses(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
 /// as etcd does.
 pub fn forces_without_data(settings: &Settings) -> bool {
     let is_own = settings.effective.iter().any(|it| {
-        it.variable.name == FORCE && it.source == Source::Process && it.written.is_none()
+        it.variable.name == FORCE && it.source == ValueSource::Process && it.written.is_none()
     });
     let has_others = settings.expects_peers() || settings.member.discovery.is_some();
     settings.member.force_new_cluster > 0 && (settings.pod.is_some() || is_own && has_others)

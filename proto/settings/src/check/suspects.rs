@@ -1,7 +1,7 @@
 //! Settings that are probably unintended, but that older releases accept. Each is a warning
 //! for a member that has data, and an error where core would create an empty store (`stores.rs`).
 
-use crate::effective::{Effective, Source};
+use crate::effective::{Effective, ValueSource};
 use crate::file::syntax;
 use crate::finding::Finding;
 use crate::settings::Settings;
@@ -53,7 +53,7 @@ pub(crate) fn of_labels(settings: &Settings) -> [Option<Finding>; 2] {
 fn of_value(settings: &Settings, name: &str) -> Option<Finding> {
     let value = settings.effective.iter().find(|it| it.variable.name == name)?;
     // etcd's default directory would repeat a finding about the name.
-    let (reason, remedy) = suspicion(value).filter(|_| value.source != Source::EtcdDefault)?;
+    let (reason, remedy) = suspicion(value).filter(|_| value.source != ValueSource::EtcdDefault)?;
     Some(settings.finding(name, reason, remedy))
 }
 
@@ -69,7 +69,7 @@ fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
         Some(("nothing is expanded here", "write the whole path, or ./ before such a name"))
     } else if is_path && text.contains("://") {
         Some(("it is a URL", "write the path of a directory"))
-    } else if value.source == Source::Process && has_syntax {
+    } else if value.source == ValueSource::Process && has_syntax {
         Some((
             "it has quotes, a comment or a variable, and they count as a part of the value",
             "write the value alone; if they belong to it, write it in quotes in METASTORE_ENV_FILE",

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::getuid;
 
 use super::stores::is_same;
-use crate::effective::{Effective, Source};
+use crate::effective::{Effective, ValueSource};
 use crate::finding::Warning;
 use crate::settings::Settings;
 use crate::settings::log::LogOutput;
@@ -143,7 +143,8 @@ fn of_drop_in(unit: &str) -> Option<Warning> {
 /// Why the settings of this command may differ from those of the units.
 fn unchecked(settings: &Settings, program: Process) -> Option<String> {
     let overrides = |it: &&Effective| {
-        matches!(it.source, Source::Process | Source::Flag) && it.variable.name != ENV_FILE
+        matches!(it.source, ValueSource::Process | ValueSource::Flag)
+            && it.variable.name != ENV_FILE
     };
     if misses_unit_settings(settings) {
         Some(format!(

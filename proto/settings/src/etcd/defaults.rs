@@ -1,6 +1,6 @@
 //! The defaults that depend on how a program was started: etcd's, and those of an image or a unit.
 
-use crate::effective::{Effective, Known, Source, Way};
+use crate::effective::{Effective, Known, ValueSource, Way};
 use crate::table::{DATA_DIR, Field, Fields};
 use crate::value::parse;
 use crate::variable::Variable;
@@ -21,12 +21,12 @@ const OF_ETCD: [(&str, &str); 3] = [
 pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
     let text = |field: &Field| field.is_given().then(|| field.text().to_owned());
     if let Some(path) = text(&given.default_data_dir) {
-        set(known, DATA_DIR, path, Source::Installation);
+        set(known, DATA_DIR, path, ValueSource::Installation);
     }
     // A command line for etcd without listen URLs means localhost, also in the host's network.
     let may_widen = matches!(way, Way::Own | Way::Variables);
     if let Some(urls) = text(&given.default_listen_client_urls).filter(|_| may_widen) {
-        set(known, LISTEN, urls, Source::Installation);
+        set(known, LISTEN, urls, ValueSource::Installation);
     }
     if known.get(CLUSTER).is_some_and(|it| it.written.is_some() && it.text() == ALONE) {
         known.remove(CLUSTER);
@@ -34,9 +34,9 @@ pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
     if way == Way::Own {
         return;
     }
-    set(known, DATA_DIR, data_dir(known), Source::EtcdDefault);
+    set(known, DATA_DIR, data_dir(known), ValueSource::EtcdDefault);
     for (name, text) in OF_ETCD {
-        set(known, name, text.to_owned(), Source::EtcdDefault);
+        set(known, name, text.to_owned(), ValueSource::EtcdDefault);
     }
     let retention = text(&given.auto_compaction_retention);
     let is_asked = retention
@@ -44,7 +44,7 @@ pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
         || given.keep_revisions.is_given()
         || given.keep_duration.is_given();
     if !is_asked {
-        set(known, "METASTORE_AUTO_COMPACT", "false".to_owned(), Source::EtcdDefault);
+        set(known, "METASTORE_AUTO_COMPACT", "false".to_owned(), ValueSource::EtcdDefault);
     }
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn data_dir(known: &Known) -> String {
 }
 
 /// Sets a variable that is not set yet.
-fn set(known: &mut Known, name: &str, text: String, source: Source) {
+fn set(known: &mut Known, name: &str, text: String, source: ValueSource) {
     if let Some(row) = Variable::find(name) {
         known.entry(row.name).or_insert_with(|| Effective::new(row, text, source));
     }

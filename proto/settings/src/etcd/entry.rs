@@ -1,6 +1,6 @@
 //! One setting of etcd, as the operator wrote it.
 
-use crate::effective::{Source, Written};
+use crate::effective::{ValueSource, Written};
 use crate::finding::{ConfigError, Finding};
 use crate::table::flags::Flag;
 
@@ -9,7 +9,7 @@ pub(crate) struct Entry {
     pub(crate) flag: Flag,
     /// The text, or why it cannot be read. That is an error only if the entry counts.
     pub(crate) text: Result<String, ConfigError>,
-    pub(crate) source: Source,
+    pub(crate) source: ValueSource,
     pub(crate) written: Written,
 }
 

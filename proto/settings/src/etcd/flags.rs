@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use super::entry::Entry;
-use crate::effective::{Source, Written};
+use crate::effective::{ValueSource, Written};
 use crate::finding::{ConfigError, Finding, Findings};
 use crate::table::PREFIX;
 use crate::table::flags::Flag;
@@ -126,7 +126,7 @@ pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
         };
         let text = value.to_str().map(|it| it.trim().to_owned()).ok_or_else(|| written.not_utf8());
         entries.retain(|other| other.flag != flag);
-        entries.push(Entry { flag, text, source: Source::Flag, written });
+        entries.push(Entry { flag, text, source: ValueSource::Flag, written });
     }
     entries
 }

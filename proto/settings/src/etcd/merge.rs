@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::entry::Entry;
 use super::yaml;
-use crate::effective::{Effective, Known, Source, Way};
+use crate::effective::{Effective, Known, ValueSource, Way};
 use crate::finding::{Finding, Findings};
 use crate::table::flags::ETCD_PREFIX;
 use crate::table::unknown::{self, Verdict};
@@ -90,7 +90,7 @@ impl Merge<'_> {
     /// two is spelt as experimental: for etcd they are then different settings.
     fn without_conflicts(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
         let (flags, mut variables): (Vec<_>, Vec<_>) =
-            entries.into_iter().partition(|entry| entry.source == Source::Flag);
+            entries.into_iter().partition(|entry| entry.source == ValueSource::Flag);
         let is_experimental =
             |entry: &Entry| entry.written.name.to_ascii_lowercase().contains("experimental");
         variables.retain(|variable| {
@@ -122,7 +122,7 @@ impl Merge<'_> {
         if let Some(rival) = self.known.values().find(is_rival) {
             let is_same = entry.text.as_ref().is_ok_and(|text| text == rival.text());
             let overridden = |by: &dyn std::fmt::Display| format!("{by} overrides it");
-            if entry.source != Source::Flag {
+            if entry.source != ValueSource::Flag {
                 let warning =
                     entry.written.finding(overridden(&rival.name()), "remove one of the two");
                 if !is_same {

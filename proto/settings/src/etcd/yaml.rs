@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::entry::Entry;
 use super::tree::{self, Malformed, Node, Value};
 use crate::check::suspects::is_invisible;
-use crate::effective::{Source, Written};
+use crate::effective::{ValueSource, Written};
 use crate::finding::{ConfigError, Finding, Findings};
 use crate::shown::without_url_users;
 use crate::table::flags::Flag;
@@ -183,7 +183,7 @@ impl Reader<'_> {
         };
         let text = text(flag, value).map_err(|it| written.finding(it.reason, it.remedy));
         self.entries.retain(|other| other.flag != flag);
-        self.entries.push(Entry { flag, text, source: Source::ConfigFile, written });
+        self.entries.push(Entry { flag, text, source: ValueSource::ConfigFile, written });
     }
 }
 

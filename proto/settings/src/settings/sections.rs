@@ -19,7 +19,7 @@ use super::sidecar::SidecarSettings;
 use super::tls::TlsSettings;
 use super::traces::TraceSettings;
 use super::usage::UsageSettings;
-use crate::effective::{Effective, Source, Way};
+use crate::effective::{Effective, ValueSource, Way};
 use crate::finding::{ConfigError, Finding};
 use crate::shown::shortened;
 use crate::table::Fields;
@@ -224,7 +224,9 @@ impl Settings {
 
     /// Whether the variable has etcd's default, in place of the table's.
     pub(crate) fn is_etcd_default(&self, name: &str) -> bool {
-        self.effective.iter().any(|it| it.variable.name == name && it.source == Source::EtcdDefault)
+        self.effective
+            .iter()
+            .any(|it| it.variable.name == name && it.source == ValueSource::EtcdDefault)
     }
 
     /// Whether the peer port is open from the start, and not only once a second member is added.
@@ -343,7 +345,7 @@ impl Settings {
             ("METASTORE_KEEP_DURATION", parse::shown(compaction.keep_duration)),
             ("METASTORE_KEEP_REVISIONS", compaction.keep_revisions.to_string()),
         ];
-        let defaults = self.effective.iter_mut().filter(|it| it.source == Source::Default);
+        let defaults = self.effective.iter_mut().filter(|it| it.source == ValueSource::Default);
         for effective in defaults {
             if let Some((_, text)) = computed.iter().find(|it| it.0 == effective.variable.name) {
                 effective.text.clone_from(text);

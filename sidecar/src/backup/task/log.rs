@@ -10,7 +10,7 @@ use super::state::{Task, Urgency};
 use crate::backup::context::Context;
 use crate::backup::head::Tip;
 use crate::backup::policy::Own;
-use crate::backup::state::{Step, age};
+use crate::backup::state::{BackupStep, age};
 
 impl Task {
     /// A member that does not upload reads only enough to know whether there is something to store.
@@ -45,7 +45,8 @@ impl Task {
         }
         let is_late = self.is_older(self.shipped, self.context.settings.log_interval);
         let is_due = if self.shipper.has_data() {
-            let has_failed = self.context.report.state.borrow().failures.contains_key(&Step::Log);
+            let has_failed =
+                self.context.report.state.borrow().failures.contains_key(&BackupStep::Log);
             let is_full = self.shipper.has(self.archive.body_bytes_max());
             is_turn && (is_late || urgency != Urgency::Scheduled || is_full && !has_failed)
         } else {
@@ -108,7 +109,7 @@ impl Task {
             self.shipped = None;
             return true;
         }
-        let Some((name, bytes)) = report.record(Step::Log, stored) else { return false };
+        let Some((name, bytes)) = report.record(BackupStep::Log, stored) else { return false };
         debug!(first = name.first, last = name.last, bytes, "a log segment is stored");
         report.metrics.uploaded_bytes.inc_by(bytes);
         let was_full = self.shipper.has(bytes_max);
@@ -133,7 +134,7 @@ impl Task {
         let new = Heartbeat { timeline, index, until_ms, checksum, member };
         let old = self.heartbeat.filter(|old| old.timeline == timeline && !went_back);
         let stored = self.archive.put_heartbeat(&new, old);
-        if self.context.report.record(Step::Log, stored).is_some() {
+        if self.context.report.record(BackupStep::Log, stored).is_some() {
             self.heartbeat = Some(new).filter(|_| !went_back);
             self.labelled = Some((new, self.head().segment));
             self.publish(own);

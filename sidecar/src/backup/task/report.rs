@@ -9,7 +9,7 @@ use super::state::Task;
 use crate::backup::head::is_past;
 use crate::backup::policy::Own;
 use crate::backup::relation::Relation;
-use crate::backup::state::{Ahead, LACKS_RECIPIENTS, Step};
+use crate::backup::state::{Ahead, BackupStep, LACKS_RECIPIENTS};
 
 /// How long the page names a history that the cluster has left.
 const ABANDONED_SHOWN: Duration = Duration::from_secs(24 * 3600);
@@ -89,10 +89,12 @@ impl Task {
             }
             // Another member has done what has failed here.
             if head.author() != Some(own.id) && backup_ms > state.backup_ms {
-                state.failures.retain(|step, _| !matches!(step, Step::Backup | Step::Retention));
+                state
+                    .failures
+                    .retain(|step, _| !matches!(step, BackupStep::Backup | BackupStep::Retention));
             }
             if uploader != Some(own.id) && log_ms > state.log_ms {
-                state.failures.remove(&Step::Log);
+                state.failures.remove(&BackupStep::Log);
             }
             state.is_listed = true;
             state.is_uploader = uploader == Some(own.id);

@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::state::{DUE_POLL, IDLE_POLL, Next, Task, Urgency};
 use crate::backup::policy::{Own, Waits};
-use crate::backup::state::Step;
+use crate::backup::state::BackupStep;
 
 impl Task {
     pub fn step(&mut self, own: &Own, urgency: Urgency) -> Next {
@@ -54,7 +54,7 @@ impl Task {
     /// Lists the object store, and compares its log with core's. Returns whether that succeeded.
     pub(super) fn refresh(&mut self, own: &Own) -> bool {
         let listed = self.list(own);
-        let is_listed = self.context.report.record(Step::List, listed).is_some();
+        let is_listed = self.context.report.record(BackupStep::List, listed).is_some();
         self.listed = Some((self.now(), is_listed));
         if !is_listed {
             // The uploader is not to blame for this time.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metastore_settings::{Settings, Source};
+use metastore_settings::{Settings, ValueSource};
 
 use crate::kubernetes::stateful_set::own_revision;
 use crate::tunable::is_in_pod;
@@ -16,7 +16,7 @@ const QUORUM_WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// then. On a host the sidecar is often restarted alone, so it waits only if the variable is set.
 pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
     let is_set = settings.effective.iter().any(|it| {
-        it.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE" && it.source != Source::Default
+        it.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE" && it.source != ValueSource::Default
     });
     // Core needs the sidecar while it waits for the quorum, and to leave its cluster.
     let pod = settings.pod.as_ref().filter(|pod| pod.manage_members);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::objects::{self, StatefulSet};
-use super::policy::{self, Pod, Report, Set, Step, Wait};
+use super::policy::{self, Pod, Report, RolloutStep, Set, Wait};
 use super::reports;
 use crate::kubernetes::api::{Api, ApiError};
 use crate::kubernetes::stateful_set::{self, Knowledge};
@@ -110,7 +110,7 @@ impl Controller {
         };
         let (pods, deletions) = self.read_pods(&set, revision, memory).await?;
         let step = policy::next(&pods);
-        if step == Step::Complete {
+        if step == RolloutStep::Complete {
             memory.completed = Some(revision.to_owned());
         }
         let is_complete = memory.completed.as_deref() == Some(revision)
@@ -121,11 +121,11 @@ impl Controller {
                 "the rollout waits until the StatefulSet and the controller have the same template"
                     .to_owned(),
             ),
-            Step::Wait(wait) if !is_complete => waits(described(&wait)),
-            Step::Wait(_) | Step::Complete => {
+            RolloutStep::Wait(wait) if !is_complete => waits(described(&wait)),
+            RolloutStep::Wait(_) | RolloutStep::Complete => {
                 Ok(Progress { is_complete, text: COMPLETE.to_owned() })
             }
-            Step::Replace { pod, why } => {
+            RolloutStep::Replace { pod, why } => {
                 let options = deletions.get(&pod).map(Value::to_string).unwrap_or_default();
                 self.api.send(Method::DELETE, ("api/v1", &format!("pods/{pod}")), options).await?;
                 waits(format!("the outdated pod {pod} is deleted, because {why}"))

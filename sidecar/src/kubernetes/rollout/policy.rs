@@ -79,7 +79,7 @@ pub(super) struct Set {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum RolloutStep {
     /// Every pod is up to date and ready.
     Complete,
     Replace {
@@ -108,36 +108,40 @@ pub(super) enum Wait {
     OnlyCopy(String),
 }
 
-pub(super) fn next(set: &Set) -> Step {
+pub(super) fn next(set: &Set) -> RolloutStep {
     let outdated = || set.pods.iter().rev().filter(|it| !it.is_updated && !it.is_terminating());
     let mut broken: Vec<_> = outdated().filter(|pod| !pod.is_ready).collect();
     broken.sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.uses(pod)));
     let waits: Vec<_> = broken.iter().map(|pod| set.delays_repair(pod)).collect();
     if let Some((pod, _)) = broken.iter().zip(&waits).find(|(_, wait)| wait.is_none()) {
-        return Step::Replace { pod: pod.name.clone(), why: "it is not ready" };
+        return RolloutStep::Replace { pod: pod.name.clone(), why: "it is not ready" };
     }
     if let Some(wait) = waits.into_iter().flatten().next().or_else(|| set.in_flight()) {
-        return Step::Wait(wait);
+        return RolloutStep::Wait(wait);
     }
     if let Some(pod) = set.pods.iter().find(|pod| set.is_rolling && set.is_waiting(pod)) {
         let unavailable = set.unavailable(Duration::ZERO);
-        return Step::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
+        return RolloutStep::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
     let Some(pod) = outdated().min_by_key(|pod| pod.leads().is_some()) else {
         let terminating = set.pods.iter().find(|pod| pod.is_terminating());
         let wait = terminating.map(|pod| Wait::Terminated(pod.name.clone()));
-        return wait.or_else(|| set.unavailable(Duration::ZERO)).map_or(Step::Complete, Step::Wait);
+        return wait
+            .or_else(|| set.unavailable(Duration::ZERO))
+            .map_or(RolloutStep::Complete, RolloutStep::Wait);
     };
     let (wait, why) = match set.blocks_others(pod) {
         true => (None, "the other pods cannot join it"),
         false if set.is_rolling => {
             let name = outdated().next().unwrap_or(pod).name.clone();
-            return Step::Wait(set.unavailable(set.min_ready).unwrap_or(Wait::Deleted(name)));
+            return RolloutStep::Wait(
+                set.unavailable(set.min_ready).unwrap_or(Wait::Deleted(name)),
+            );
         }
         false => (set.unavailable(set.min_ready), "the quorum does not need it"),
     };
     let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready));
-    wait.map_or_else(|| Step::Replace { pod: pod.name.clone(), why }, Step::Wait)
+    wait.map_or_else(|| RolloutStep::Replace { pod: pod.name.clone(), why }, RolloutStep::Wait)
 }
 
 impl Pod {

@@ -54,9 +54,9 @@ fn set(words: &str) -> Set {
 
 fn shown(set: &Set) -> String {
     match next(set) {
-        Step::Complete => "complete".to_owned(),
-        Step::Replace { pod, .. } => format!("replace {pod}"),
-        Step::Wait(wait) => {
+        RolloutStep::Complete => "complete".to_owned(),
+        RolloutStep::Replace { pod, .. } => format!("replace {pod}"),
+        RolloutStep::Wait(wait) => {
             format!("{wait:?}").to_lowercase().replace("(\"", " ").replace("\")", "")
         }
     }
@@ -210,7 +210,7 @@ fn no_step_takes_a_quorum_that_works() {
                 all.iter().flat_map(|it| kinds.iter().map(move |k| format!("{it} {k}"))).collect();
         }
         for words in all {
-            let Step::Replace { pod, .. } = next(&set(&words)) else { continue };
+            let RolloutStep::Replace { pod, .. } = next(&set(&words)) else { continue };
             let votes = |word: &str| word.starts_with(['l', 'L', 'f', 'F', 'b', 'B']);
             let voting = words.split(' ').filter(|it| votes(it)).count();
             let replaced = words.split(' ').nth(pod.parse().unwrap()).unwrap();

@@ -2,28 +2,28 @@
 //! of all states and `validate --explain` predict the disk, too.
 
 use super::facts::{Data, Disk, Facts, Known, Rejoin, Request, ToPromote};
-use super::step::Step;
+use super::step::StartStep;
 
 impl Known {
     /// Remembers that the step was performed. A step that asks stores its answer itself.
-    pub fn note(&mut self, step: &Step) {
+    pub fn note(&mut self, step: &StartStep) {
         match step {
-            Step::Guard => self.has_tried_guard = true,
-            Step::Listen => self.is_listening = true,
-            Step::CheckCluster => self.has_checked_cluster = true,
-            Step::Repair => self.has_tried_repair = true,
-            Step::Prepare => self.is_prepared = true,
-            Step::Force => self.has_forced = true,
-            Step::BeginPromotion => self.is_prepared = false,
-            Step::Wait(_)
-            | Step::Agree(_)
-            | Step::Join(_)
-            | Step::Restore
-            | Step::Copy
-            | Step::Promote => {
+            StartStep::Guard => self.has_tried_guard = true,
+            StartStep::Listen => self.is_listening = true,
+            StartStep::CheckCluster => self.has_checked_cluster = true,
+            StartStep::Repair => self.has_tried_repair = true,
+            StartStep::Prepare => self.is_prepared = true,
+            StartStep::Force => self.has_forced = true,
+            StartStep::BeginPromotion => self.is_prepared = false,
+            StartStep::Wait(_)
+            | StartStep::Agree(_)
+            | StartStep::Join(_)
+            | StartStep::Restore
+            | StartStep::Copy
+            | StartStep::Promote => {
                 (self.siblings, self.listed) = (None, None);
                 // The data that a member gets by joining is that of its siblings' cluster.
-                self.has_checked_cluster = matches!(step, Step::Join(_));
+                self.has_checked_cluster = matches!(step, StartStep::Join(_));
             }
             _ => {}
         }
@@ -32,12 +32,12 @@ impl Known {
 
 impl Facts {
     /// Changes the facts as the step does if it succeeds.
-    pub fn assume(&mut self, step: &Step) {
+    pub fn assume(&mut self, step: &StartStep) {
         self.known.note(step);
         let disk = &mut self.disk;
         match step {
-            Step::KeepDamaged => disk.rejoin = None,
-            Step::SetAside(_) => {
+            StartStep::KeepDamaged => disk.rejoin = None,
+            StartStep::SetAside(_) => {
                 let Disk { is_restoring, has_guard, has_etcd_data, request, .. } = *disk;
                 let is_joining = true;
                 let is_promoted = disk.rejoin == Some(Rejoin::Promoted);
@@ -51,22 +51,26 @@ impl Facts {
                     ..Disk::default()
                 };
             }
-            Step::DiscardUnfinished => (disk.data, disk.is_restored) = (Data::None, false),
-            Step::FinishCreation => disk.is_creating = false,
-            Step::Migrate => disk.data = Data::Member,
-            Step::Guard => disk.has_guard = true,
-            Step::DiscardRestore => disk.is_restoring = false,
-            Step::RecordForce => disk.forced = self.wishes.force,
-            Step::RecordRecovery | Step::DropRequest => disk.request = Request::None,
-            Step::NameMembers => {
+            StartStep::DiscardUnfinished => (disk.data, disk.is_restored) = (Data::None, false),
+            StartStep::FinishCreation => disk.is_creating = false,
+            StartStep::Migrate => disk.data = Data::Member,
+            StartStep::Guard => disk.has_guard = true,
+            StartStep::DiscardRestore => disk.is_restoring = false,
+            StartStep::RecordForce => disk.forced = self.wishes.force,
+            StartStep::RecordRecovery | StartStep::DropRequest => disk.request = Request::None,
+            StartStep::NameMembers => {
                 disk.is_restored = false;
                 disk.is_restoring = false;
                 disk.omits_peers = false;
             }
-            Step::Agree(list) => (disk.agreed, disk.has_agreed_names) = (list.clone(), true),
-            Step::MarkJoining => disk.is_joining = true,
-            Step::BeginPromotion => disk.rejoin = Some(Rejoin::Promoted),
-            Step::Join(_) | Step::Create(_) | Step::Restore | Step::Copy | Step::Promote => {
+            StartStep::Agree(list) => (disk.agreed, disk.has_agreed_names) = (list.clone(), true),
+            StartStep::MarkJoining => disk.is_joining = true,
+            StartStep::BeginPromotion => disk.rejoin = Some(Rejoin::Promoted),
+            StartStep::Join(_)
+            | StartStep::Create(_)
+            | StartStep::Restore
+            | StartStep::Copy
+            | StartStep::Promote => {
                 (disk.data, disk.is_creating) = (Data::Member, false);
                 (disk.agreed, disk.has_agreed_names) = (Vec::new(), false);
                 disk.is_restored = step.restores();
@@ -76,12 +80,12 @@ impl Facts {
                 }
                 disk.has_guard = true;
             }
-            Step::Replace | Step::Repair => disk.has_snapshot = true,
-            Step::Prepare => disk.is_joining &= self.wishes.pod.is_none(),
-            Step::Install => {
+            StartStep::Replace | StartStep::Repair => disk.has_snapshot = true,
+            StartStep::Prepare => disk.is_joining &= self.wishes.pod.is_none(),
+            StartStep::Install => {
                 (disk.differs, disk.is_damaged, disk.has_snapshot) = (false, false, false);
             }
-            Step::ClearMarkers => {
+            StartStep::ClearMarkers => {
                 (disk.differs, disk.is_damaged, disk.is_duplicate) = (false, false, false);
             }
             _ => {}

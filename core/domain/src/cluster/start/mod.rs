@@ -1,6 +1,6 @@
 //! What a start does before the data is open.
 //!
-//! [`next`] returns one [`Step`] for the [`Facts`]: the contents of the data directory, the
+//! [`next`] returns one [`StartStep`] for the [`Facts`]: the contents of the data directory, the
 //! settings, and what this process has learnt. `server/start/` performs the step, reads the
 //! directory again, and asks for the next one. A start after a crash is therefore no special case.
 //! `walk_tests.rs` visits every reachable state. `docs/design/replication.md#the-start` has the
@@ -15,4 +15,4 @@ mod walk_tests;
 
 pub use facts::{Data, Disk, Facts, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
 pub use rules::next;
-pub use step::{Refusal, Step, Wait};
+pub use step::{Refusal, StartStep, Wait};

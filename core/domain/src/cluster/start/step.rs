@@ -6,7 +6,7 @@ use super::facts::Rejoin;
 use crate::cluster::bootstrap::Reason;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum StartStep {
     AskForQuorum,
     KeepDamaged,
     SetAside(Option<Rejoin>),
@@ -85,14 +85,14 @@ pub enum Refusal {
     OnlyJoins,
 }
 
-impl Step {
+impl StartStep {
     /// Whether it fills the directory with a restore.
     pub fn restores(&self) -> bool {
         matches!(self, Self::Restore | Self::Copy | Self::Promote)
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for StartStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::AskForQuorum => "ask whether the other pods have a quorum: the data is damaged",

@@ -10,7 +10,7 @@ use std::io::{Write, stderr};
 
 use super::facts::{Data, Disk, Facts, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
 use super::rules::{RULES, Rule, next_by};
-use super::step::Step;
+use super::step::StartStep;
 use crate::cluster::bootstrap::Candidate;
 use crate::cluster::siblings::{Replicas, Sibling};
 
@@ -51,23 +51,23 @@ fn is_empty(data: Data) -> bool {
 }
 
 /// The rule that the step breaks.
-fn check(run: &Run, step: &Step) -> Result<(), &'static str> {
+fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
     let (Run { world, wishes, .. }, disk) = (run, &run.world.disk);
     let require = |holds: bool, rule| if holds { Ok(()) } else { Err(rule) };
     let has_others = wishes.lists_others || wishes.pod.is_some();
     let is_partner = run.other_has_data.is_some() && !disk.agreed.is_empty();
     require(run.steps < STEPS_MAX, "the start does not end")?;
     match step {
-        Step::Create(_) if wishes.follows && run.other_has_data != Some(true) => {
+        StartStep::Create(_) if wishes.follows && run.other_has_data != Some(true) => {
             Err("a standby begins empty")
         }
-        Step::Copy if !wishes.follows => Err("there is no source"),
-        Step::BeginPromotion => require(
+        StartStep::Copy if !wishes.follows => Err("there is no source"),
+        StartStep::BeginPromotion => require(
             !world.is_wrong && !world.is_copy && !disk.has_snapshot,
             "wrong data is promoted",
         ),
-        Step::Promote => require(!world.is_precious && !disk.is_restoring, "data is deleted"),
-        Step::Create(_) | Step::Restore | Step::Copy => {
+        StartStep::Promote => require(!world.is_precious && !disk.is_restoring, "data is deleted"),
+        StartStep::Create(_) | StartStep::Restore | StartStep::Copy => {
             let is_beside = world.is_precious
                 || disk.is_restoring
                 || disk.is_setting_aside
@@ -75,26 +75,28 @@ fn check(run: &Run, step: &Step) -> Result<(), &'static str> {
                 || wishes.pod.is_some() && disk.is_joining;
             let hides =
                 (disk.has_etcd_data || wishes.only_joins) && run.other_has_data != Some(true);
-            let is_hiding = *step != Step::Restore && (hides || disk.has_snapshot);
+            let is_hiding = *step != StartStep::Restore && (hides || disk.has_snapshot);
             require(!is_beside && !is_hiding, "a new cluster beside data")
         }
-        Step::NameMembers => {
+        StartStep::NameMembers => {
             require(!disk.omits_peers || wishes.force > 0, "a new cluster beside etcd")?;
             require(!has_others || run.other_has_data == Some(false), "a new cluster beside data")
         }
-        Step::DiscardUnfinished | Step::Join(_) => require(!world.is_precious, "data is deleted"),
-        Step::SetAside(Some(Rejoin::Damaged)) if !disk.is_setting_aside => {
+        StartStep::DiscardUnfinished | StartStep::Join(_) => {
+            require(!world.is_precious, "data is deleted")
+        }
+        StartStep::SetAside(Some(Rejoin::Damaged)) if !disk.is_setting_aside => {
             require(run.known.others_have_quorum == Some(true), "the only copy is set aside")
         }
-        Step::Refuse(_) => {
+        StartStep::Refuse(_) => {
             require(disk.rejoin.is_none() && !disk.is_setting_aside, "a pod does not rejoin")
         }
-        Step::ClearMarkers => require(!world.is_wrong && !world.is_copy, "a marker is lost"),
-        Step::Force => {
+        StartStep::ClearMarkers => require(!world.is_wrong && !world.is_copy, "a marker is lost"),
+        StartStep::Force => {
             let is_requested = disk.request == Request::Fresh && !world.is_request_spent;
             require(run.owes_recovery || is_requested, "a second force")
         }
-        Step::Open => {
+        StartStep::Open => {
             require(!world.is_wrong && !world.is_copy, "wrong data is served")?;
             require(!disk.is_restored && !disk.has_snapshot, "unfinished data is served")?;
             require(!disk.is_creating && !disk.is_setting_aside, "unfinished data is served")?;
@@ -109,29 +111,29 @@ fn check(run: &Run, step: &Step) -> Result<(), &'static str> {
 }
 
 /// The run after a step that succeeds.
-fn after(run: &Run, step: &Step) -> Run {
+fn after(run: &Run, step: &StartStep) -> Run {
     let mut facts = facts_of(run);
     facts.assume(step);
     let mut next = Run { known: facts.known, steps: run.steps + 1, ..run.clone() };
     let world = &mut next.world;
     world.disk = facts.disk;
     match step {
-        Step::SetAside(_) => {
+        StartStep::SetAside(_) => {
             *world = World { disk: world.disk.clone(), is_request_spent: true, ..World::default() };
             next.owes_recovery = false;
         }
-        Step::Create(_)
-        | Step::Join(_)
-        | Step::Restore
-        | Step::Copy
-        | Step::Promote
-        | Step::NameMembers => {
+        StartStep::Create(_)
+        | StartStep::Join(_)
+        | StartStep::Restore
+        | StartStep::Copy
+        | StartStep::Promote
+        | StartStep::NameMembers => {
             (world.is_precious, world.is_request_spent) = (true, true);
             world.served_with = if step.restores() { 0 } else { run.wishes.force };
         }
-        Step::Install => (world.is_wrong, next.is_alone) = (false, false),
-        Step::Force => (world.is_wrong, world.is_copy, next.is_alone) = (false, false, true),
-        Step::Open => {
+        StartStep::Install => (world.is_wrong, next.is_alone) = (false, false),
+        StartStep::Force => (world.is_wrong, world.is_copy, next.is_alone) = (false, false, true),
+        StartStep::Open => {
             world.served_with = world.served_with.max(run.wishes.force);
             world.is_request_spent = true;
         }
@@ -146,7 +148,7 @@ fn facts_of(run: &Run) -> Facts {
 }
 
 /// What a crash inside the step may leave.
-fn interrupted(before: &World, step: &Step, done: &World) -> Vec<World> {
+fn interrupted(before: &World, step: &StartStep, done: &World) -> Vec<World> {
     let with = |world: &World, change: &dyn Fn(&mut Disk)| {
         let mut world = world.clone();
         change(&mut world.disk);
@@ -154,7 +156,11 @@ fn interrupted(before: &World, step: &Step, done: &World) -> Vec<World> {
     };
     let is_restoring = step.restores();
     match step {
-        Step::Create(_) | Step::Join(_) | Step::Restore | Step::Copy | Step::Promote => vec![
+        StartStep::Create(_)
+        | StartStep::Join(_)
+        | StartStep::Restore
+        | StartStep::Copy
+        | StartStep::Promote => vec![
             with(before, &|it| it.is_restoring |= is_restoring),
             with(before, &|it| {
                 (it.data, it.is_creating) = (Data::Unfinished, true);
@@ -162,19 +168,19 @@ fn interrupted(before: &World, step: &Step, done: &World) -> Vec<World> {
             }),
             with(done, &|it| (it.is_creating, it.is_restoring) = (true, is_restoring)),
         ],
-        Step::SetAside(_) => {
+        StartStep::SetAside(_) => {
             let begun = with(before, &|it| (it.is_joining, it.is_setting_aside) = (true, true));
             let without_identity = with(&begun, &|it| it.data = Data::Unusable);
             vec![begun, without_identity, with(done, &|it| it.is_setting_aside = true)]
         }
-        Step::Install => vec![with(done, &|it| it.has_snapshot = true)],
-        Step::ClearMarkers => vec![with(before, &|it| it.is_duplicate = false)],
+        StartStep::Install => vec![with(done, &|it| it.has_snapshot = true)],
+        StartStep::ClearMarkers => vec![with(before, &|it| it.is_duplicate = false)],
         _ => Vec::new(),
     }
 }
 
 /// The run after each answer that the step may get; `None` if the step asks nothing.
-fn answers(run: &Run, step: &Step) -> Option<Vec<Run>> {
+fn answers(run: &Run, step: &StartStep) -> Option<Vec<Run>> {
     let with = |other_has_data, change: &dyn Fn(&mut Known)| {
         let mut next = Run { other_has_data, steps: run.steps + 1, ..run.clone() };
         change(&mut next.known);
@@ -194,10 +200,10 @@ fn answers(run: &Run, step: &Step) -> Option<Vec<Run>> {
         with(has_data, &|it| it.listed = Some(Listed { own: 0, members: members.clone() }))
     };
     Some(match step {
-        Step::AskForQuorum => {
+        StartStep::AskForQuorum => {
             [true, false].map(|has| with(None, &|it| it.others_have_quorum = Some(has))).into()
         }
-        Step::AskSiblings => [
+        StartStep::AskSiblings => [
             (None, 2, Sibling::Starting),
             (None, 2, Sibling::Absent),
             (Some(false), 1, Sibling::Absent),
@@ -207,7 +213,7 @@ fn answers(run: &Run, step: &Step) -> Option<Vec<Run>> {
         ]
         .map(of_sibling)
         .into(),
-        Step::AskListed => [
+        StartStep::AskListed => [
             (None, None),
             (Some(false), candidate(2, &[], 0)),
             (Some(false), candidate(2, &[1, 2], 0)),
@@ -262,9 +268,9 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
     let mut worlds = changed(world, &changes);
     if !is_pod && is_empty(disk.data) {
         // `metastore-core restore`.
-        let done = after(&begin(world, Wishes::default()), &Step::Restore).world;
+        let done = after(&begin(world, Wishes::default()), &StartStep::Restore).world;
         worlds.extend(changed(&done, &[|it| it.disk.omits_peers = true]));
-        worlds.extend(interrupted(world, &Step::Restore, &done).into_iter().chain([done]));
+        worlds.extend(interrupted(world, &StartStep::Restore, &done).into_iter().chain([done]));
     }
     worlds
 }
@@ -343,12 +349,12 @@ fn follow(
             found(next.world.clone());
         }
         match step {
-            Step::Open | Step::Create(_) => {
+            StartStep::Open | StartStep::Create(_) => {
                 while_serving(&next.world, wishes.pod.is_some()).into_iter().for_each(&mut *found);
             }
             // The answers after a wait are those that a new process gets.
-            Step::Wait(_) | Step::Refuse(_) => {}
-            Step::Repair => {
+            StartStep::Wait(_) | StartStep::Refuse(_) => {}
+            StartStep::Repair => {
                 // No member may send a snapshot.
                 runs.push(Run { world: world.clone(), ..next.clone() });
                 runs.push(next);

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::keys as lease_keys;
 use super::renewals::Renewals;
 use crate::api::error::RequestError;
-use crate::api::forward::{self, Source, Written};
+use crate::api::forward::{self, SourceConnection, Written};
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
 use crate::api::status;
@@ -105,7 +105,7 @@ async fn ask(
     id: i64,
     renew: bool,
 ) -> Result<Option<(i64, i64)>, Status> {
-    let at_source = async |source: Source| match renew {
+    let at_source = async |source: SourceConnection| match renew {
         true => source.renew(id).await.map(|ttl| ttl.map(|it| (it, it))),
         false => source.time_to_live(id).await,
     };
@@ -177,7 +177,8 @@ pub async fn leases(
     _request: pb::LeaseLeasesRequest,
 ) -> Result<EncodedResponse, Status> {
     let (caller, context) = (call.authorize(&Need::User).await?, &call.worker.context);
-    let at_source = forward::ask(&call.worker, async |it: Source| it.leases().await).await?;
+    let at_source =
+        forward::ask(&call.worker, async |it: SourceConnection| it.leases().await).await?;
     let all = AllLeases(at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
     let reader = context.replica.reader.clone();
     let check = move || match reader.check_rights(&caller, &all) {

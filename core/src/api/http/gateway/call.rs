@@ -12,7 +12,7 @@ use super::answers::{Answers, Interruption};
 use super::routes::Route;
 use crate::api::auth::{FROM_GATEWAY, Remote};
 use crate::api::grpc::counted::Started;
-use crate::api::grpc::request_body::{RequestBody, Source};
+use crate::api::grpc::request_body::{BodySource, RequestBody};
 use crate::api::status;
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::json::requests::JsonRequests;
@@ -36,7 +36,7 @@ impl Exchange {
     pub(super) async fn call(
         self,
         route: &'static Route,
-        source: Source,
+        source: BodySource,
         joins: bool,
     ) -> Result<Answers, Status> {
         let Self { worker, remote, mut head, start } = self;

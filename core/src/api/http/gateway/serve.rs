@@ -12,12 +12,12 @@ use super::answers::{Answers, Piece};
 use super::call::{Exchange, not_found};
 use super::routes::Route;
 use super::{errors, websocket};
-use crate::api::grpc::request_body::Source;
+use crate::api::grpc::request_body::BodySource;
 use crate::api::http::response::{json_body, json_bytes};
 
 static GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
-pub(in crate::api) async fn serve(exchange: Exchange, body: Source) -> Response<Body> {
+pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Response<Body> {
     let head = &exchange.head;
     if websocket::is_requested(head) {
         return websocket::accept(exchange);

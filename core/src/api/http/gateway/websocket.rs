@@ -23,7 +23,7 @@ use super::call::{Exchange, not_found};
 use super::errors;
 use super::frames::{Frames, Received};
 use super::routes::Route;
-use crate::api::grpc::request_body::Source;
+use crate::api::grpc::request_body::BodySource;
 use crate::api::http::response::text;
 
 const READ_BYTES: usize = 4 << 10;
@@ -143,7 +143,7 @@ async fn answer(
     let Some(route) = Route::find(exchange.head.uri.path()) else {
         return refuse(not_found(), false).await;
     };
-    let mut answers = match exchange.call(route, Source::Websocket(body), false).await {
+    let mut answers = match exchange.call(route, BodySource::Websocket(body), false).await {
         Ok(answers) => answers,
         Err(status) => {
             let is_line = route.ends_stream(&status);

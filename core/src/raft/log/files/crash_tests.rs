@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 512;
 const BASE: LogPosition = LogPosition { index: 1, term: 1 };
 
 #[derive(Debug, Clone)]
-enum Step {
+enum LogCall {
     /// Appends `count` entries. The first one replaces the entry `back` before the end.
     Append {
         count: u64,
@@ -41,21 +41,21 @@ enum Step {
     },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LogCall> {
     let append = (1..6u64, 0..9u64, prop_oneof![0..100usize, 0..5000usize, 2000..9000usize]);
     let append = append.prop_map(|(count, back, bytes)| {
         // Most of the time nothing is replaced.
-        Step::Append { count, back: back.saturating_sub(5), bytes }
+        LogCall::Append { count, back: back.saturating_sub(5), bytes }
     });
     prop_oneof![
         10 => append,
-        2 => Just(Step::Compress),
-        1 => Just(Step::Decompress),
-        2 => Just(Step::StartSync),
-        4 => Just(Step::Sync),
-        1 => (0..30u64).prop_map(|keep| Step::Truncate { keep }),
-        1 => Just(Step::Kill),
-        3 => any::<u64>().prop_map(|seed| Step::PowerCut { seed }),
+        2 => Just(LogCall::Compress),
+        1 => Just(LogCall::Decompress),
+        2 => Just(LogCall::StartSync),
+        4 => Just(LogCall::Sync),
+        1 => (0..30u64).prop_map(|keep| LogCall::Truncate { keep }),
+        1 => Just(LogCall::Kill),
+        3 => any::<u64>().prop_map(|seed| LogCall::PowerCut { seed }),
     ]
 }
 
@@ -108,28 +108,28 @@ impl World {
         self.possible.last().unwrap()
     }
 
-    fn run(&mut self, step: &Step) {
+    fn run(&mut self, step: &LogCall) {
         match *step {
-            Step::Append { count, back, bytes } => self.append(count, back, bytes),
-            Step::Compress => {
+            LogCall::Append { count, back, bytes } => self.append(count, back, bytes),
+            LogCall::Compress => {
                 self.sync();
                 self.log().compress().unwrap();
                 self.synced();
             }
-            Step::Decompress => {
+            LogCall::Decompress => {
                 self.sync();
                 drop(self.log.take().unwrap().decompress().unwrap());
                 self.open();
             }
-            Step::StartSync => {
+            LogCall::StartSync => {
                 if self.log().syncs_under_way().unwrap() == 0 {
                     self.log().start_sync().unwrap();
                 }
                 // The log starts no other sync before it has the result of this one.
                 self.started = self.started.take().or_else(|| Some(self.read()));
             }
-            Step::Sync => self.sync(),
-            Step::Truncate { keep } => {
+            LogCall::Sync => self.sync(),
+            LogCall::Truncate { keep } => {
                 self.sync();
                 let last = BASE.index + self.newest().entries.len() as u64;
                 self.committed = self.committed.max(last.saturating_sub(keep));
@@ -138,12 +138,12 @@ impl World {
                 self.log().retirer.flush().unwrap();
                 self.synced();
             }
-            Step::Kill => {
+            LogCall::Kill => {
                 self.log = None;
                 self.open();
                 assert_eq!(self.possible.len(), 1);
             }
-            Step::PowerCut { seed } => {
+            LogCall::PowerCut { seed } => {
                 let FileLog { full, active, .. } = self.log();
                 assert!(
                     full.iter().all(Segment::is_durable),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metastore_domain::command::Follow;
 use metastore_domain::role::{Change, Phase};
-use metastore_domain::standby::{Attempt, Facts, Outcome, Step, Waiting};
+use metastore_domain::standby::{Attempt, Facts, FenceStep, Outcome, Waiting};
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -87,48 +87,48 @@ pub(super) async fn run<'w>(
 impl Fence<'_, '_> {
     async fn perform(
         &mut self,
-        step: Step,
+        step: FenceStep,
         survey: &Survey<'_>,
         attempt: &Attempt,
     ) -> Result<(), Failed> {
         let (session, source) = (&survey.session, &survey.session.source);
         let own = session.context.identity.cluster_id;
         let done = match step {
-            Step::RaiseAlarm => {
+            FenceStep::RaiseAlarm => {
                 source.set_alarm(own, AlarmAction::Activate).await?;
                 "raised the alarm CORRUPT at the source, which refuses writes now".to_owned()
             }
-            Step::Copy { revision } => {
+            FenceStep::Copy { revision } => {
                 self.copy(session, revision).await?;
                 format!("copied revision {revision}; leases: {}", self.copied.len())
             }
-            Step::Remove { member } => {
+            FenceStep::Remove { member } => {
                 source.remove_member(member).await?;
                 self.members.forget(member);
                 format!("removed the source's member {}", named(&survey.members, member))
             }
-            Step::AddVoter => {
+            FenceStep::AddVoter => {
                 source.add_voter(own).await?;
                 "added a voter that never starts, so the source has no quorum".to_owned()
             }
-            Step::Verify { .. } => return Ok(self.verify(session).await?),
-            Step::CopyRest { revision } => {
+            FenceStep::Verify { .. } => return Ok(self.verify(session).await?),
+            FenceStep::CopyRest { revision } => {
                 copy_rest(session, revision).await.map_err(|failure| match failure {
                     Failure::Source(it) => Failed(Outcome::Unknown, format!("{it}; {FORCE}")),
                     other => other.into(),
                 })?;
                 format!("copied revision {revision}, and the leases of the source's last snapshot")
             }
-            Step::Serve { revision } => {
+            FenceStep::Serve { revision } => {
                 self.notes.propose(Change::Serve { revision }).await?;
                 format!("this cluster accepts writes after revision {revision}")
             }
-            Step::ClearAlarm => {
+            FenceStep::ClearAlarm => {
                 source.set_alarm(own, AlarmAction::Deactivate).await?;
                 "cleared this standby's alarm at the source".to_owned()
             }
-            Step::Undo(cause) => return Ok(self.notes.undo(cause).await?),
-            Step::Wait(it) => return Err(waiting(it, attempt)),
+            FenceStep::Undo(cause) => return Ok(self.notes.undo(cause).await?),
+            FenceStep::Wait(it) => return Err(waiting(it, attempt)),
         };
         self.notes.done(&done);
         Ok(())

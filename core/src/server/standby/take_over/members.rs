@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use metastore_domain::standby::Source;
+use metastore_domain::standby::SourceState;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::source::Description;
 
@@ -40,7 +40,7 @@ struct Endpoint {
 
 /// The report of the fenced member, or else of the leader, or else of any member.
 pub(super) struct Survey<'w> {
-    pub source: Source,
+    pub source: SourceState,
     pub members: Vec<pb::Member>,
     /// With the member that has reported.
     pub session: Session<'w>,

@@ -31,7 +31,8 @@ pub(in crate::store::read) fn history<'r>(
 ) -> Result<Box<dyn Cursor + 'r>, Fault> {
     let from = codec::escape_key_start(range.start());
     let to = range.end().map(|key| codec::escape_key_start(key));
-    let source = Source::History(reads.cursor_in(order, Column::History, &from, to.as_deref())?);
+    let source =
+        KeySource::History(reads.cursor_in(order, Column::History, &from, to.as_deref())?);
     let (range, moves, next_try) = (range.clone(), 0, FIRST_TRY);
     Ok(Box::new(Recent { reads, order, range, before, newest, source, moves, next_try }))
 }
@@ -42,12 +43,12 @@ struct Recent<'r> {
     range: KeyRange,
     before: Revision,
     newest: i64,
-    source: Source<'r>,
+    source: KeySource<'r>,
     moves: i64,
     next_try: i64,
 }
 
-enum Source<'r> {
+enum KeySource<'r> {
     History(Box<dyn Cursor + 'r>),
     /// The rows that are left, the next one last.
     Events(Vec<Row>),
@@ -70,7 +71,7 @@ impl Recent<'_> {
         if self.order == Order::Ascending {
             rows.reverse();
         }
-        self.source = Source::Events(rows);
+        self.source = KeySource::Events(rows);
         Ok(())
     }
 
@@ -108,15 +109,15 @@ impl Recent<'_> {
 impl Cursor for Recent<'_> {
     fn row(&self) -> Option<(&[u8], &[u8])> {
         match &self.source {
-            Source::History(cursor) => cursor.row(),
-            Source::Events(rows) => rows.last().map(|(key, made_at)| (&key[..], &made_at[..])),
+            KeySource::History(cursor) => cursor.row(),
+            KeySource::Events(rows) => rows.last().map(|(key, made_at)| (&key[..], &made_at[..])),
         }
     }
 
     fn advance(&mut self) -> Result<(), Fault> {
         match &mut self.source {
-            Source::History(cursor) => cursor.advance().and_then(|()| self.moved()),
-            Source::Events(rows) => {
+            KeySource::History(cursor) => cursor.advance().and_then(|()| self.moved()),
+            KeySource::Events(rows) => {
                 rows.pop();
                 Ok(())
             }
@@ -125,8 +126,8 @@ impl Cursor for Recent<'_> {
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
         match &mut self.source {
-            Source::History(cursor) => cursor.seek(key).and_then(|()| self.moved()),
-            Source::Events(rows) => {
+            KeySource::History(cursor) => cursor.seek(key).and_then(|()| self.moved()),
+            KeySource::Events(rows) => {
                 rows.truncate(rows.partition_point(|(row, _)| !self.order.is_before(row, key)));
                 Ok(())
             }

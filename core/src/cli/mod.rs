@@ -13,7 +13,6 @@ pub(crate) mod take_over;
 pub(crate) mod undo;
 pub(crate) mod validate;
 
-mod access;
 mod admin_call;
 #[cfg(target_env = "gnu")]
 mod allocator;

@@ -6,7 +6,6 @@
 
 mod databases;
 pub mod entries;
-mod progress;
 pub mod rows;
 mod space;
 mod steps;

@@ -18,14 +18,13 @@ use metastore_settings::Settings;
 
 use super::databases;
 use super::entries::OldLog;
-use super::progress::Progress;
 use super::rows::{self, OldRows};
 use super::space::{Sizes, Space, file_bytes};
 use crate::clock::monotonic_ms;
 use crate::disk::ballast::Ballast;
 use crate::raft::LogPosition;
 use crate::raft::log::files::FileLog;
-use crate::replica::MemberStatus;
+use crate::replica::{MemberStatus, Phase};
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity, Name, Stage, identity_of_any_format};
 use crate::store::engine::rocks::RocksEngine;
@@ -118,4 +117,40 @@ fn write_new(
         new.record(Name::Complete).mark()
     };
     write().map_err(|fault| if fault.is_disk_full() { space.ran_out(&fault) } else { fault })
+}
+
+// Reports the progress of a migration: in the member's status for the sidecar, and in the log for
+// people.
+
+const LOG_INTERVAL_MS: i64 = 5000;
+
+/// The process is in the phase `Migrating` while this value lives. The startup probe passes when
+/// the number of rows rises, so a long migration is not restarted.
+pub(super) struct Progress<'b> {
+    status: &'b MemberStatus,
+    total: u64,
+    logged_at: i64,
+}
+
+impl<'b> Progress<'b> {
+    fn begin(status: &'b MemberStatus, total: u64) -> Self {
+        status.set_replay(0, total);
+        status.set_phase(Phase::Migrating);
+        Self { status, total, logged_at: monotonic_ms() }
+    }
+
+    fn report(&mut self, rows: u64) {
+        self.status.set_replay(rows, self.total);
+        if monotonic_ms() - self.logged_at >= LOG_INTERVAL_MS {
+            self.logged_at = monotonic_ms();
+            tracing::info!(rows, total = self.total, "the migration of the data is in progress");
+        }
+    }
+}
+
+impl Drop for Progress<'_> {
+    fn drop(&mut self) {
+        self.status.set_phase(Phase::Starting);
+        self.status.set_replay(0, 0);
+    }
 }

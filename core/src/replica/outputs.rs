@@ -9,10 +9,11 @@ use metastore_domain::effects::{Event, Response};
 use metastore_domain::kv::footprint::Footprint;
 use metastore_messages::peer::Packet;
 
-use super::hold::Hold;
+use super::status::MemberStatus;
 use super::timing::replication_times::Replicated;
 use super::timing::write_times::WriteTimes;
 use crate::raft::TraceContext;
+use crate::store::{Kept, Store};
 
 /// What came out of one or more iterations.
 #[derive(Debug, Default)]
@@ -97,4 +98,32 @@ pub struct EventBatch {
     pub footprint: Footprint,
     /// Made before any later entry is applied, so no later compaction is ahead of it.
     pub hold: Hold,
+}
+
+// Keeps events readable for watchers although a compaction has passed them.
+
+/// Protects the events that were readable when it was made. It ends when the last clone is dropped,
+/// or when reclaiming space stops waiting for it (`store/kept.rs`).
+#[derive(Debug, Clone)]
+pub struct Hold {
+    kept: Kept,
+    compacted: i64,
+}
+
+impl Hold {
+    pub fn new(store: &Store, status: &MemberStatus) -> Self {
+        // In this order: the guard does not stop the work for a compaction that came before it.
+        let kept = store.keep();
+        Self { kept, compacted: status.compacted() }
+    }
+
+    /// The compacted revision, as it is for a reader with this hold.
+    pub fn compacted(&self) -> i64 {
+        self.compacted
+    }
+
+    /// Whether rows may have been removed. To be checked after a read.
+    pub fn is_over(&self) -> bool {
+        self.kept.is_over()
+    }
 }

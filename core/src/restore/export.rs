@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use metastore_domain::Fault;
 use rustix::fs::FlockOperation;
 
-use super::progress::{Progress, Stage};
-use super::request::RestoreSource;
+use super::request::{Progress, RestoreSource, Stage};
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Purpose};
 use crate::disk::directories::remove_if_exists;

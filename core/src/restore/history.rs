@@ -7,11 +7,9 @@ use metastore_domain::{At, Fault, Revision};
 
 use super::backup::{self, BackupSource, Mode, Observer, Until};
 use super::copy::{SourceCopy, copy, explained};
-use super::progress::{Progress, Stage};
-use super::request::RestoreSource;
-use super::scratch::Scratch;
+use super::request::{Progress, RestoreSource, Stage};
+use super::scratch::{Scratch, Temporary};
 use super::sources;
-use super::temporary::Temporary;
 use crate::store::Rows;
 use crate::store::read::undo;
 

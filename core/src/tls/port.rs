@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -198,4 +198,26 @@ impl Port {
             }
         }
     }
+}
+
+// The ports of this process that have TLS. They are set once, before the first connection: a
+// member calls others and reports its state before it has data, or a context for requests.
+
+static CLIENT: OnceLock<Arc<Port>> = OnceLock::new();
+static PEER: OnceLock<Arc<Port>> = OnceLock::new();
+
+fn place(side: Side) -> &'static OnceLock<Arc<Port>> {
+    match side {
+        Side::Client => &CLIENT,
+        Side::Peer => &PEER,
+    }
+}
+
+pub fn install(port: Arc<Port>) {
+    place(port.side).get_or_init(|| port);
+}
+
+/// `None`: the port has no TLS.
+pub fn port(side: Side) -> Option<&'static Arc<Port>> {
+    place(side).get()
 }

@@ -5,8 +5,7 @@ use std::time::{Duration, SystemTime};
 use prometheus::core::Collector;
 use prometheus::{Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec};
 
-use super::outcome::{Outcome, Skip};
-use super::state::CompactionState;
+use super::state::{CompactionState, Outcome, Skip};
 use crate::metrics::families::{VALID, gauge, opts};
 use crate::wall_clock::unix_ms;
 

@@ -2,11 +2,10 @@
 //! [`scheduler`] decides when.
 
 pub mod metrics;
-pub mod outcome;
 pub mod scheduler;
 pub mod state;
 
 pub use metrics::CompactionMetrics;
-pub use outcome::{Outcome, Skip};
 pub use scheduler::Scheduler;
 pub use state::{CompactionState, Run};
+pub use state::{Outcome, Skip};

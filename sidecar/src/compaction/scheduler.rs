@@ -11,16 +11,15 @@ use std::future::pending;
 use std::time::Duration;
 
 use metastore_messages::admin::{ObserveResponse, Role};
-use metastore_settings::CompactionSettings;
-use metastore_settings::compaction::{self as policy, FIRST_RUN};
+use metastore_settings::compaction::FIRST_RUN;
+use metastore_settings::{CompactionSettings, compaction as policy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 use tracing::{debug, info, warn};
 
 use super::metrics::CompactionMetrics;
-use super::outcome::{Outcome, Skip};
-use super::state::{CompactionState, Run};
+use super::state::{CompactionState, Outcome, Run, Skip};
 use crate::admin::client::{CoreClient, CoreError};
 use crate::health::evaluate;
 use crate::health::observation::Observation;

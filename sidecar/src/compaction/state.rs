@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::outcome::Outcome;
+use thiserror::Error;
+
+use crate::admin::client::CoreError;
 
 /// The scheduler publishes each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,4 +29,74 @@ pub struct Run {
     pub ended: SystemTime,
     /// The duration of core's compaction.
     pub took: Duration,
+}
+
+// The result of a run, in a word and in a sentence.
+
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum Outcome {
+    #[error("compacted to revision {revision}, {removed} revisions removed")]
+    Compacted {
+        /// The oldest readable revision afterwards.
+        revision: i64,
+        /// Revisions that are no longer readable.
+        removed: u64,
+    },
+    /// The policy keeps all revisions.
+    #[error("nothing to do")]
+    Nothing,
+    #[error("skipped: {0}")]
+    Skipped(Skip),
+    #[error("failed: {0}")]
+    Failed(CoreError),
+}
+
+impl Outcome {
+    /// All values of [`Outcome::result`].
+    pub const RESULTS: [&str; 4] = ["compacted", "nothing", "skipped", "failed"];
+
+    /// The label of metrics.
+    pub fn result(&self) -> &'static str {
+        let [compacted, nothing, skipped, failed] = Self::RESULTS;
+        match self {
+            Self::Compacted { .. } => compacted,
+            Self::Nothing => nothing,
+            Self::Skipped(_) => skipped,
+            Self::Failed(_) => failed,
+        }
+    }
+
+    /// Whether the run compacted history, or found nothing to compact.
+    pub fn is_success(&self) -> bool {
+        matches!(self, Self::Compacted { .. } | Self::Nothing)
+    }
+}
+
+/// Why a run did not compact.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum Skip {
+    #[error("core is not ready: {0}")]
+    NotReady(String),
+    #[error("this member is not the leader")]
+    NotLeader,
+    #[error("core has {0} committed entries to apply")]
+    Behind(u64),
+    #[error("a standby follows the compactions of its source")]
+    Standby,
+}
+
+impl Skip {
+    /// All values of [`Skip::reason`].
+    pub const REASONS: [&str; 4] = ["not_ready", "not_leader", "behind", "standby"];
+
+    /// The label of metrics.
+    pub fn reason(&self) -> &'static str {
+        let [not_ready, not_leader, behind, standby] = Self::REASONS;
+        match self {
+            Self::NotReady(_) => not_ready,
+            Self::NotLeader => not_leader,
+            Self::Behind(_) => behind,
+            Self::Standby => standby,
+        }
+    }
 }

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
     use crate::admin::fake_core::serving;
     use crate::compaction::metrics::CompactionMetrics;
-    use crate::compaction::outcome::Outcome;
+    use crate::compaction::state::Outcome;
     use crate::health::evaluate;
     use crate::health::observation::Observation;
     use crate::metrics::core::OWN_PREFIXES;

@@ -9,7 +9,6 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use super::names::{DEPTH_MAX, prefixes, shortened};
-use super::sketch::{Sketch, Sum};
 
 /// What a census counts, and how much of it it reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -200,6 +199,55 @@ impl Size {
     }
 }
 
+// Sums of weights by name for a stream in any order, in bounded memory: lossy counting, which
+// drops the lighter half of the names when the table is full.
+
+/// No sum lacks more than 2 / `CAPACITY` of all weight.
+pub(super) const CAPACITY: usize = 1024;
+
+/// The true sum is from `counted` to `counted + error`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sum {
+    pub counted: u64,
+    pub error: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Sketch {
+    sums: HashMap<Vec<u8>, Sum>,
+    /// The largest possible sum of a name that is not in the table.
+    dropped: u64,
+}
+
+impl Sketch {
+    pub(super) fn add(&mut self, name: &[u8], weight: u64) {
+        if let Some(sum) = self.sums.get_mut(name) {
+            sum.counted += weight;
+            return;
+        }
+        if self.sums.len() == CAPACITY {
+            self.drop_lighter_half();
+        }
+        self.sums.insert(name.to_vec(), Sum { counted: weight, error: self.dropped });
+    }
+
+    fn drop_lighter_half(&mut self) {
+        let mut bounds: Vec<_> = self.sums.values().map(|it| it.counted + it.error).collect();
+        self.dropped = *bounds.select_nth_unstable(CAPACITY / 2).1;
+        self.sums.retain(|_, it| it.counted + it.error > self.dropped);
+    }
+
+    /// Removes a name, and returns its sum.
+    pub(super) fn take(&mut self, name: &[u8]) -> Sum {
+        let sum = if self.sums.is_empty() { None } else { self.sums.remove(name) };
+        sum.unwrap_or(Sum { counted: 0, error: self.dropped })
+    }
+
+    fn into_sums(self) -> impl Iterator<Item = (Vec<u8>, Sum)> {
+        self.sums.into_iter()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
@@ -207,7 +255,6 @@ mod tests {
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
 
-    use super::super::sketch::CAPACITY;
     use super::*;
 
     type Rows = [(Vec<u8>, u64)];

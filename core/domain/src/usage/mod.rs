@@ -5,7 +5,6 @@
 
 mod census;
 pub mod names;
-mod sketch;
 mod writes;
 
 pub use census::{Census, Group, Query, Size, Sizes};

@@ -6,13 +6,11 @@
 mod alarm;
 mod backups;
 mod checkpoints;
-mod clients;
 mod compaction;
-mod drain;
-mod members;
 pub mod observe;
+mod pod;
+mod reports;
 mod requests;
-mod scale;
 mod service;
 mod take_over;
 mod undo;
@@ -20,5 +18,5 @@ mod usage;
 
 pub use backups::BackupsService;
 pub use compaction::FROM_COMMAND;
-pub use members::wrong_peer_url;
+pub use reports::wrong_peer_url;
 pub use service::AdminService;

@@ -12,11 +12,10 @@ use tonic::{Request, Response, Status};
 
 use super::alarm::Alarms;
 use super::compaction::{self, FROM_COMMAND, Sidecar};
-use super::drain::drain;
-use super::members::{members, wrong_peer_url};
 use super::observe::{Process, observe};
+use super::pod::{self, drain};
+use super::reports::{self, members, wrong_peer_url};
 use super::requests::Requests;
-use super::{clients, scale};
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
@@ -104,7 +103,7 @@ impl Admin for AdminService {
         let waiting = context.map_or(0, |context| context.replica.inbox.waiting());
         let mut report = observe(&self.status, &process, physical, waiting);
         if let Some(context) = context {
-            clients::add(context, &mut report);
+            reports::add_clients(context, &mut report);
             report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
             report.quotas = quotas::report(&self.status);
             report.standby = context.standby_report();
@@ -186,14 +185,14 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::ScaleResponse>, Status> {
         self.status.set_admin_call(clock::monotonic_ms());
         let context = self.worker.get().map(|worker| &*worker.context);
-        Ok(Response::new(scale::exchange(&self.status, context, request.get_ref())))
+        Ok(Response::new(pod::exchange(&self.status, context, request.get_ref())))
     }
 
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        scale::remove(self.worker()?, request.get_ref().id).await.map(Response::new)
+        pod::remove(self.worker()?, request.get_ref().id).await.map(Response::new)
     }
 
     async fn set_root_password(

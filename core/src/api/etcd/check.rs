@@ -3,15 +3,17 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use metastore_domain::command::TXN_DEPTH_MAX;
+use metastore_domain::command::{TXN_DEPTH_MAX, Txn};
 use metastore_domain::kv::key::successor;
 use metastore_domain::kv::spans::Spans;
 use metastore_messages::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
+use tonic::Status;
 
 use crate::api::status::{self, StaticStatus};
 use crate::api::wire::fields::fields;
+use crate::api::worker::call::Call;
 
 pub fn range(request: &pb::RangeRequest) -> Result<(), StaticStatus> {
     if request.key.is_empty() {
@@ -157,6 +159,34 @@ fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(),
     branch.deletes.extend(success.deletes);
     branch.deletes.extend(failure.deletes);
     Ok(())
+}
+
+// Bounds the compares of a transaction. All writes wait while a transaction is decided, so one
+// whose compares would take long is refused before it is proposed.
+
+/// Keys that the compares of a transaction may look at; that takes less than a second.
+const KEYS_MAX: i64 = 2_000_000;
+/// The keys are not counted if a transaction has fewer expensive compares than this, and each of
+/// them reads a single key.
+const COUNTED_MIN: usize = 16;
+
+pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
+    let mut long = Vec::new();
+    txn.visit_compares(&mut |compare| {
+        if compare.may_be_long() {
+            long.push(compare.clone());
+        }
+    });
+    if long.len() < COUNTED_MIN && long.iter().all(|compare| compare.range.as_single().is_some()) {
+        return Ok(());
+    }
+    // The count takes time, and its refusal tells how many keys there are.
+    call.authorize(txn).await?;
+    let context = &call.worker.context;
+    let reader = context.replica.reader.clone();
+    let counting = move || Ok(reader.rows_compared(&long, KEYS_MAX)?);
+    let keys = context.admission.read_pools.compares.read(call.record.deadline, counting).await?;
+    if keys > KEYS_MAX { Err(status::TOO_MUCH_COMPARED.into()) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -15,9 +15,8 @@ use prost::Message;
 use tonic::Status;
 
 use super::builder::ResponseBuilder;
-use super::convert::RANGE_KVS_TAG;
-use super::responses;
-use super::{check, compares, convert};
+use super::convert::{self, RANGE_KVS_TAG};
+use super::{check, responses};
 use crate::api::forward::{self, Written};
 use crate::api::grpc::request_body::{EncodedTxn, FromWire};
 use crate::api::status;
@@ -195,7 +194,7 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
         check_size(&call, &request)?;
     }
     let txn = convert::txn(request);
-    compares::check_cost(&call, &txn).await?;
+    check::check_cost(&call, &txn).await?;
     let kept = context.replica.reader.keep();
     let (response, revision) = if is_read {
         read_txn(&call, txn, is_serializable).await?

@@ -1,5 +1,5 @@
 //! The handlers of etcd's v3 API, a file for each service. They share the checks of requests
-//! (`check.rs`, `compares.rs`), the conversion to commands (`convert.rs`) and the encoding of
+//! (`check.rs`, `check.rs`), the conversion to commands (`convert.rs`) and the encoding of
 //! responses (`responses.rs`, `builder.rs`).
 //!
 //! docs/concepts/compatibility.md says what is served of each RPC.
@@ -8,7 +8,6 @@ pub mod auth;
 pub mod builder;
 pub mod check;
 pub mod cluster;
-pub mod compares;
 pub mod convert;
 pub mod health;
 pub mod kv;

@@ -2,18 +2,16 @@
 //! `METASTORE_FOLLOW_FORWARD`, passes them to its source.
 //!
 //! `route.rs` decides where a request goes. `reads.rs` has the calls that may be repeated, and
-//! `writes.rs` those that may not. `requests.rs` encodes a command for the source, and
-//! `responses.rs` receives its response within the member's memory budget. `recording.rs` notes
+//! `writes.rs` those that may not. `messages.rs` encodes a command for the source, and
+//! `messages.rs` receives its response within the member's memory budget. `writes.rs` notes
 //! the revisions that the writes have caused.
 
+mod messages;
 mod reads;
-mod recording;
-mod requests;
-mod responses;
 mod route;
 mod writes;
 
 pub use reads::{ask, catch_up, linearize};
-pub use recording::key_hash;
 pub use route::{SourceConnection, forwards, is_read_only};
+pub use writes::key_hash;
 pub use writes::{Written, write, write_as_member};

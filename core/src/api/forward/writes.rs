@@ -2,25 +2,26 @@
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
-use metastore_domain::command::Follow;
+use metastore_domain::command::{Follow, Operation};
 use metastore_domain::effects::Response;
 use metastore_domain::role::Phase;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::route::{self, Kind, RETRY, UNREACHABLE};
-use super::{reads, recording, requests, responses};
+use super::{messages, reads};
 use crate::api::error::RequestError;
+use crate::api::standby::Following;
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::replica::Unavailable;
-use crate::source::{Incoming, Unanswered};
+use crate::source::{Incoming, SourceClient, Unanswered};
 
 const HELD: &str = "the take-over from the source has not finished";
 
@@ -48,7 +49,7 @@ impl Written {
 
     /// As [`Self::into_relayed`], for a response with at most one value.
     pub fn decode<M: Message + Default>(self) -> Result<M, Status> {
-        responses::decode(self.into_relayed()?)
+        messages::decode(self.into_relayed()?)
     }
 }
 
@@ -111,7 +112,7 @@ async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Requ
     Failpoint::AfterForwardedWrite.reach();
     call.record.pass(Stage::Committed);
     let revision = incoming.revision;
-    let response = responses::receive(call, incoming).await?;
+    let response = messages::receive(call, incoming).await?;
     reads::reach(worker, revision).await?;
     if let Command::Compact { revision } = *command {
         compact(worker, revision).await;
@@ -133,9 +134,9 @@ async fn send(
         && let Ok(source) = timeout_at(until, route::source(worker, Kind::Write)).await
     {
         let Some(source) = source? else { return Ok(None) };
-        let request = requests::encode(command).ok_or_else(status::unexpected)?;
+        let request = messages::encode(command).ok_or_else(status::unexpected)?;
         context.telemetry.metrics.forwarded_writes.inc();
-        match recording::relay(&context.following, &source, command, request).await {
+        match relay_and_record(&context.following, &source, command, request).await {
             Ok(incoming) => return Ok(Some(incoming)),
             // The source has applied nothing. The fence may be that of a take-over which this
             // member has not seen yet, or which has just been undone.
@@ -149,7 +150,7 @@ async fn send(
             }
             Err(Unanswered::NoSpace) => return Err(Rejection::NoSpace.into()),
             Err(Unanswered::Failed(error)) => {
-                if error.code() == tonic::Code::Unavailable {
+                if error.code() == Code::Unavailable {
                     context.following.link.suspected.notify_one();
                 }
                 return Err(error.into());
@@ -175,5 +176,74 @@ async fn compact(worker: &Worker, revision: i64) {
         .await;
     if followed.is_err() && !worker.context.replica.status.is_standby() {
         let _tried = worker.propose(Command::Compact { revision }, ProposeOptions::default()).await;
+    }
+}
+
+// Records which revisions of the source this member's forwarded writes have caused, for
+// `take-over --check`.
+
+/// Records its write as unanswered when it is dropped, also by a client that cancels its call.
+struct InFlight<'w>(Option<(&'w Following, &'w Command)>);
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let Some((following, command)) = self.0 else { return };
+        let note = |key: &[u8]| following.forwarded.lock().note_unanswered(key_hash(key));
+        match command {
+            Command::Put(put) => note(&put.key),
+            Command::DeleteRange(delete) => note(delete.range.start()),
+            Command::Txn(txn) => {
+                txn.any(&|operation| {
+                    match operation {
+                        Operation::Put(put) => note(&put.key),
+                        Operation::DeleteRange(delete) => note(delete.range.start()),
+                        Operation::Range(_) | Operation::Txn(_) => {}
+                    }
+                    false
+                });
+            }
+            _ => {}
+        }
+    }
+}
+
+/// It is part of the peer protocol.
+pub fn key_hash(key: &[u8]) -> u32 {
+    crc32c::crc32c(key)
+}
+
+/// Sends the encoded `command` once, and records the outcome.
+async fn relay_and_record(
+    following: &Following,
+    source: &SourceClient,
+    command: &Command,
+    (path, framed): (&'static str, bytes::Bytes),
+) -> Result<Incoming, Unanswered> {
+    let mut in_flight = InFlight(Some((following, command)));
+    let outcome = source.relay(path, framed).await;
+    let is_unknown = |code| matches!(code, Code::Unavailable | Code::DeadlineExceeded);
+    match &outcome {
+        Err(Unanswered::Failed(error)) if is_unknown(error.code()) => return outcome,
+        Ok(incoming) if has_written(command, incoming) => {
+            following.forwarded.lock().note_write(incoming.revision);
+        }
+        Ok(_) | Err(_) => {}
+    }
+    in_flight.0 = None;
+    outcome
+}
+
+/// Otherwise the revision in the response is that of another write.
+fn has_written(command: &Command, response: &Incoming) -> bool {
+    let changes = |it: &Operation| matches!(it, Operation::Put(_) | Operation::DeleteRange(_));
+    let writes =
+        |it: &Operation| changes(it) || matches!(it, Operation::Txn(txn) if txn.any(&changes));
+    match command {
+        Command::Put(_) => true,
+        Command::DeleteRange(_) => response.has_second_field(),
+        Command::Txn(txn) if response.has_second_field() => txn.success.iter().any(writes),
+        Command::Txn(txn) => txn.failure.iter().any(writes),
+        // The keys of a revoked lease count as expired.
+        _ => false,
     }
 }

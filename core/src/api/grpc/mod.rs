@@ -5,4 +5,3 @@ pub(super) mod counted;
 pub mod read_ahead;
 pub mod request_body;
 pub mod rpc;
-mod txn_kind;

@@ -19,10 +19,10 @@ use tonic::Status;
 
 use super::call_memory::CallMemory;
 use super::read_ahead::{Next, ReadAhead, poll_data};
-use super::txn_kind::only_reads;
 use crate::api::limits::{Connection, READING_TXN};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
+use crate::api::wire::fields::fields;
 use crate::api::wire::framing::Framing;
 use crate::api::wire::gzip;
 use crate::api::wire::json::requests::JsonRequests;
@@ -366,4 +366,17 @@ impl FromWire for EncodedTxn {
     fn call_type(bytes: &Bytes, rpc: &RpcMetrics) -> usize {
         if only_reads(bytes) { READING_TXN } else { rpc.call_type }
     }
+}
+
+// Tells from its bytes whether a transaction only reads, before it is decoded.
+
+/// Whether an encoded transaction has only ranges.
+fn only_reads(txn: &[u8]) -> bool {
+    /// `success` and `failure` of a `TxnRequest`.
+    const BRANCHES: std::ops::RangeInclusive<u32> = 2..=3;
+    /// `request_range` of a `RequestOp`.
+    const RANGE: u32 = 1;
+    fields(txn)
+        .filter(|(tag, _)| BRANCHES.contains(tag))
+        .all(|(_, operation)| fields(operation).all(|(tag, _)| tag == RANGE))
 }

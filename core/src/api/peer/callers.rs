@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use metastore_domain::cluster::links::Claim;
-use metastore_domain::cluster::member::shares_place;
+use metastore_domain::cluster::member::{is_among, shares_place};
 use metastore_messages::peer::{Hello, Introduction};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -108,5 +109,40 @@ async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
             Err(peer_errors::duplicate(&first))
         }
         _ => Ok(()),
+    }
+}
+
+// The URLs that the latest call to the peer port has named. They tell a member without a
+// configured peer URL whether it is where its cluster expects it (`server/cluster/relocation.rs`).
+
+/// Callers repeat their calls, so only the latest one is kept.
+#[derive(Debug, Clone, Default)]
+pub struct Calls(watch::Sender<Call>);
+
+#[derive(Debug, Default)]
+pub(super) enum Call {
+    #[default]
+    None,
+    /// A `Meet`, with the `host:port` that the caller has dialled.
+    To(String),
+    /// A `Hello`, with the peer URLs of the caller.
+    From(Vec<String>),
+}
+
+impl Calls {
+    pub(super) fn record(&self, call: Call) {
+        self.0.send_replace(call);
+    }
+
+    /// Returns when a call has arrived at one of the URLs `own`, or from a member at one of
+    /// `others`.
+    pub async fn wait_for(&self, own: &[String], others: &[String]) {
+        let is_expected = |call: &Call| match call {
+            Call::None => false,
+            Call::To(dialled) => is_among(dialled, own),
+            Call::From(urls) => shares_place(urls, others),
+        };
+        // This fails only without a sender, and `self` is one.
+        drop(self.0.subscribe().wait_for(is_expected).await);
     }
 }

@@ -5,17 +5,15 @@
 //! the packets of each direction stay in order.
 
 mod callers;
-mod calls;
 mod disks;
 pub mod inspection;
 mod link;
-mod link_log;
 mod moves;
 mod service;
 mod sizes;
 mod snapshot;
 
-pub use calls::Calls;
+pub use callers::Calls;
 pub use disks::watch as watch_disks;
 pub use link::{ask_if_removed, keep as keep_link};
 pub use moves::reach_at;

@@ -27,9 +27,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::calls::{Call, Calls};
+use super::callers::{self, Call, Calls};
 use super::snapshot::Transfers;
-use super::{callers, disks, inspection};
+use super::{disks, inspection};
 use crate::api::error::RequestError;
 use crate::api::leader::{leases, members};
 use crate::api::transport::peers::readable;

@@ -3,7 +3,7 @@
 //!
 //! Seven groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
 //! `process_metrics.rs`, `peer_metrics.rs`, `store_metrics.rs`, `tls_metrics.rs` and
-//! `traces/counts.rs`.
+//! `traces/chosen.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

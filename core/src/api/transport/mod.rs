@@ -1,7 +1,6 @@
 //! How this member reaches the other members: addresses, connections and outgoing queues.
 
 mod claims;
-pub(super) mod delivery;
 pub(crate) mod dial;
 pub(super) mod known;
 pub(super) mod outbox;

@@ -5,7 +5,6 @@ mod etcd_json;
 mod file;
 pub(crate) mod outputs;
 mod queue;
-mod redact;
 mod setup;
 pub(crate) mod start;
 

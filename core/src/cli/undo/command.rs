@@ -1,26 +1,27 @@
 //! The steps of `undo`.
 
 use std::cell::Cell;
+use std::cmp::Ordering;
+use std::collections::VecDeque;
 use std::path::Path;
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::Duration;
 
+use bytes::Bytes;
 use metastore_core::restore::{PastCopy, Progress, Stage};
 use metastore_domain::Fault;
-use metastore_domain::undo::{self, Page};
+use metastore_domain::undo::{self, Key, Page};
 use metastore_messages::admin::UndoWriteRequest;
 use metastore_settings::Settings;
 
 use super::arguments::{NAME, Undo};
-use super::compare::{Pages, pair};
-use super::confirm::Puts;
 use super::listing::Listing;
 use super::plan::Plan;
 use super::report::Report;
 use super::running::{Running, State};
 use super::source::{naming_the_chart, own_backups};
-use super::write::write;
+use super::write::{Puts, write};
 use crate::cli::admin_call;
 use crate::cli::output::print_result;
 use crate::cli::progress::shown;
@@ -209,5 +210,48 @@ impl Undo {
             state.compacted,
             self.line(Some(backups.as_deref().unwrap_or("BACKUP_URL")), Some(revision)),
         )))
+    }
+}
+
+// Pairs the keys of two states, with one page of each in memory.
+
+/// Reads the page that begins at a key.
+pub(super) type Pages<'p> = &'p dyn Fn(Bytes) -> Result<Page, Fault>;
+
+struct Cursor<'p> {
+    pages: Pages<'p>,
+    keys: VecDeque<Key>,
+    next: Option<Bytes>,
+}
+
+impl Cursor<'_> {
+    fn key(&mut self) -> Result<Option<&Bytes>, Fault> {
+        while self.keys.is_empty()
+            && let Some(from) = self.next.take()
+        {
+            let Page { keys, next, .. } = (self.pages)(from)?;
+            (self.keys, self.next) = (keys.into(), next);
+        }
+        Ok(self.keys.front().map(|it| &it.key))
+    }
+}
+
+/// Visits each key from `first` on that is in either state, as it is in both.
+fn pair(
+    first: &Bytes,
+    states: [Pages<'_>; 2],
+    mut visit: impl FnMut(Option<Key>, Option<Key>) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let [mut then, mut now] =
+        states.map(|pages| Cursor { pages, keys: VecDeque::new(), next: Some(first.clone()) });
+    loop {
+        let order = match (then.key()?, now.key()?) {
+            (None, None) => return Ok(()),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some(then), Some(now)) => then.cmp(now),
+        };
+        let (then, now) = (&mut then.keys, &mut now.keys);
+        visit(then.pop_front_if(|_| order.is_le()), now.pop_front_if(|_| order.is_ge()))?;
     }
 }

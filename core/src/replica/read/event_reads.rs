@@ -8,7 +8,7 @@ use metastore_domain::{Event, Fault, Rejection, Revision, View};
 
 use super::event_log::{Logged, Pass, Wanted, visit_logged, whole_revisions};
 use super::reader::{Reader, Unreadable};
-use crate::replica::hold::Hold;
+use crate::replica::outputs::Hold;
 use crate::store::Rows;
 use crate::store::codec::EventRow;
 

@@ -4,7 +4,7 @@ use metastore_domain::{Event, Rejection, Revision};
 
 use super::event_log::Wanted;
 use super::reader::{Reader, Unreadable};
-use crate::replica::hold::Hold;
+use crate::replica::outputs::Hold;
 use crate::store::codec::EventRow;
 
 /// About the bytes of a slice.

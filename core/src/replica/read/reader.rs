@@ -3,7 +3,7 @@
 //! A read never waits for writes. A linearizable read must first check
 //! [`MemberStatus::reads_are_linear`], or wait for its read index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,16 +11,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metastore_domain::command::{Compare, Txn};
 use metastore_domain::effects::TxnResponse;
-use metastore_domain::kv::key::successor;
+use metastore_domain::kv::key::{detached, successor};
 use metastore_domain::lease::Leases;
-use metastore_domain::mvcc::range;
-use metastore_domain::mvcc::{Writer, compact};
+use metastore_domain::mvcc::{Writer, compact, range};
 use metastore_domain::quota::{Growth, Prefixes, growth_in};
 use metastore_domain::txn::{Context, compare, evaluate};
-use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
+use metastore_domain::{Command, Fault, KeyRange, Overlay, Rejection, Revision, Version, View};
+use parking_lot::Mutex;
 
-use super::page_counts::PageCounts;
-use crate::replica::hold::Hold;
+use crate::replica::outputs::Hold;
 use crate::replica::status::MemberStatus;
 use crate::store::read::hash::{Entries, KvHash};
 use crate::store::snapshot::{Checkpoint, has_unfinished_change};
@@ -239,5 +238,41 @@ impl Reader {
             return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
         }
         self.report(result)
+    }
+}
+
+// The counts of the next pages of lists that are under way.
+//
+// A client reads the pages of a list at one revision, and each response counts the keys from its
+// page on. At an older revision that reads all creations and deletions since, or the rest of the
+// range. But a count at a revision never changes, and each page knows that of the next one.
+
+/// With more lists, the one that has paused longest counts again.
+const LISTS_MAX: usize = 256;
+/// A list whose bounds are longer counts for each page. So all take at most about 1 MiB.
+const BOUNDS_BYTES_MAX: usize = 4 << 10;
+
+/// The number of keys that a range had before a position.
+#[derive(Debug, Default)]
+pub(super) struct PageCounts(Mutex<VecDeque<(Revision, KeyRange, i64)>>);
+
+impl PageCounts {
+    /// Removes the count, because a list reads each page once.
+    pub(super) fn take(&self, before: Revision, range: &KeyRange) -> Option<i64> {
+        let mut counts = self.0.lock();
+        let at = counts.iter().rposition(|it| it.0 == before && it.1 == *range)?;
+        counts.remove(at).map(|(_, _, count)| count)
+    }
+
+    pub(super) fn note(&self, before: Revision, range: &KeyRange, count: i64) {
+        if range.start().len() + range.end().map_or(0, |end| end.len()) > BOUNDS_BYTES_MAX {
+            return;
+        }
+        let range = KeyRange::between(detached(range.start()), range.end().map(detached));
+        let mut counts = self.0.lock();
+        if counts.len() == LISTS_MAX {
+            counts.pop_front();
+        }
+        counts.push_back((before, range, count));
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use metastore_domain::Event;
 use metastore_domain::watch::{StreamId, WatcherId};
 
-use crate::replica::hold::Hold;
+use crate::replica::outputs::Hold;
 
 /// Deletes of this many bytes may fill a stream by themselves.
 const LARGE_BYTES: usize = 1 << 20;

@@ -26,15 +26,15 @@ use metastore_domain::watch::{
 };
 use metastore_domain::{Fault, Rejection};
 
-pub use super::deliveries::{CaughtUp, Delivery, LongRevision};
 use super::event_log::{Pass, Wanted};
 use super::long_events::LongEvents;
 use super::reader::{Reader, Unreadable};
 use super::watch_holds::{WatchHolds, is_large_delete};
 use super::watch_rights::WatchRights;
-use crate::replica::hold::Hold;
-use crate::replica::outputs::EventBatch;
+use crate::replica::outputs::{EventBatch, Hold};
 use crate::replica::status::MemberStatus;
+
+pub use super::deliveries::{CaughtUp, Delivery, LongRevision};
 
 /// How much one pass reads for lagging watchers. It reads the bytes that a stream takes at once:
 /// events that do not fit would be dropped, and read again by the next pass.

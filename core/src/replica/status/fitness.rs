@@ -26,7 +26,7 @@ pub enum Unfit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
     /// It has just started, and may have missed the revocation of a right
-    /// (`server/cluster/catch_up.rs`).
+    /// (`server/cluster/publishing.rs`).
     #[error(
         "the cluster has users, so this member serves no data until it has caught up with a leader"
     )]

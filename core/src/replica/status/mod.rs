@@ -31,7 +31,6 @@ pub(super) mod scale;
 mod sent_snapshots;
 mod state;
 mod stored_log;
-mod time;
 
 pub use fitness::{Unfit, Withheld};
 pub use liveness::Operation;

@@ -15,13 +15,12 @@ use metastore_domain::cluster::membership::Membership;
 use metastore_messages::peer::Progress;
 
 use super::job::Applier;
-use super::leadership::Leadership;
-use super::stored_log;
+use super::log;
 use crate::raft::{Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext};
 use crate::replica::cluster::behind::Behind;
-use crate::replica::cluster::checksums::OwnSums;
+use crate::replica::cluster::checksums::{ConsistencyCheck, OwnSums};
 use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
-use crate::replica::cluster::spares::Spares;
+use crate::replica::cluster::spares::{Spares, Survey};
 use crate::replica::cluster::vacancies::Scan;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::deadline::LeaderClock;
@@ -37,7 +36,7 @@ use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::timing::write_times::{ReadyTimes, WriteTimes};
 use crate::replica::write::groups::Backlog;
 use crate::replica::write::prefetch::NextGroup;
-use crate::replica::write::proposals::OwnProposals;
+use crate::replica::write::proposals::{ForeignProposals, OwnProposals};
 use crate::replica::write::proposer::InternalCounters;
 use crate::store::{Applied, Store};
 
@@ -219,7 +218,7 @@ impl Replica {
             Input::ReadLog(read) => {
                 self.status.enter(Operation::StoreRead);
                 let store = (self.applied.index, self.revision);
-                (read.respond)(stored_log::read(&mut self.driver, read.from_index, store));
+                (read.respond)(log::read(&mut self.driver, read.from_index, store));
                 self.status.leave();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
@@ -430,6 +429,24 @@ impl Replica {
             outputs.packet_to(raft_status.leader).question = request;
         }
     }
+}
+
+// The state that only a leader has.
+
+/// Created at its first use after an election, and dropped at the end of the first iteration in
+/// which this member does not lead.
+///
+/// Raft's role changes with any input, so within an iteration this state may belong to a term that
+/// has ended. Check `RaftStatus` where that matters.
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    /// The term of this leadership, once an entry of that term is committed and all committed
+    /// entries are applied. Until then the leader appends no proposals and renews no leases.
+    pub(super) caught_up_in: Option<u64>,
+    pub(super) foreign: ForeignProposals,
+    pub(super) consistency: ConsistencyCheck,
+    /// `None` until the leader has first determined the spare members.
+    pub(super) survey: Option<Survey>,
 }
 
 #[cfg(test)]

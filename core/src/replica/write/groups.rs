@@ -5,19 +5,23 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use metastore_domain::command::LONG_WORK;
 use metastore_domain::effects::Response;
 use metastore_domain::kv::footprint::Footprint;
 use metastore_domain::kv::tally::Tally;
 use metastore_domain::machine::lookups;
-use metastore_domain::{Command, Effects, Event, Fault, Machine, Mutation, Overlay, Rejection};
+use metastore_domain::{
+    Command, Effects, Event, Fault, Machine, Mutation, Order, Overlay, Rejection,
+};
 use metastore_messages::failpoints::Limit;
 
-use super::progress::Reported;
 use super::store_writer::{Parts, StoreWriter};
 use crate::raft::{Committed, Proposal, ProposalId, TraceContext, payload};
+use crate::replica::status::{MemberStatus, Operation};
+use crate::store::engine::Pinned;
 use crate::store::read::prefetch::KEYS_MAX;
-use crate::store::{Applied, Prefetched, Rows, Store};
+use crate::store::{Applied, Column, Cursor, Prefetched, Reads, Rows, Store};
 
 /// Entries that are decided and written together.
 pub(crate) const GROUP_MAX: usize = 1000;
@@ -261,4 +265,84 @@ pub(crate) fn decide(
         }
     }
     Ok(decisions)
+}
+
+// Reports the reads of a job one by one, so that a job that reads many rows is not taken for a
+// disk that hangs.
+
+/// This many steps of a cursor count as one disk call.
+const STEPS_PER_CALL: u32 = 64;
+
+pub(super) struct Reported<'r> {
+    pub(super) reads: &'r dyn Reads,
+    pub(super) status: &'r MemberStatus,
+}
+
+impl Reported<'_> {
+    fn next_call(&self) -> &dyn Reads {
+        self.status.enter_apply(Operation::StoreRead);
+        self.reads
+    }
+}
+
+impl Reads for Reported<'_> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.next_call().get(column, key)
+    }
+
+    fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
+        self.next_call().get_pinned(column, key)
+    }
+
+    fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
+        self.next_call().get_many(column, keys)
+    }
+
+    fn get_many_pinned(
+        &self,
+        column: Column,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
+        self.next_call().get_many_pinned(column, keys)
+    }
+
+    fn read_ahead(&self, values: &[&[u8]]) {
+        self.reads.read_ahead(values);
+    }
+
+    fn cursor_in<'r>(
+        &'r self,
+        order: Order,
+        column: Column,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        let cursor = self.next_call().cursor_in(order, column, from, to)?;
+        Ok(Box::new(ReportedCursor { cursor, status: self.status, steps: 0 }))
+    }
+}
+
+struct ReportedCursor<'r> {
+    cursor: Box<dyn Cursor + 'r>,
+    status: &'r MemberStatus,
+    steps: u32,
+}
+
+impl Cursor for ReportedCursor<'_> {
+    fn row(&self) -> Option<(&[u8], &[u8])> {
+        self.cursor.row()
+    }
+
+    fn advance(&mut self) -> Result<(), Fault> {
+        self.steps = (self.steps + 1) % STEPS_PER_CALL;
+        if self.steps == 0 {
+            self.status.enter_apply(Operation::StoreRead);
+        }
+        self.cursor.advance()
+    }
+
+    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
+        self.status.enter_apply(Operation::StoreRead);
+        self.cursor.seek(key)
+    }
 }

@@ -2,7 +2,6 @@
 
 pub(super) mod groups;
 pub(super) mod prefetch;
-mod progress;
 pub(super) mod proposals;
 pub mod proposer;
 pub(super) mod replay;

@@ -4,12 +4,11 @@
 //! here blocks.
 
 mod fetch;
-mod log;
 mod source;
 mod verify;
 
+pub use fetch::Observer;
 pub use fetch::{Fetched, Mode, fetch};
-pub use log::Observer;
 pub use metastore_backups::Until;
 pub use source::{
     BackupSource, Command, command_line, download, fault, highest_revision, is_object, is_timeline,

@@ -9,8 +9,8 @@ use metastore_messages::file_modes;
 use super::fetch::{Fetch, Fetched, is_damage};
 use super::source::{BackupSource, fault, retrying};
 use crate::disk::directories::remove_if_exists;
-use crate::restore::progress::Progress;
-use crate::restore::temporary::Temporary;
+use crate::restore::request::Progress;
+use crate::restore::scratch::Temporary;
 
 /// What was restored. The object store has it, too.
 #[derive(Debug, Clone, PartialEq, Eq)]

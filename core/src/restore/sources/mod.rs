@@ -8,7 +8,6 @@ mod loaded;
 mod running;
 mod snapshot;
 mod stopped;
-mod unpack;
 
 pub(super) use load::{is_backups, load, local, refuse_inside};
 pub(super) use loaded::{Loaded, Purpose};

@@ -1,16 +1,21 @@
 //! A snapshot file as the source: unpacks it, checks it, and imports it.
 
+use std::fs::File;
+use std::io::{Read, Write};
 use std::path::Path;
 
+use flate2::read::MultiGzDecoder;
 use metastore_domain::Fault;
+use zip::ZipArchive;
 
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::unpack::unpacked;
+use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
-use crate::restore::progress::Stage;
+use crate::restore::request::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
-use crate::store::etcd::read::{Bolt, Contents, Description, check_hash, has_hash, import};
+use crate::store::directory::Name;
+use crate::store::etcd::read::{Bolt, Contents, Description, Input, check_hash, has_hash, import};
 
 /// How a snapshot is read.
 #[derive(Debug, Clone, Copy)]
@@ -72,4 +77,80 @@ pub(super) fn write(
     import(bolt, contents, keeps_history, &store, &progress)?;
     scratch.report(Stage::Importing, total, total);
     Ok(store)
+}
+
+// Unpacks a snapshot from a `.gz` file, or from a `.zip` file as k3s and RKE2 save it.
+//
+// The first pages of a snapshot state its size. That much space must be free, and the rest of the
+// file may not be much larger.
+
+/// The free space is checked before each part of this size is unpacked.
+const PART_BYTES: u64 = 4 << 20;
+/// A copy of etcd's `db` has unused space at its end: as much as its pages, and this.
+const SLACK_BYTES: u64 = 64 << 20;
+
+/// The file itself if it is not compressed.
+fn unpacked(file: File, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
+    let mut magic = [0; 4];
+    // A file that is too short is refused as a snapshot.
+    drop(file.read_at(&mut magic, 0));
+    match magic {
+        [0x1f, 0x8b, ..] => unpack(MultiGzDecoder::new(file), name, scratch),
+        [b'P', b'K', 3, 4] => unzip(file, name, scratch),
+        _ => Ok(file),
+    }
+}
+
+fn unzip(file: File, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
+    let mut archive = ZipArchive::new(file).map_err(|error| damaged(name, &error))?;
+    let count = archive.len();
+    let is_file = |at: &usize| archive.by_index_raw(*at).is_ok_and(|it| it.is_file());
+    let files: Vec<_> = (0..count).filter(is_file).take(2).collect();
+    let [only] = files[..] else {
+        return Err(Fault::setting(format!(
+            "{name}: it does not contain exactly one file; unpack it, and name the snapshot"
+        )));
+    };
+    let entry = archive.by_index(only).map_err(|error| damaged(name, &error))?;
+    unpack(entry, name, scratch)
+}
+
+fn damaged(name: &str, error: &dyn std::fmt::Display) -> Fault {
+    Fault::corrupt(format!("{name}: it cannot be unpacked: {error}; use another copy"))
+}
+
+/// Pages are read in any order, so the unpacked file must lie on the disk. It has no name: its
+/// space is free again when it is closed.
+fn unpack(mut decoder: impl Read, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
+    let path = scratch.path.join(Name::Unpacked);
+    let unwritable = |error| io_fault(&path, "write", &error);
+    let mut file = File::create_new(&path).map_err(unwritable)?;
+    std::fs::remove_file(&path).map_err(unwritable)?;
+    let (mut part, mut unpacked, mut stated) = (Vec::new(), 0, 0);
+    loop {
+        part.clear();
+        let read = (&mut decoder).take(PART_BYTES).read_to_end(&mut part);
+        let at = unpacked + part.len() as u64;
+        let len =
+            read.map_err(|error| damaged(name, &format!("after {at} bytes, {error}")))? as u64;
+        if unpacked == 0 {
+            let whole = if len < PART_BYTES { len } else { u64::MAX };
+            stated = Bolt::open(&part, whole, name)?.bytes();
+            check_space(scratch.path, stated)?;
+        }
+        if len == 0 {
+            return Ok(file);
+        }
+        unpacked += len;
+        let limit = stated.saturating_mul(2).saturating_add(SLACK_BYTES);
+        if unpacked > limit {
+            return Err(Fault::corrupt(format!(
+                "{name}: it expands to more than {limit} bytes, although its pages have {stated}; \
+                 use another copy"
+            )));
+        }
+        check_space(scratch.path, len)?;
+        file.write_all(&part).map_err(unwritable)?;
+        scratch.report(Stage::Unpacking, unpacked.min(stated), stated);
+    }
 }

@@ -5,7 +5,6 @@
 
 pub(super) mod block_check;
 pub(super) mod bootstrap;
-mod catch_up;
 pub(super) mod duplicate;
 pub(super) mod force;
 pub(super) mod hash_check;

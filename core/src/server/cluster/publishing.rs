@@ -9,8 +9,9 @@ use metastore_domain::{Command, Fault};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::{catch_up, own_urls};
+use super::own_urls;
 use crate::api::{ProposeOptions, Worker, status};
+use crate::replica::{Phase, Withheld};
 use crate::server::running::Running;
 use crate::store::directory::Directory;
 
@@ -79,7 +80,7 @@ pub(crate) async fn prepare_to_serve(
 /// Waits at most for the request timeout. After it, both tasks continue.
 async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
     let status = &worker.context.replica.status;
-    let caught_up = tokio::spawn(catch_up::with_first_leader(Arc::clone(worker)));
+    let caught_up = tokio::spawn(catch_up_with_first_leader(Arc::clone(worker)));
     let ready = async {
         drop(published.await);
         if status.withholds_data().is_some() {
@@ -112,4 +113,26 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
         sleep(PUBLISH_RETRY).await;
     }
     worker.context.until(|state| !(state.is_joining && state.has_other_voters)).await;
+}
+
+// In a cluster that has users, a member serves no data until it has applied what its first leader
+// had committed. Before that, its users, permissions and tokens may be outdated.
+//
+// `MemberStatus::withholds_data` has the condition, and `api/router.rs` refuses the calls.
+
+/// Waits for a leader and until its commit index is applied, and then lets the member serve data.
+async fn catch_up_with_first_leader(worker: Arc<Worker>) {
+    let status = &worker.context.replica.status;
+    loop {
+        worker.context.until(|state| state.leader != 0).await;
+        if status.reads_are_linear() || worker.read_index().await.is_ok() {
+            break;
+        }
+    }
+    let has_refused =
+        status.withholds_data() == Some(Withheld::OldRights) && status.phase() == Phase::Serving;
+    status.update(|state| state.has_caught_up = true);
+    if has_refused {
+        tracing::info!("this member has caught up with a leader, and now serves data");
+    }
 }

@@ -1,7 +1,5 @@
 //! Background work: flushes, log truncation, reclaiming disk space, usage by prefix, and traces.
 
-mod flushes;
-mod prefix_quotas;
 pub(super) mod quota;
 mod reclaim;
 pub(super) mod stall;

@@ -13,6 +13,5 @@ pub(super) mod srv;
 pub(super) mod systemd;
 pub(super) mod tls;
 mod traffic;
-mod yielding;
 
 pub(super) use http2::PENDING_RESETS_MAX;

@@ -2,16 +2,16 @@
 //! client sends. The library does not report it, and keeps it before and after a call exists:
 //! unfinished headers, and responses that the client does not read.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use super::yielding::{free_of_charge, spend};
+use tokio::task::coop;
 
 const PREFACE_LEN: usize = 24;
 const FRAME_HEAD_LEN: usize = 9;
@@ -173,6 +173,41 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
+}
+
+// Reads a client's bytes in short bursts, and yields between them.
+//
+// The HTTP/2 library reads as long as bytes are there, and only then are the requests served.
+// Without yielding, a flood of requests would be in memory as a whole, and delay the other clients
+// of the thread.
+//
+// tokio's cooperative budget gives a task 128 steps before the task must yield. A burst ends when
+// they are spent.
+
+/// A read of 8 to 16 KiB takes a step for each 4 frames in it. So a burst has some hundred small
+/// requests, which take a few milliseconds, or up to 512 KiB of large ones. Large requests must
+/// leave the socket quickly, because small ones wait behind them there.
+const FRAMES_PER_STEP: usize = 4;
+const STEPS_MIN: usize = 4;
+const STEPS_MAX: usize = 32;
+
+/// Spends the steps for a read that contained `frames` frames.
+pub(super) fn spend(cx: &mut Context<'_>, frames: usize) {
+    // The read itself has taken one step.
+    for _ in 1..(frames / FRAMES_PER_STEP).clamp(STEPS_MIN, STEPS_MAX) {
+        if let Poll::Ready(step) = coop::poll_proceed(cx) {
+            step.made_progress();
+        }
+    }
+}
+
+/// Polls a write without spending steps. The library writes after it has read, when no step may be
+/// left, so a client that keeps sending would get no responses.
+fn free_of_charge<T>(
+    cx: &mut Context<'_>,
+    write: impl FnMut(&mut Context<'_>) -> Poll<T>,
+) -> Poll<T> {
+    pin!(coop::unconstrained(poll_fn(write))).poll(cx)
 }
 
 #[cfg(test)]

@@ -3,11 +3,10 @@
 //! token only once.
 //!
 //! The sidecar reads the StatefulSet (`sidecar/src/kubernetes/scaling/`), and reports to
-//! `api/admin/scale.rs`. `docs/design/pods.md#scaling` has the reasons.
+//! `api/admin/pod.rs`. `docs/design/pods.md#scaling` has the reasons.
 
 pub(super) mod discovery;
 pub(super) mod leave;
 pub(super) mod recover;
 pub(super) mod rejoin;
-mod survey;
 pub(super) mod token;

@@ -22,7 +22,7 @@ use metastore_domain::cluster::start::Request;
 use metastore_settings::PodSettings;
 use tokio::time::{Instant, sleep};
 
-use super::survey::survey;
+use super::discovery::survey;
 use crate::api::Context;
 use crate::store::directory::{Name, Record};
 

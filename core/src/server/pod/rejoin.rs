@@ -13,7 +13,7 @@ use metastore_domain::cluster::start::Rejoin;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::survey::survey;
+use super::discovery::survey;
 use crate::replica::{Level, MemberStatus};
 use crate::server::open::Opening;
 use crate::store::directory::{self, Aside};

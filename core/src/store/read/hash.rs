@@ -13,7 +13,6 @@ use metastore_domain::{Fault, Revision, RowRef};
 use metastore_messages::free_space::keep_free_bytes;
 
 use super::checksum_runs::{Room, RowChecksum, Runs};
-use super::crc::combined;
 use super::role::source_bump;
 use super::rows::Rows;
 use crate::disk::volume::volume_bytes;
@@ -182,6 +181,62 @@ fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     RowChecksum { at, crc: crc32c::crc32c_append(crc, after), len: len as u32 }
 }
 
+// Computes the CRC-32C of two concatenated byte strings from the CRC-32C of each.
+//
+// A CRC is the remainder of a division of polynomials whose coefficients are bits. Appending n
+// zero bytes multiplies the polynomial by x^(8n). The factors for each byte of n are in a table,
+// so that this takes four products at most. The crate `crc32c` has a function for the same, but
+// HashKV calls it once for each version, and there it is far too slow.
+
+/// The polynomial of CRC-32C. The lowest bit is the highest power.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+/// The polynomial 1.
+const ONE: u32 = 1 << 31;
+
+/// Row k has x^(8 · n · 256^k) at index n.
+#[expect(clippy::indexing_slicing, reason = "the loops end with the arrays, at compile time")]
+static FACTORS: [[u32; 256]; 4] = {
+    let mut factors = [[ONE; 256]; 4];
+    // x^8.
+    let mut step = ONE >> 8;
+    let mut k = 0;
+    while k < factors.len() {
+        let mut n = 1;
+        while n < factors[k].len() {
+            factors[k][n] = product(factors[k][n - 1], step);
+            n += 1;
+        }
+        step = product(factors[k][n - 1], step);
+        k += 1;
+    }
+    factors
+};
+
+/// The checksum of two concatenated byte strings. `a` and `b` are their checksums, and the second
+/// string has `b_len` bytes.
+#[expect(clippy::indexing_slicing, reason = "there is a factor for every byte")]
+fn combined(a: u32, b: u32, b_len: u32) -> u32 {
+    let mut shifted = a;
+    for (factors, n) in FACTORS.iter().zip(b_len.to_le_bytes()) {
+        if n != 0 {
+            shifted = product(shifted, factors[usize::from(n)]);
+        }
+    }
+    shifted ^ b
+}
+
+/// The product of two polynomials. It has no branches: the bits are random, so that the processor
+/// would mispredict half of them.
+const fn product(mut a: u32, b: u32) -> u32 {
+    let (mut sum, mut bit) = (0, u32::BITS);
+    while bit > 0 {
+        bit -= 1;
+        sum ^= a & (b >> bit & 1).wrapping_neg();
+        a = (a >> 1) ^ (POLYNOMIAL & (a & 1).wrapping_neg());
+    }
+    sum
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
@@ -190,6 +245,7 @@ mod tests {
     use bytes::Bytes;
     use metastore_domain::effects::LoggedEvent;
     use metastore_domain::{Machine, Mutation, Order, Version};
+    use proptest::prelude::*;
 
     use super::*;
     use crate::store::batch::Batch;
@@ -274,5 +330,18 @@ mod tests {
             assert_ne!(hash_kv(rows, 50, -1).unwrap(), expected, "the snapshot has lost rows");
             assert_eq!(begun.hash_within(Room { checksums: 10, disk: None }).unwrap(), expected);
         });
+    }
+
+    proptest! {
+        #[test]
+        fn two_checksums_combine_to_that_of_both_strings(
+            a in proptest::collection::vec(any::<u8>(), 0..50),
+            b in proptest::collection::vec(any::<u8>(), 0..50),
+            zeros in 0usize..70_000,
+        ) {
+            let b = [b, vec![0; zeros]].concat();
+            let [of_a, of_b] = [&a, &b].map(|bytes| crc32c::crc32c(bytes));
+            prop_assert_eq!(combined(of_a, of_b, b.len() as u32), crc32c::crc32c(&[a, b].concat()));
+        }
     }
 }

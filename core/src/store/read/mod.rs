@@ -4,7 +4,6 @@ pub(super) mod births;
 mod checksum_runs;
 mod chunks;
 pub mod counts;
-mod crc;
 pub mod deleted;
 mod fetch;
 pub mod hash;

@@ -9,12 +9,11 @@ pub mod entry_revisions;
 mod frozen;
 mod incoming;
 pub mod origin;
-mod summary;
 pub mod tables;
 mod unfinished;
 
 pub use checkpoint::Checkpoint;
+pub use frozen::Summary;
 pub use frozen::{Frozen, flushed_revision, was_standby};
 pub use incoming::Incoming;
-pub use summary::Summary;
 pub use unfinished::{has_unfinished_change, undo_unfinished_change};

@@ -11,8 +11,6 @@ pub(super) mod prune;
 mod redact;
 pub(super) mod repository;
 pub(super) mod restore;
-pub(super) mod retry;
-mod transport;
 mod trust;
 pub(super) mod upload;
 

@@ -10,8 +10,7 @@ use crate::check::suspects::is_invisible;
 use crate::effective::{ValueSource, Written};
 use crate::finding::{ConfigError, Finding, Findings};
 use crate::shown::without_url_users;
-use crate::table::flags::Flag;
-use crate::table::keys::{CLIENT_BLOCK, IN_BLOCKS, PEER_BLOCK, key_of};
+use crate::table::flags::{CLIENT_BLOCK, Flag, IN_BLOCKS, PEER_BLOCK, key_of};
 use crate::value::parse::{self, Parsed, refusal};
 use crate::variable::Kind;
 

@@ -5,8 +5,7 @@ use super::sections::Settings;
 use crate::effective::{Effective, Way};
 use crate::finding::Finding;
 use crate::table::PREFIX;
-use crate::table::flags::{ETCD_PREFIX, Flag};
-use crate::table::keys::key_of;
+use crate::table::flags::{ETCD_PREFIX, Flag, key_of};
 
 impl Settings {
     /// The finding, with each setting named as the operator wrote it or would write it.

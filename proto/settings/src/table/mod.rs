@@ -4,7 +4,6 @@
 pub(super) mod etcd;
 mod field;
 pub(super) mod flags;
-pub(super) mod keys;
 pub(super) mod retired;
 pub(super) mod unknown;
 mod variables;

@@ -1,9 +1,8 @@
 //! The backups of one cluster id. `step.rs` lists the object store, and calls the other parts:
-//! `log.rs` stores the log, `schedule.rs` starts backups, and `report.rs` informs the page.
+//! `log.rs` stores the log, `step.rs` starts backups, and `report.rs` informs the page.
 
 mod log;
 mod report;
-mod schedule;
 mod state;
 mod step;
 

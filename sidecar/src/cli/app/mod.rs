@@ -1,6 +1,5 @@
 //! The running sidecar: its tasks and its log.
 
-pub mod grace;
 pub mod tasks;
 pub mod telemetry;
 

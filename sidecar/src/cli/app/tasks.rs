@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Bytes;
-use metastore_settings::{PodSettings, Settings};
+use metastore_settings::{PodSettings, Settings, ValueSource};
 use prometheus::core::Collector;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -16,15 +16,14 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info};
 
 use crate::admin::client::SocketCore;
-use crate::backup::BackupState;
-use crate::backup::Backups;
-use crate::cli::app::grace::shutdown_grace;
+use crate::backup::{BackupState, Backups};
 use crate::cli::app::telemetry::Verbosity;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::health::{Observation, Observer};
 use crate::kubernetes::pod::{PodState, PodWatch};
 use crate::kubernetes::scaling::{Reconciler, ScalingMetrics};
+use crate::kubernetes::stateful_set::own_revision;
 use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
 use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
 use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
@@ -33,7 +32,7 @@ use crate::server::guard::Guard;
 use crate::server::router::router;
 use crate::server::serve::{CONNECTIONS_MAX, serve};
 use crate::server::state::AppState;
-use crate::tunable::Tunable;
+use crate::tunable::{Tunable, is_in_pod};
 use crate::wall_clock::WallClock;
 
 /// The pause before a task that panicked starts again.
@@ -343,6 +342,27 @@ impl Stop {
             _ = self.interrupt.recv() => {}
         }
     }
+}
+
+// Whether the sidecar waits for core before it exits.
+
+/// Only core's preStop hook knows its limit. Kubelet ends the pod after its grace period.
+const QUORUM_WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// How long the sidecar waits for core after SIGTERM; `None`: it exits at once.
+///
+/// In a pod both get the signal, core after its hook, and core's probes need the sidecar until
+/// then. On a host the sidecar is often restarted alone, so it waits only if the variable is set.
+pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
+    let is_set = settings.effective.iter().any(|it| {
+        it.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE" && it.source != ValueSource::Default
+    });
+    // Core needs the sidecar while it waits for the quorum, and to leave its cluster.
+    let pod = settings.pod.as_ref().filter(|pod| pod.manage_members);
+    let waiting = if own_revision().is_some() { QUORUM_WAIT_MAX } else { Duration::ZERO };
+    let leaving = pod.map(|pod| pod.leave_timeout.saturating_add(waiting));
+    let grace = settings.sidecar.shutdown_grace.saturating_add(leaving.unwrap_or_default());
+    (is_set || settings.pod.is_some() || is_in_pod()).then_some(grace)
 }
 
 #[cfg(test)]

@@ -3,7 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use axum::http::Method;
+use axum::Router;
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use axum::routing::get;
 use futures_util::future::{join_all, try_join_all};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
@@ -244,4 +247,22 @@ fn described(wait: &Wait) -> String {
         ),
     };
     format!("the rollout waits until {until}")
+}
+
+// The HTTP endpoints of the rollout controller.
+
+/// `/readyz` passes when the rollout is complete, so tools that wait for the controller's
+/// Deployment wait for the rollout. `/` says what it waits for.
+pub(crate) fn router(progress: watch::Receiver<Progress>) -> Router {
+    Router::new()
+        .route("/", get(async |state| readiness(state).1))
+        .route("/readyz", get(async |state| readiness(state)))
+        .route("/livez", get("ok\n"))
+        .with_state(progress)
+}
+
+fn readiness(State(progress): State<watch::Receiver<Progress>>) -> (StatusCode, String) {
+    let Progress { is_complete, text } = &*progress.borrow();
+    let status = if *is_complete { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, format!("{text}\n"))
 }

@@ -12,7 +12,6 @@ mod controller;
 mod objects;
 mod policy;
 mod reports;
-mod routes;
 
+pub(crate) use controller::router;
 pub(crate) use controller::{Controller, Progress};
-pub(crate) use routes::router;

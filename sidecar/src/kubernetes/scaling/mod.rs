@@ -8,9 +8,8 @@
 //! New pods add themselves, once their sidecar has told core that they are wanted. Removals are
 //! decided here. `docs/design/pods.md#scaling` has the reasons.
 
-mod metrics;
 mod policy;
 mod reconciler;
 
-pub use metrics::ScalingMetrics;
 pub use reconciler::Reconciler;
+pub use reconciler::ScalingMetrics;

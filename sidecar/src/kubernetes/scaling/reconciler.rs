@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use metastore_messages::admin::{ScaleRequest, ScaleResponse};
 use metastore_settings::PodSettings;
+use prometheus::Gauge;
+use prometheus::core::Collector;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::metrics::ScalingMetrics;
 use super::policy;
 use crate::admin::client::{CoreError, SocketCore};
 use crate::kubernetes::api::{Api, ApiError};
 use crate::kubernetes::stateful_set::{self, Knowledge, Reading};
+use crate::metrics::families::gauge;
 
 /// A stopping core waits for the next exchange.
 const EXCHANGE_INTERVAL: Duration = Duration::from_millis(250);
@@ -140,5 +142,35 @@ fn log_change(before: &Knowledge, now: &Knowledge) {
             info!(replicas = count, "the sidecar has read the StatefulSet");
         }
         _ => {}
+    }
+}
+
+// Metrics of scaling. They exist only if the sidecar watches a StatefulSet.
+
+/// Clones share their values.
+#[derive(Clone)]
+pub struct ScalingMetrics {
+    replicas: Gauge,
+    is_up: Gauge,
+}
+
+impl Default for ScalingMetrics {
+    fn default() -> Self {
+        Self {
+            replicas: gauge("replicas", "Pods that the StatefulSet wants; 0 if that is not known."),
+            is_up: gauge("kubernetes_up", "Whether the sidecar can watch its StatefulSet."),
+        }
+    }
+}
+
+impl ScalingMetrics {
+    /// The collectors, for the caller to register once.
+    pub fn families(&self) -> [Box<dyn Collector>; 2] {
+        [Box::new(self.replicas.clone()), Box::new(self.is_up.clone())]
+    }
+
+    fn set(&self, known: &Knowledge) {
+        self.replicas.set(known.current().map_or(0, |it| it.replicas).into());
+        self.is_up.set(u8::from(known.current().is_some()).into());
     }
 }

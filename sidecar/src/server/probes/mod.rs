@@ -5,7 +5,6 @@
 
 pub mod handlers;
 mod parameters;
-mod pieces;
 mod respond;
 
 pub use handlers::{metrics_route, routes};

@@ -1,18 +1,22 @@
 //! From checks to status codes and bodies, in the form that clients of etcd know.
 
+use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::fmt::Write;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::SystemTime;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, VARY};
 use axum::response::{IntoResponse, Response};
+use http_body::{Frame, SizeHint};
 use metastore_messages::web;
 use metastore_settings::harmless;
 use serde::Serialize;
 
 use super::parameters::Parameters;
-use super::pieces::Pieces;
 use crate::disk::space::Space;
 use crate::health::verdict::{Check, Part, Probe, Status};
 use crate::server::json;
@@ -232,4 +236,29 @@ pub(super) fn metrics(own: String, core: Bytes, accepts_gzip: bool) -> Response 
         return (kind, [(CONTENT_ENCODING, "gzip")], gzip).into_response();
     }
     (kind, Body::new(Pieces([own.into(), core].into()))).into_response()
+}
+
+// A body of several pieces of bytes, which other responses may share.
+
+/// The pieces that are not sent yet.
+pub(super) struct Pieces(pub(super) VecDeque<Bytes>);
+
+impl HttpBody for Pieces {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.0.pop_front().map(|piece| Ok(Frame::data(piece))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.0.iter().map(|piece| piece.len() as u64).sum())
+    }
 }

@@ -13,8 +13,8 @@ use metastore_domain::auth::Auth;
 use metastore_domain::cluster::member::Member as ClusterMember;
 use metastore_domain::command::{Follow, KeyChange, Range, SourcePut, SourceRevision};
 use metastore_domain::machine::level::LEVEL_STANDBY;
-use metastore_domain::role::{Cause, Claim, Phase, SourceKind, Standby, Stop, Successor};
-use metastore_domain::standby::{self, Condenser};
+use metastore_domain::role::{self, Cause, Claim, Phase, SourceKind, Standby, Stop, Successor};
+use metastore_domain::standby::Condenser;
 use metastore_domain::{Command, Fault, KeyRange, Machine as State, Mutation};
 use metastore_tests::checkers::watches::everything;
 use metastore_tests::model::Change;
@@ -258,7 +258,7 @@ impl Pair {
     /// The changes of an undone attempt and of following are late afterwards, and have no effect.
     /// No lease expires before the end, and all do after it.
     fn take_over(&mut self) -> Verdict {
-        use take_over::Change::{Begin, Finish, Serve, Undo};
+        use role::Change::{Begin, Finish, Serve, Undo};
         let revision = self.source.model.revision();
         let kind = *self.rng.pick(&[SourceKind::Etcd, SourceKind::Metastore]);
         let before = self.commit((1, Begin(kind)), Phase::Fencing)?.leases;
@@ -299,7 +299,7 @@ impl Pair {
 
     /// Only a claim that can catch up makes the primary a standby again, and only once.
     fn hand_over(&mut self, kind: SourceKind) -> Verdict {
-        use take_over::Change::{Begin, Finish, Serve};
+        use role::Change::{Begin, Finish, Serve};
         let own = self.settled(Command::NO_OP)?;
         let (successor, revision) = (Successor { cluster_id: 9, hand_overs: 0 }, own.revision);
         let claim =
@@ -328,7 +328,7 @@ impl Pair {
     /// Returns the state after a change, which must be in `phase`.
     fn commit(
         &mut self,
-        (attempt, change): (u64, take_over::Change),
+        (attempt, change): (u64, role::Change),
         phase: Phase,
     ) -> Result<State, Finding> {
         let own = self.settled(Command::Follow(Follow::TakeOver { attempt, change }))?;

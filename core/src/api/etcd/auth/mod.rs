@@ -3,4 +3,3 @@
 pub mod changes;
 pub mod login;
 pub mod reads;
-mod tokens;

@@ -13,14 +13,15 @@ use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use http::HeaderMap;
 use metastore_messages::rpcs::Rpc;
 use metastore_settings::TraceSettings;
+use prometheus::IntCounter;
 use rand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 use tracing::field::display;
 
-use super::counts::SpanCounts;
 use crate::api::telemetry::record::{CallRecord, Span};
+use crate::api::telemetry::register::{Register, Registered};
 use crate::api::telemetry::trace_ids::TraceIds;
 use crate::clock;
 use crate::replica::{Replicated, TraceContext, WriteTimes};
@@ -248,5 +249,26 @@ pub fn log(record: &CallRecord, code: Code) {
         let address = address.map(display);
         let (took_us, trace) = (record.took_us(), record.trace.as_ref().map(display));
         tracing::debug!(method, %client, address, took_us, ?code, trace, "a call has ended");
+    }
+}
+
+// Counts the spans that were exported or dropped.
+
+#[derive(Debug, Clone)]
+pub struct SpanCounts {
+    pub(super) exported: IntCounter,
+    pub(super) dropped: IntCounter,
+}
+
+impl SpanCounts {
+    pub fn new(register: &Register) -> Registered<Self> {
+        let all = register.counters(
+            "metastore_trace_spans_total",
+            "Spans of traces: exported to the collector, or dropped because it did not take them or they \
+             were too many. A call that was not traced for that reason counts as one.",
+            &["result"],
+        )?;
+        let [exported, dropped] = ["exported", "dropped"].map(|it| all.with_label_values(&[it]));
+        Ok(Self { exported, dropped })
     }
 }

@@ -5,13 +5,11 @@
 //! member has applied.
 
 mod chosen;
-mod collector;
-mod counts;
 mod exporter;
 mod spans;
 
+pub use chosen::SpanCounts;
 pub use chosen::{Traces, log};
-pub use counts::SpanCounts;
 pub use exporter::Exporter;
 
 #[cfg(test)]

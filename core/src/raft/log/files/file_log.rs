@@ -10,14 +10,12 @@ use metastore_domain::Fault;
 use metastore_messages::failpoints::{Failpoint, Limit};
 
 use super::compression::Compressor;
-use super::contents::Contents;
 use super::directory::LogDirectory;
-use super::pacing::Pacing;
 use super::record::{Header, Record};
-use super::recovery::{Recovered, recover};
+use super::recovery::{Contents, Recovered, recover};
 use super::retirer::Retirer;
 use super::segment::Segment;
-use super::syncer::{self, Synced, Syncer};
+use super::syncer::{self, Pacing, Synced, Syncer};
 use crate::clock;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::{damaged, io_fault};

@@ -32,10 +32,8 @@
 //! before it is marked as full, which happens only after the next one exists.
 
 pub mod compression;
-mod contents;
 mod directory;
 mod file_log;
-mod pacing;
 pub mod record;
 mod record_reader;
 mod recovery;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
 use super::rewriter::Rewriter;
-use crate::server::net::yielding::spend;
+use crate::server::net::traffic::spend;
 
 const READ_BYTES: usize = 8 << 10;
 

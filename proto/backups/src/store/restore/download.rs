@@ -14,7 +14,7 @@ use crate::format::segment::{self, Entry, Position};
 use crate::rules::catalog::Link;
 use crate::store::archive::Archive;
 use crate::store::objects::Pending;
-use crate::store::retry::Retry;
+use crate::store::repository::Retry;
 
 /// Objects that are requested ahead. Each has about 8 MiB at most.
 const AHEAD: usize = 4;

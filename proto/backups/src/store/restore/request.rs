@@ -7,7 +7,7 @@ use crate::format::names::{BackupName, Id};
 use crate::format::segment::Entry;
 use crate::moment::Until;
 use crate::store::archive::Archive;
-use crate::store::retry::Retry;
+use crate::store::repository::Retry;
 
 /// What becomes the restored store. An error of the kind `Damaged` is blamed on the backup.
 pub trait Target {

@@ -1,0 +1,137 @@
+//! The short reads of a [`Reader`] beside ranges and events: rights, the queue of a lock, and the
+//! keys that a standby and `undo` compare.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use metastore_domain::auth::{Caller, Needs, Token};
+use metastore_domain::command::{KeyChange, TokenHash};
+use metastore_domain::lease::locks::{Place, Queue};
+use metastore_domain::mvcc::compact;
+use metastore_domain::standby::Condenser;
+use metastore_domain::undo::{Page, Scope};
+use metastore_domain::view::Detail;
+use metastore_domain::{Fault, KeyRange, Rejection, Revision, View};
+
+use super::reader::{Reader, Unreadable};
+use crate::store::read::key_history::{key_written_at, last_written_keys};
+use crate::store::read::undo::{self, Deletions};
+use crate::store::read::users;
+
+impl Reader {
+    /// Checks the rights of `caller` against the newest state.
+    pub fn check_rights(
+        &self,
+        caller: &Caller,
+        request: &(impl Needs + ?Sized),
+    ) -> Result<(), Unreadable> {
+        let first_key =
+            |lease, from: &[u8]| Ok(self.store.newest().lease_keys(lease, from, 1)?.0.pop());
+        let checked = self.report(self.status.auth().check(caller, request, &first_key))?;
+        Ok(checked.map_err(Rejection::Auth)?)
+    }
+
+    /// The simple token with this hash.
+    pub fn token(&self, hash: &TokenHash) -> Result<Option<Token>, Fault> {
+        self.report(users::token(self.store.engine().newest(), hash))
+    }
+
+    /// The number of changes of users and roles, and a checksum of their stored rows.
+    pub fn auth_digest(&self) -> Result<(u64, u32), Fault> {
+        self.report(users::digest(self.store.engine().snapshot().as_ref()))
+    }
+}
+
+impl Reader {
+    /// Adds a part of the revision after the newest one.
+    pub fn condense(&self, condenser: &mut Condenser, part: &[KeyChange]) -> Result<(), Fault> {
+        // Another leader may replace and compact a value that lies apart meanwhile.
+        let _kept = self.keep();
+        self.report(self.store.at_one_moment(|rows| condenser.add(rows, part)))
+    }
+
+    /// The first key that a client has changed at `revision`, if the history shows one.
+    pub fn key_written_at(&self, revision: i64) -> Result<Option<Bytes>, Fault> {
+        self.report(self.store.at_one_moment(|rows| key_written_at(rows, revision)))
+    }
+
+    /// The keys of the last change and of the last put; none without history.
+    pub fn last_written_keys(&self) -> Result<Vec<Bytes>, Fault> {
+        self.report(self.store.at_one_moment(last_written_keys))
+    }
+}
+
+impl Reader {
+    /// The keys of the scope at `revision`, from the key `from` on; 0 is the newest revision.
+    pub fn page(&self, scope: &Scope, from: Bytes, revision: i64) -> Result<Page, Unreadable> {
+        let oldest = if revision > 0 { revision } else { self.status.visible_revision() };
+        self.kept(&self.keep(), oldest, |rows| {
+            let state = rows.state()?;
+            let at = compact::readable(revision, state.compacted, state.revision)?;
+            Ok(undo::keys(rows, scope, from, at)?)
+        })
+    }
+
+    /// The deletions from the position `from` on that can still be undone, and the compacted
+    /// revision at the time of the read.
+    pub fn deletions(&self, scope: &Scope, from: Revision) -> Result<(Deletions, i64), Unreadable> {
+        let kept = self.keep();
+        self.kept(&kept, self.status.compacted().max(from.main - 1), |rows| {
+            let compacted = rows.state()?.compacted.max(0);
+            let from = from.max(Revision::start_of(compacted + 1));
+            Ok((undo::deletions(rows, scope, from)?, compacted))
+        })
+    }
+
+    /// Whether the key that `revision` has put was deleted since, or marked for deletion.
+    pub fn is_deleted_after(&self, key: &[u8], revision: i64) -> Result<bool, Unreadable> {
+        self.kept(&self.keep(), self.status.visible_revision(), |rows| {
+            Ok(undo::is_deleted_after(rows, key, revision)?)
+        })
+    }
+}
+
+/// A short queue has up to 256 keys, or fewer if they are long: each counts as 1 KiB and its bytes.
+const SHORT_BYTES: usize = 256 * ROW_BYTES;
+const ROW_BYTES: usize = 1 << 10;
+
+impl Reader {
+    /// Whether `range` has so few keys that a serving thread may read them itself.
+    pub fn is_short_queue(&self, range: &KeyRange) -> Result<bool, Fault> {
+        let mut left = SHORT_BYTES;
+        self.report(self.store.newest().scan(range, Detail::Heads, &mut |row| {
+            left = left.saturating_sub(row.key.len() + ROW_BYTES);
+            if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        }))?;
+        Ok(left > 0)
+    }
+
+    /// The oldest key of `range`. Reads every key of the range.
+    pub fn first_in_queue(&self, range: &KeyRange) -> Result<Option<Place>, Fault> {
+        let mut first: Option<Place> = None;
+        self.report(self.store.at_one_moment(|rows| {
+            rows.scan(range, Detail::Heads, &mut |row| {
+                let create = row.fields().create;
+                // The keys come in ascending order, so the smallest of one revision stays.
+                if first.as_ref().is_none_or(|first| create < first.create) {
+                    first = Some(Place { create, key: Bytes::copy_from_slice(row.key) });
+                }
+                ControlFlow::Continue(())
+            })
+        }))?;
+        Ok(first)
+    }
+
+    /// The oldest keys of `range` that fit into `bytes_max`, and the revision of the read. Reads
+    /// every key of the range.
+    pub fn queue(&self, range: &KeyRange, bytes_max: usize) -> Result<(Queue, i64), Fault> {
+        self.report(self.store.at_one_moment(|rows| {
+            let mut queue = Queue::default();
+            rows.scan(range, Detail::Heads, &mut |row| {
+                queue.insert(row.key, row.fields().create, bytes_max);
+                ControlFlow::Continue(())
+            })?;
+            Ok((queue, rows.state()?.revision))
+        }))
+    }
+}

@@ -18,6 +18,7 @@ pub mod api;
 pub mod clock;
 pub mod disk;
 pub mod format1;
+mod log_throttle;
 pub mod raft;
 pub mod replica;
 pub mod restore;

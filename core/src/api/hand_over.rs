@@ -17,7 +17,6 @@ use super::status;
 use super::wire::response::EncodedResponse;
 use super::worker::call::Call;
 use super::worker::state::Worker;
-use super::worker::users::Unready;
 use crate::source::{Named, identify, standing};
 
 pub(super) async fn describe(
@@ -108,14 +107,8 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
 
 async fn obstacles(worker: &Worker) -> Vec<String> {
     let status = &worker.context.replica.status;
-    let of_level = worker.check_level(LEVEL_HAND_OVER).await.err().map(|unready| match unready {
-        Unready::Older(name) => {
-            format!("the source's member {name:?} runs an older release; upgrade the source first")
-        }
-        Unready::Unknown(name) => {
-            format!("the source's member {name:?} does not respond; start it, or remove it")
-        }
-    });
+    let unready = worker.check_level(LEVEL_HAND_OVER).await.err();
+    let of_level = unready.map(|unready| unready.obstacle("source", "upgrade the source first"));
     let others = [
         (status.has_alarm(AlarmKind::Corrupt), "the source has the alarm CORRUPT; repair it first"),
         (

@@ -6,15 +6,16 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use metastore_core::restore::{Progress, Stage};
+use metastore_messages::words::bytes;
 use metastore_settings::harmless;
 use parking_lot::Mutex;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(200);
-const BAR: &str = "{msg:11} [{wide_bar}] {bytes}/{total_bytes}, {eta} left";
-const WITHOUT_TOTAL: &str = "{msg:11} {bytes}, {elapsed}";
+const BAR: &str = "{prefix:11} [{wide_bar}] {msg}, {eta} left";
+const WITHOUT_TOTAL: &str = "{prefix:11} {msg}, {elapsed}";
 
 struct Display {
     bar: Option<ProgressBar>,
@@ -57,8 +58,8 @@ impl Display {
             (Stage::Confirming(wait), _) => {
                 format!("waiting {} s to see whether keys are deleted again", wait.as_secs())
             }
-            (_, 0) => HumanBytes(done).to_string(),
-            _ => format!("{} of {}", HumanBytes(done), HumanBytes(total)),
+            (_, 0) => bytes(done),
+            _ => format!("{} of {}", bytes(done), bytes(total)),
         };
         // A closed stream does not stop the command.
         let print = || drop(writeln!(stderr(), "{}: {line}", stage.name()));
@@ -70,9 +71,10 @@ impl Display {
                     let style = style.unwrap_or_else(|_template| ProgressStyle::default_bar());
                     bar.set_style(style.progress_chars("=> "));
                     bar.set_length(total);
-                    bar.set_message(stage.name());
+                    bar.set_prefix(stage.name());
                     bar.reset();
                 }
+                bar.set_message(line.clone());
                 bar.set_position(done);
                 bar.tick();
             }

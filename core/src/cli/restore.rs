@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use indicatif::HumanBytes;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
 use metastore_core::disk::faults::with_scarce_resource;
 use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
@@ -18,6 +17,7 @@ use metastore_core::store::etcd::write::Exported;
 use metastore_domain::Fault;
 use metastore_domain::role::Standby;
 use metastore_messages::file_modes;
+use metastore_messages::words::{self, counted};
 use metastore_settings::{Login, Password, Review, Secret, Settings, TlsFile, source_urls};
 
 use crate::cli::copying;
@@ -155,8 +155,11 @@ impl Restore {
 fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
     let &Restored { cluster_id, source_revision, revision, keys, leases, users, .. } = restored;
     let moment = restored.unix_ms.map(|it| format!(" of {}", shown_time(it))).unwrap_or_default();
-    let (keys, leases, users) =
-        (counted(keys, "key"), counted(leases, "lease"), counted(users, "user"));
+    let (keys, leases, users) = (
+        counted(keys, "key", "keys"),
+        counted(leases, "lease", "leases"),
+        counted(users, "user", "users"),
+    );
     let mut lines = vec![format!(
         "restored revision {source_revision}{moment} into {}: {keys}, {leases}, {users}",
         data_dir.display()
@@ -204,10 +207,6 @@ pub(super) fn naming_the_option(fault: Fault, option: &str) -> Fault {
     Fault::new(fault.kind, fault.message().replace("METASTORE_DATA_DIR", option))
 }
 
-fn counted<N: std::fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == N::from(1) { "" } else { "s" })
-}
-
 impl Export {
     pub(crate) fn execute(self) -> ExitCode {
         finish("export", || {
@@ -216,7 +215,7 @@ impl Export {
                 .into_source(vec!["export".to_owned()], vec![self.file.display().to_string()])?;
             let (exported, warnings) = shown(|it| restore::export(&source, &self.file, it))?;
             let (Exported { revision, keys, bytes, .. }, file) = (exported, self.file.display());
-            let (keys, size) = (counted(keys, "key"), HumanBytes(bytes));
+            let (keys, size) = (counted(keys, "key", "keys"), words::bytes(bytes));
             let summary = format!("exported revision {revision} to {file}: {keys}, {size}");
             Ok((summary, warnings))
         })

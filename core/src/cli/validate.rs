@@ -11,8 +11,8 @@ use std::time::Duration;
 use metastore_core::api::auth::Secrets;
 use metastore_core::{server, tls};
 use metastore_messages::data_dir;
-use metastore_settings::listen;
-use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings};
+use metastore_messages::words::counted;
+use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings, listen};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::getuid;
@@ -62,8 +62,9 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     }
     errors.iter().for_each(|error| print_line(&format!("error: {error}")));
     warnings.iter().for_each(|warning| print_line(&format!("warning: {warning}")));
-    let counted = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
-    print_line(&[counted(errors.len(), "error"), counted(warnings.len(), "warning")].join(", "));
+    let counts =
+        [counted(errors.len(), "error", "errors"), counted(warnings.len(), "warning", "warnings")];
+    print_line(&counts.join(", "));
     if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) }
 }
 

@@ -73,7 +73,7 @@ async fn serve(
     let connections_max =
         limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| limits::warn(&status, it));
-    status.set_memory_limit(limits.memory_bytes.unwrap_or(0));
+    status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
     let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;

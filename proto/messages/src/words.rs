@@ -44,7 +44,8 @@ pub fn count(number: u64) -> String {
 }
 
 /// A number with its noun: `1 key`, `2 keys`.
-pub fn counted(number: u64, one: &str, many: &str) -> String {
+pub fn counted(number: impl TryInto<u64>, one: &str, many: &str) -> String {
+    let number = number.try_into().unwrap_or_default();
     format!("{} {}", count(number), if number == 1 { one } else { many })
 }
 

@@ -1,7 +1,7 @@
 //! Facts that follow from a single response of core.
 
 use metastore_messages::admin::{AlarmKind, ObserveResponse, Phase, Process, Role};
-use metastore_messages::words::count;
+use metastore_messages::words::{bytes, count};
 
 pub fn phase(response: &ObserveResponse) -> Phase {
     response.process.as_ref().map_or(Phase::Unspecified, Process::phase)
@@ -69,14 +69,14 @@ pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
     })
 }
 
-/// Core's memory with its limit, as in `212 of 512 MiB`, and whether nine tenths of it are used.
+/// Core's memory with its limit, as in `212 MiB of 512 MiB`, and whether nine tenths of it are used.
 /// `None` where core does not tell it.
 pub fn memory(response: &ObserveResponse) -> Option<(String, bool)> {
     let memory = response.memory.filter(|memory| memory.resident_bytes > 0)?;
     let (used, limit) = (memory.resident_bytes, memory.limit_bytes);
     Some(match limit {
-        0 => (format!("{} MiB", used >> 20), false),
-        _ => (format!("{} of {} MiB", used >> 20, limit >> 20), is_short(used, limit)),
+        0 => (bytes(used), false),
+        _ => (format!("{} of {}", bytes(used), bytes(limit)), is_short(used, limit)),
     })
 }
 

@@ -263,7 +263,7 @@ mod tests {
             (
                 |response| response.memory = Some(with_memory(461)),
                 &[
-                    "core uses 461 of 512 MiB of memory, and is killed at its limit: give it more, or let \
+                    "core uses 461 MiB of 512 MiB of memory, and is killed at its limit: give it more, or let \
                    clients ask for less at once",
                 ],
             ),

@@ -71,14 +71,26 @@ struct Metadata {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, rename_all_fields = "camelCase")]
+#[serde(untagged)]
 enum Status {
-    Observed {
-        observed_generation: u64,
-        update_revision: String,
-    },
-    /// Of a new StatefulSet, or the text in an error.
+    Observed(SetStatus),
+    /// The text in an error.
     Other(IgnoredAny),
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct SetStatus {
+    observed_generation: u64,
+    update_revision: String,
+}
+
+impl SetStatus {
+    /// The revision of the template; `None` until the StatefulSet controller has seen the template.
+    pub(super) fn revision(&self, generation: u64) -> Option<&str> {
+        let is_current = self.observed_generation >= generation;
+        Some(self.update_revision.as_str()).filter(|revision| is_current && !revision.is_empty())
+    }
 }
 
 impl Default for Status {
@@ -159,9 +171,7 @@ fn parse(line: &[u8], since: Instant) -> Result<Option<Knowledge>, ApiError> {
         _ => return Ok(None),
     };
     let revision = match object.status {
-        Status::Observed { observed_generation, update_revision } => {
-            Some(update_revision).filter(|_| observed_generation >= object.metadata.generation)
-        }
+        Status::Observed(status) => status.revision(object.metadata.generation).map(str::to_owned),
         Status::Other(_) => None,
     };
     Ok(Some(Knowledge { last: Some(Reading { replicas, since }), revision, error: None }))

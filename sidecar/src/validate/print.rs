@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use metastore_messages::words::bytes;
+use metastore_messages::words::{bytes, counted};
 use metastore_settings::{Effective, Finding, harmless};
 use serde::Serialize;
 
@@ -41,8 +41,13 @@ pub fn text(report: &Report, explain: bool) -> String {
         }
     }
     let (errors, warnings) = (report.errors.len(), report.warnings.len());
-    writeln!(text, "{}, {}", counted(errors, "error"), counted(warnings, "warning"))
-        .expect("writing to a string cannot fail");
+    writeln!(
+        text,
+        "{}, {}",
+        counted(errors, "error", "errors"),
+        counted(warnings, "warning", "warnings")
+    )
+    .expect("writing to a string cannot fail");
     text
 }
 
@@ -58,11 +63,6 @@ fn default_quota(effective: &Effective, report: &Report) -> Option<String> {
         Some(quota) => format!("{}, 80 % of what the member may use of the volume", bytes(quota)),
         None => "80 % of the volume, which cannot be measured".to_owned(),
     })
-}
-
-fn counted(number: usize, what: &str) -> String {
-    let ending = if number == 1 { "" } else { "s" };
-    format!("{number} {what}{ending}")
 }
 
 /// `docs/reference/configuration.md` describes the fields. No field is ever removed.

@@ -151,7 +151,7 @@ fn a_quota_of_0_is_explained() {
     for (quota, default_quota, expected, has_meaning) in [
         ("", eight, "0 (default): 8.00 GiB, 80 % of what the member may use of the volume", true),
         ("0", None, "0 (environment): 80 % of the volume, which cannot be measured", true),
-        ("5GiB", eight, "5GiB (environment): 5,368,709,120 bytes, 5 GiB", true),
+        ("5GiB", eight, "5GiB (environment): 5,368,709,120 bytes, 5.00 GiB", true),
         ("much", eight, "much (environment)", false),
     ] {
         assert_eq!(shown(quota, default_quota), (expected.to_owned(), has_meaning));

@@ -103,10 +103,10 @@ async fn explain_says_what_each_value_means() {
     for (line, explained) in [
         (
             "QUOTA_BACKEND_BYTES=8589934592 # 8 GiB",
-            "=8589934592 (file): 8,589,934,592 bytes, 8 GiB",
+            "=8589934592 (file): 8,589,934,592 bytes, 8.00 GiB",
         ),
         ("QUOTA_BACKEND_BYTES=8G", "=8G (file): 8,000,000,000 bytes, 7.45 GiB"),
-        ("QUOTA_BACKEND_BYTES=1.5GiB", "=1.5GiB (file): 1,610,612,736 bytes, 1.5 GiB"),
+        ("QUOTA_BACKEND_BYTES=1.5GiB", "=1.5GiB (file): 1,610,612,736 bytes, 1.50 GiB"),
         ("QUOTA_BACKEND_BYTES=8", "warning: METASTORE_QUOTA_BACKEND_BYTES=\"8\": only 8 bytes"),
         ("MAX_REQUEST_BYTES=10", "warning: METASTORE_MAX_REQUEST_BYTES=\"10\": only 10 bytes"),
         ("LOG_LEVEL=warn # x", "METASTORE_LOG_LEVEL=warn (file)\n"),

@@ -169,7 +169,7 @@ async fn short_of_memory() {
     let pair = beside(ObserveResponse { memory, ..healthy() }, &[]).await;
     check("core has used nine tenths of its memory", &pair.sidecar).await;
     let health = pair.sidecar.probe("/health").await.body;
-    assert!(health.contains("\"memory\":\"warning (470 of 512 MiB)\""), "{health}");
+    assert!(health.contains("\"memory\":\"warning (470 MiB of 512 MiB)\""), "{health}");
 }
 
 #[tokio::test]

@@ -16,14 +16,8 @@ use tempfile::TempDir;
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// The program. Its first build takes two minutes.
-static PROGRAM: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
-    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/build");
-    let built = Command::new(build).arg("collector").stderr(Stdio::inherit()).output();
-    let built = built.map_err(|error| format!("{build}: {error}"))?;
-    let directory = String::from_utf8_lossy(&built.stdout).trim().to_owned();
-    let is_built = built.status.success();
-    is_built.then(|| Path::new(&directory).join("collector")).ok_or("it was not built".into())
-});
+static PROGRAM: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| Some(metastore_tests::etcd::programs::build("collector")?.join("collector")));
 
 pub(crate) struct Collector {
     pub(crate) port: u16,
@@ -72,7 +66,7 @@ impl Collector {
         port: u16,
         prepare: impl FnOnce(&Path) -> Result<Value, String>,
     ) -> Result<Self, String> {
-        let program = PROGRAM.as_ref().map_err(String::clone)?;
+        let program = PROGRAM.as_ref().ok_or("it was not built")?;
         let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
         let mut grpc = prepare(dir.path())?;
         grpc["endpoint"] = format!("127.0.0.1:{port}").into();

@@ -33,11 +33,11 @@ pub fn observe(
             logical_bytes: status.logical_bytes(),
             physical_bytes: physical,
             quota_bytes: status.quota_bytes(),
-            writable: status.is_writable(),
+            writable: status.state().is_writable,
             last_sync_us: status.last_sync_us(),
-            ballast_bytes: status.ballast_bytes(),
-            keep_free_bytes: status.keep_free_bytes(),
-            probed_sync_us: status.probed_sync_us(),
+            ballast_bytes: status.state().ballast_bytes,
+            keep_free_bytes: status.state().keep_free_bytes,
+            probed_sync_us: status.state().probed_sync_us,
             wants_room: status.space.has_refused_lately(clock::monotonic_ms()),
         }),
         liveness: Some(liveness(status)),
@@ -53,7 +53,7 @@ pub fn observe(
         warnings: status.warnings(),
         memory: Some(pb::Memory {
             resident_bytes: resident_bytes(),
-            limit_bytes: status.memory_limit(),
+            limit_bytes: status.state().memory_limit,
         }),
         tls_ports: Side::ALL.into_iter().filter_map(tls_port).collect(),
         // `service.rs` adds the rest when the store is open.
@@ -110,7 +110,7 @@ fn process_of(status: &MemberStatus, process: &Process) -> pb::Process {
         phase: phase.into(),
         progress_done: done,
         progress_total: total,
-        fault: status.fault(),
+        fault: status.state().fault.clone(),
         uptime_ms: clock::monotonic_ms().cast_unsigned(),
         pid: std::process::id(),
     }
@@ -139,7 +139,7 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
         members: Vec::new(),
         read_failure: String::new(),
         accept_failure: String::new(),
-        waits_for: status.waiting(),
+        waits_for: status.state().waiting.clone(),
         leader_commit_index: status.leader_commit_index(),
         unfit: match status.unfit() {
             Some(why) => why.to_string(),

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use super::log_throttle::LogThrottle;
 use crate::clock;
+use crate::log_throttle::LogThrottle;
 
 #[derive(Debug, Default)]
 pub struct Abuse(LogThrottle);

@@ -8,9 +8,9 @@ use metastore_domain::Command;
 use prometheus::{Histogram, HistogramVec, IntCounter};
 use tokio::time::Instant;
 
-use super::log_throttle::LogThrottle;
 use super::register::{Register, Registered};
 use crate::clock;
+use crate::log_throttle::LogThrottle;
 
 /// What a request asks of the store, by etcd's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,6 @@
 
 pub(super) mod abuse;
 pub mod durations;
-pub(crate) mod log_throttle;
 pub mod metrics;
 pub(super) mod peer_metrics;
 mod process_metrics;

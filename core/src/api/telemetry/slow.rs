@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use tonic::Code;
 use tracing::field::display;
 
-use super::log_throttle::LogThrottle;
 use super::record::CallRecord;
 use crate::clock;
+use crate::log_throttle::LogThrottle;
 
 /// Calls that are kept for the page.
 const KEPT: usize = 10;

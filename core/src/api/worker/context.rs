@@ -155,7 +155,7 @@ impl Context {
         metrics.durations.set_slow(settings.warnings.apply_duration);
         usage::quotas::apply(&settings.quotas, &replica.status);
         let status = Arc::clone(&replica.status);
-        let memory_limit = usize::try_from(status.memory_limit()).unwrap_or(0);
+        let memory_limit = usize::try_from(status.state().memory_limit).unwrap_or(0);
         let stream_bytes = STREAM_BYTES_MIN.max(memory_limit / 4);
         let has_auth = move || status.auth().is_enabled();
         let admission = AdmissionControl {

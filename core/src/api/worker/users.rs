@@ -34,6 +34,20 @@ pub enum Unready {
     Unknown(String),
 }
 
+impl Unready {
+    /// Why the source or the standby, which `cluster` names, is not ready for a take-over.
+    pub fn obstacle(&self, cluster: &str, upgrade: &str) -> String {
+        match self {
+            Self::Older(name) => {
+                format!("the {cluster}'s member {name:?} runs an older release; {upgrade}")
+            }
+            Self::Unknown(name) => {
+                format!("the {cluster}'s member {name:?} does not respond; start it, or remove it")
+            }
+        }
+    }
+}
+
 impl From<Unready> for Status {
     fn from(unready: Unready) -> Self {
         Self::failed_precondition(format!("metastore: {unready}"))

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 
-use indicatif::HumanBytes;
 use metastore_core::clock;
 use metastore_core::disk::faults::io_fault;
 use metastore_core::disk::volume::check_space;
@@ -13,6 +12,7 @@ use metastore_core::source::{Access, SourceClient};
 use metastore_core::store::etcd::read::check_hash;
 use metastore_domain::Fault;
 use metastore_messages::admin::{SourceMember, TakeOverPlan};
+use metastore_messages::words;
 use metastore_settings::Settings;
 use serde_json::json;
 
@@ -39,7 +39,7 @@ pub(super) fn save(
     })?;
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|it| io_fault(directory, "sync", &it))?;
-    let (snapshot, members, size) = (snapshot.display(), members.display(), HumanBytes(bytes));
+    let (snapshot, members, size) = (snapshot.display(), members.display(), words::bytes(bytes));
     Ok(format!("saved the source's snapshot in {snapshot} ({size}), and its members in {members}"))
 }
 

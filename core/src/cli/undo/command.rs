@@ -170,7 +170,7 @@ impl Undo {
             let plan = plan.as_mut().filter(|_| self.selection().undoes(finding.difference));
             plan.map_or(Ok(()), |plan| plan.add(finding.order, finding.write))
         })?;
-        plan.as_mut().map(Plan::end_run).transpose()?;
+        plan.as_mut().map(Plan::finish).transpose()?;
         Ok(plan)
     }
 

@@ -61,7 +61,8 @@ impl Running<'_> {
     }
 
     pub(super) fn state(&self) -> Result<State, Fault> {
-        Ok(self.page(Bytes::new(), 0)?.1)
+        // Core reads no key of a future revision, and reports its state nevertheless.
+        Ok(self.page(Bytes::new(), i64::MAX)?.1)
     }
 
     /// The page that begins at `from`, or at the start of the history.

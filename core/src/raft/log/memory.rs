@@ -85,6 +85,7 @@ impl MemoryLog {
 
     /// From now on [`LogStore::sync`] does nothing. This is a planted bug, which the simulation
     /// must find.
+    #[cfg(debug_assertions)]
     pub fn skip_syncs(&self) {
         self.disk.lock().skips_syncs = true;
     }

@@ -78,6 +78,7 @@ pub struct LeaseKeeper {
     pub revocations: AtomicU64,
     /// A planted bug that the simulator's checks must find: a new leader keeps its old deadlines
     /// instead of restarting them. Only the simulator sets this.
+    #[cfg(debug_assertions)]
     pub keeps_deadlines: bool,
 }
 
@@ -217,10 +218,12 @@ impl LeaseKeeper {
     pub(crate) fn restart_deadlines(&self, now_ms: i64, grace_ms: i64) {
         // Another leader may have replaced the entries of an earlier leadership.
         self.revoking.lock().clear();
-        if !self.keeps_deadlines {
-            let now_ms = self.clock.lock().at(now_ms);
-            self.deadlines.lock().restart_all(now_ms, grace_ms);
+        #[cfg(debug_assertions)]
+        if self.keeps_deadlines {
+            return;
         }
+        let now_ms = self.clock.lock().at(now_ms);
+        self.deadlines.lock().restart_all(now_ms, grace_ms);
     }
 
     /// Sets whether this member renews leases. Unless that is suspended or refused, the lease clock

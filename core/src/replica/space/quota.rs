@@ -231,12 +231,17 @@ impl Quota {
             );
         }
         let share = self.share.load();
-        self.status.set_writable(is_writable(&share.disk.directory));
+        let is_writable = is_writable(&share.disk.directory);
+        self.status.update(|state| state.is_writable = is_writable);
         self.ballast.set_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
         if inodes == Inodes::Enough && self.has_space_for_ballast(free, physical) {
             self.ballast.fill();
         }
-        self.status.set_reserve(self.ballast.bytes(), share.keep_free_bytes);
+        let ballast_bytes = self.ballast.bytes();
+        self.status.update(|state| {
+            state.ballast_bytes = ballast_bytes;
+            state.keep_free_bytes = share.keep_free_bytes;
+        });
     }
 
     /// Frees the ballast if little is free. To be called before a flush or a compaction: they need

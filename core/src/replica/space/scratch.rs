@@ -39,7 +39,7 @@ impl Scratch {
     /// Why the snapshot has to end; `None`: it may go on.
     pub fn excess(&self) -> Option<&'static str> {
         // Half of what `Quota::reserve_scratch` leaves: it ends before a write is refused.
-        let least = self.status.keep_free_bytes() / 4;
+        let least = self.status.state().keep_free_bytes / 4;
         if self.bytes > 0 && self.status.space.left_for_growth() < least {
             return Some("the disk of this member fills, and writes need the snapshot's space");
         }

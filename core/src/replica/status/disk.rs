@@ -5,14 +5,6 @@ use std::sync::atomic::Ordering;
 use super::MemberStatus;
 
 impl MemberStatus {
-    pub fn is_writable(&self) -> bool {
-        self.disk.is_writable.load(Ordering::Relaxed)
-    }
-
-    pub fn set_writable(&self, is_writable: bool) {
-        self.disk.is_writable.store(is_writable, Ordering::Relaxed);
-    }
-
     /// The effective quota, in bytes; negative: none.
     pub fn quota_bytes(&self) -> i64 {
         self.disk.quota_bytes.load(Ordering::Relaxed)
@@ -20,30 +12,6 @@ impl MemberStatus {
 
     pub fn set_quota(&self, bytes: i64) {
         self.disk.quota_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    pub fn ballast_bytes(&self) -> u64 {
-        self.disk.ballast_bytes.load(Ordering::Relaxed)
-    }
-
-    /// The free bytes of the volume below which writes that need space are refused.
-    pub fn keep_free_bytes(&self) -> u64 {
-        self.disk.keep_free_bytes.load(Ordering::Relaxed)
-    }
-
-    pub fn set_reserve(&self, ballast_bytes: u64, keep_free_bytes: u64) {
-        self.disk.ballast_bytes.store(ballast_bytes, Ordering::Relaxed);
-        self.disk.keep_free_bytes.store(keep_free_bytes, Ordering::Relaxed);
-    }
-
-    /// How long the synced test writes took before the store was opened, in microseconds; 0: not
-    /// tried.
-    pub fn probed_sync_us(&self) -> u64 {
-        self.disk.probed_sync_us.load(Ordering::Relaxed)
-    }
-
-    pub fn set_probed_sync(&self, took_us: u64) {
-        self.disk.probed_sync_us.store(took_us, Ordering::Relaxed);
     }
 
     /// How long the newest sync of the raft log took, in microseconds.

@@ -139,10 +139,7 @@ pub(super) struct Process {
     pub(super) replay_total: AtomicU64,
     /// On the monotonic clock, like all fields below whose names end with `_at` or `_since`.
     pub(super) admin_called_at: AtomicI64,
-    pub(super) memory_limit: AtomicU64,
-    pub(super) fault: Mutex<String>,
     pub(super) warnings: Mutex<Vec<String>>,
-    pub(super) waiting: Mutex<String>,
 }
 
 #[derive(Debug, Default)]
@@ -166,11 +163,7 @@ pub(super) struct DiskCall {
 
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    pub(super) is_writable: AtomicBool,
     pub(super) quota_bytes: AtomicI64,
-    pub(super) ballast_bytes: AtomicU64,
-    pub(super) keep_free_bytes: AtomicU64,
-    pub(super) probed_sync_us: AtomicU64,
     pub(super) last_sync_us: AtomicU64,
     pub(super) last_write_us: AtomicU64,
     /// −1: no space is being reclaimed.

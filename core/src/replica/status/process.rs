@@ -26,23 +26,8 @@ impl MemberStatus {
         self.process.replay_total.store(total, Ordering::Relaxed);
     }
 
-    /// Why the process stops; empty while it goes on.
-    pub fn fault(&self) -> String {
-        self.process.fault.lock().clone()
-    }
-
-    pub fn set_fault(&self, fault: &str) {
-        fault.clone_into(&mut self.process.fault.lock());
-        self.set_phase(Phase::Faulted);
-    }
-
-    /// What the process waits for before it can serve, for example other members; empty: nothing.
-    pub fn waiting(&self) -> String {
-        self.process.waiting.lock().clone()
-    }
-
     pub fn set_waiting(&self, what: &str) {
-        what.clone_into(&mut self.process.waiting.lock());
+        self.update(|state| what.clone_into(&mut state.waiting));
     }
 
     /// Why the data of this member must not get into a backup or a client's snapshot.
@@ -80,15 +65,6 @@ impl MemberStatus {
 
     pub fn withdraw_warning(&self, warning: &str) {
         self.process.warnings.lock().retain(|it| it != warning);
-    }
-
-    /// The memory that the process may have, in bytes; 0: there is no limit.
-    pub fn memory_limit(&self) -> u64 {
-        self.process.memory_limit.load(Ordering::Relaxed)
-    }
-
-    pub fn set_memory_limit(&self, bytes: u64) {
-        self.process.memory_limit.store(bytes, Ordering::Relaxed);
     }
 
     /// When the sidecar last asked for core's state on the admin socket, on the monotonic clock.

@@ -12,6 +12,8 @@ use metastore_domain::Mutation;
 use metastore_domain::quota::{Allowance, Amount, Balance, Ceiling, Limit, Prefixes};
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::log_throttle::LogThrottle;
+
 #[derive(Debug, Default)]
 pub struct PrefixQuotas {
     lists: ArcSwap<Lists>,
@@ -42,7 +44,7 @@ pub struct PrefixQuota {
 pub struct Refusals {
     count: AtomicU64,
     last_ms: AtomicI64,
-    next_line_ms: AtomicI64,
+    lines: LogThrottle<60_000>,
 }
 
 #[derive(Debug)]
@@ -136,11 +138,9 @@ impl Refusals {
 
     /// Counts one. Returns whether to log it: at most one in a minute.
     pub fn note(&self, now_ms: i64) -> bool {
-        const LINE_INTERVAL_MS: i64 = 60_000;
         self.last_ms.store(now_ms, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Release);
-        let postpone = |next: i64| (now_ms >= next).then_some(now_ms + LINE_INTERVAL_MS);
-        self.next_line_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok()
+        self.lines.allow(now_ms).is_some()
     }
 }
 

@@ -31,6 +31,19 @@ pub enum Phase {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct MemberState {
     pub phase: Phase,
+    /// Why the process stops. It is empty while the process goes on.
+    pub fault: String,
+    /// What the process waits for before it can serve, for example other members.
+    pub waiting: String,
+    /// The bytes of memory that the process may have, or 0 if there is no limit.
+    pub memory_limit: u64,
+
+    pub is_writable: bool,
+    pub ballast_bytes: u64,
+    /// The free bytes of the volume below which writes that need space are refused.
+    pub keep_free_bytes: u64,
+    /// How long the synced test writes took before the store was opened, or 0.
+    pub probed_sync_us: u64,
 
     pub role: Role,
     pub term: u64,

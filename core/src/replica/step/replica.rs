@@ -315,6 +315,7 @@ impl Replica {
 
     /// Marks the committed entries as applied, before they are. Only the simulator calls it, as a
     /// planted bug that its checks must find.
+    #[cfg(debug_assertions)]
     pub fn count_as_applied(&mut self) {
         if let Some(last) = self.backlog.last_index() {
             self.driver.applied_to(last);

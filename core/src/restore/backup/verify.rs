@@ -5,6 +5,7 @@ use std::path::Path;
 use metastore_backups::{Archive, Damage, Identities, Retry, Span, Until};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::file_modes;
+use metastore_messages::words::counted;
 
 use super::fetch::{Fetch, Fetched, is_damage};
 use super::source::{BackupSource, fault, retrying};
@@ -26,10 +27,10 @@ impl std::fmt::Display for Proof {
         write!(
             f,
             "the backup of cluster {cluster_id:x} from {} (revision {}) is verified; \
-             with {entries} log {} it restores revision {revision} of {}",
+             with {} it restores revision {revision} of {}",
             metastore_backups::shown_time(backup.unix_ms),
             backup.revision,
-            if entries == 1 { "entry" } else { "entries" },
+            counted(entries, "log entry", "log entries"),
             metastore_backups::shown_time(unix_ms),
         )
     }

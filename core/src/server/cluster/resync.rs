@@ -165,7 +165,7 @@ async fn discard(incoming: &Incoming) {
 /// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole
 /// cluster.
 fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
-    2 * status.keep_free_bytes()
+    2 * status.state().keep_free_bytes
 }
 
 /// Returns when this member is behind, and its snapshot is complete: the process must then restart.

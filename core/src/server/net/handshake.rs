@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
-use crate::api::telemetry::log_throttle::LogThrottle;
 use crate::clock;
+use crate::log_throttle::LogThrottle;
 use crate::tls::{self, Connection, Port, Socket};
 
 /// The first byte of a TLS handshake.

@@ -34,7 +34,7 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             Phase::Replaying => "replaying the log",
             Phase::Serving | Phase::Draining | Phase::Faulted => return,
         };
-        let text = match status.waiting() {
+        let text = match status.state().waiting.clone() {
             reason if reason.is_empty() => step.to_owned(),
             reason => format!("waiting: {}", harmless(&reason)),
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use metastore_backups::{Until, shown_time};
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::StartStep;
+use metastore_messages::words::bytes;
 use tokio::time::Instant;
 
 use crate::replica::Phase;
@@ -127,7 +128,7 @@ fn run(Opening { directory, status, .. }: &Opening, request: &Request) -> Result
 fn in_words(Progress { stage, done, total }: Progress) -> String {
     match (&stage, total) {
         (Stage::Waiting(why), _) => format!("{}: {why}", stage.name()),
-        (_, 0) => format!("{}, {} MiB", stage.name(), done >> 20),
-        _ => format!("{}, {} of {} MiB", stage.name(), done >> 20, total.div_ceil(1 << 20)),
+        (_, 0) => format!("{}, {}", stage.name(), bytes(done)),
+        _ => format!("{}, {} of {}", stage.name(), bytes(done), bytes(total)),
     }
 }

@@ -216,7 +216,10 @@ impl Start {
             // The data may still be that of an earlier release.
             return rejoin(fault);
         }
-        self.opening.status.set_fault(&fault.to_string());
+        self.opening.status.update(|state| {
+            state.fault = fault.to_string();
+            state.phase = Phase::Faulted;
+        });
         // Frees the ballast if the disk is full, so that the next start has space.
         if fault.is_disk_full() {
             open::free_ballast(&self.opening);
@@ -306,7 +309,9 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
         directory.record(Name::Joining).remove()?;
     }
     if let Some(median) = write_probe::probe(directory.path())? {
-        status.set_probed_sync(u64::try_from(median.as_micros()).unwrap_or(u64::MAX));
+        status.update(|state| {
+            state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX)
+        });
         limits::slow_disk(settings, median).iter().for_each(|it| limits::warn(status, it));
     } else {
         tracing::warn!("the disk is too full to measure its speed");

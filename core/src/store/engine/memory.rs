@@ -64,6 +64,7 @@ impl MemoryEngine {
 
     /// A crash with a planted bug: the column `torn` was not flushed together with the others, and
     /// has only the first `kept_of_torn` batches.
+    #[cfg(debug_assertions)]
     pub fn crash_unevenly(&self, kept: usize, torn: Column, kept_of_torn: usize) {
         let flushed = {
             let state = self.state.lock();

@@ -20,8 +20,8 @@ use crate::store::codec;
 use crate::store::columns::Column;
 use crate::store::engine::{Cursor, Reads};
 
-/// The most checksums in memory. They take 48 MiB.
-const CHECKSUMS_MAX: usize = 2 << 20;
+/// The most checksums in memory. They take up to 48 MiB.
+const CHECKSUMS_MAX: usize = 1 << 20;
 
 /// A hash, and which versions it includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

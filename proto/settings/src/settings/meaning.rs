@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use metastore_messages::words::{self, counted};
+
 use super::sections::Settings;
 use crate::effective::Effective;
-use crate::value::parse;
-use crate::value::{CompactionMode, Share};
+use crate::value::{CompactionMode, Share, parse};
 use crate::variable::Kind;
 
 impl Settings {
@@ -35,20 +36,15 @@ impl Settings {
             CompactionMode::Periodic => duration(parse::retained_time(text).ok()?),
             CompactionMode::Revision => {
                 let revisions = parse::retained_revisions(text).ok().filter(|it| *it > 0)?;
-                Some(counted(revisions.unsigned_abs().into(), "revision"))
+                Some(counted(revisions, "revision", "revisions"))
             }
         }
     }
 }
 
 fn bytes(number: u64) -> Option<String> {
-    let exact = (number > 0).then(|| counted(number.into(), "byte"))?;
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    let Some((unit, bits)) = units.into_iter().find(|(_, bits)| number >> bits > 0) else {
-        return Some(exact);
-    };
-    let amount = format!("{:.2}", number as f64 / 2_f64.powi(bits));
-    Some(format!("{exact}, {} {unit}", amount.trim_end_matches('0').trim_end_matches('.')))
+    let exact = (number > 0).then(|| counted(number, "byte", "bytes"))?;
+    Some(if number < 1024 { exact } else { format!("{exact}, {}", words::bytes(number)) })
 }
 
 fn duration(time: Duration) -> Option<String> {
@@ -66,16 +62,9 @@ fn duration(time: Duration) -> Option<String> {
     let mut parts = Vec::new();
     for (unit, nanoseconds) in units {
         if rest >= nanoseconds {
-            parts.push(counted(rest / nanoseconds, unit));
+            parts.push(counted(rest / nanoseconds, unit, &format!("{unit}s")));
             rest %= nanoseconds;
         }
     }
     (!parts.is_empty()).then(|| parts.join(" "))
-}
-
-/// Such as `1 byte` and `1,024 bytes`.
-fn counted(number: u128, unit: &str) -> String {
-    let digits = number.to_string();
-    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    format!("{} {unit}{}", groups.join(","), if number == 1 { "" } else { "s" })
 }

@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use crate::kubernetes::stateful_set::SetStatus;
+
 /// The chart's hash of the pod template.
 const TEMPLATE: &str = "metastore/template";
 const REVISION: &str = "controller-revision-hash";
@@ -44,13 +46,6 @@ pub(super) struct SetSpec {
     update_strategy: Typed,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct SetStatus {
-    observed_generation: u64,
-    update_revision: String,
-}
-
 /// An update strategy, or a condition.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -60,10 +55,8 @@ struct Typed {
 }
 
 impl StatefulSet {
-    /// The revision of the template; `None` until the StatefulSet controller has seen the template.
     pub(super) fn revision(&self) -> Option<&str> {
-        let is_current = self.status.observed_generation >= self.metadata.generation;
-        Some(self.status.update_revision.as_str()).filter(|it| is_current && !it.is_empty())
+        self.status.revision(self.metadata.generation)
     }
 
     pub(super) fn template(&self) -> Option<&String> {

@@ -287,10 +287,10 @@ async fn health_has_the_reason_of_a_failure() {
 #[tokio::test(start_paused = true)]
 async fn short_memory_is_a_warning_and_no_failure() {
     for (mebibytes, limit, part, warnings) in [
-        (212, 512, "ok (212 of 512 MiB)", 0),
+        (212, 512, "ok (212 MiB of 512 MiB)", 0),
         (212, 0, "ok (212 MiB)", 0),
-        (470, 512, "warning (470 of 512 MiB)", 1),
-        (600, 512, "warning (600 of 512 MiB)", 1),
+        (470, 512, "warning (470 MiB of 512 MiB)", 1),
+        (600, 512, "warning (600 MiB of 512 MiB)", 1),
     ] {
         let memory = Memory { resident_bytes: mebibytes << 20, limit_bytes: limit << 20 };
         let state = || state(Some(ObserveResponse { memory: Some(memory), ..serving() }));

@@ -15,12 +15,8 @@ use crate::harness::files::Files;
 use metastore_tests::pki::{Authority, Leaf};
 
 /// etcd's program, if it can be built.
-pub(crate) static ETCD: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
-    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/build");
-    let built = Command::new(build).stderr(Stdio::inherit()).output().ok()?;
-    let directory = String::from_utf8_lossy(&built.stdout).trim().to_owned();
-    built.status.success().then(|| Path::new(&directory).join("etcd"))
-});
+pub(crate) static ETCD: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| Some(metastore_tests::etcd::programs::build("etcd")?.join("etcd")));
 
 /// Whether the tests run against etcd.
 pub(crate) fn is_etcd() -> bool {

@@ -17,13 +17,13 @@ use tonic::Status;
 use crate::api::auth::passwords::{Login, PasswordError};
 use crate::api::auth::simple;
 use crate::api::status;
-use crate::api::telemetry::log_throttle::LogThrottle;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::state::{ProposeOptions, Worker};
 use crate::clock;
+use crate::log_throttle::LogThrottle;
 
 /// The longest name of a new user.
 pub(super) const NAME_BYTES_MAX: usize = 1024;

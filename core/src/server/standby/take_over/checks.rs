@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::members::{Members, Survey, named};
 use crate::api::Worker;
 use crate::api::standby::{self, NEW_COPY};
-use crate::api::worker::users::Unready;
 use crate::server::standby::history::History;
 use crate::server::standby::session::Failure;
 use crate::source::{Described, standing, voter_url};
@@ -145,14 +144,8 @@ async fn of_standby(worker: &Worker, level: u32) -> Vec<String> {
             "the standby has an alarm, so it does not follow; see `etcdctl alarm list`".into(),
         );
     }
-    found.extend(worker.check_level(level).await.err().map(|unready| match unready {
-        Unready::Older(name) => {
-            format!("the standby's member {name:?} runs an older release; finish the upgrade first")
-        }
-        Unready::Unknown(name) => {
-            format!("the standby's member {name:?} does not respond; start it, or remove it")
-        }
-    }));
+    let unready = worker.check_level(level).await.err();
+    found.extend(unready.map(|unready| unready.obstacle("standby", "finish the upgrade first")));
     found
 }
 

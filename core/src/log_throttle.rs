@@ -1,25 +1,20 @@
-//! Throttles a frequent log message to one line a second, and counts the suppressed lines.
+//! Throttles a frequent log message to one line in an interval, and counts the suppressed lines.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// Time between two lines.
-const INTERVAL_MS: i64 = 1000;
-
 /// When the next line may be written, and how many events had none since the last.
 #[derive(Debug, Default)]
-pub(crate) struct LogThrottle {
+pub(crate) struct LogThrottle<const INTERVAL_MS: i64 = 1000> {
     next_ms: AtomicI64,
     unlogged: AtomicU64,
 }
 
-impl LogThrottle {
+impl<const INTERVAL_MS: i64> LogThrottle<INTERVAL_MS> {
     /// If the next line is due, returns how many lines were suppressed since the last one.
     /// Otherwise counts this line as suppressed.
     pub(crate) fn allow(&self, now_ms: i64) -> Option<u64> {
-        let next = self.next_ms.load(Ordering::Relaxed);
-        let later = now_ms + INTERVAL_MS;
-        let (order, is_due) = (Ordering::Relaxed, now_ms >= next);
-        if is_due && self.next_ms.compare_exchange(next, later, order, order).is_ok() {
+        let postpone = |next: i64| (now_ms >= next).then_some(now_ms + INTERVAL_MS);
+        if self.next_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
             return Some(self.unlogged.swap(0, Ordering::Relaxed));
         }
         self.unlogged.fetch_add(1, Ordering::Relaxed);
@@ -33,7 +28,7 @@ mod tests {
 
     #[test]
     fn one_event_in_a_second_is_logged() {
-        let throttle = LogThrottle::default();
+        let throttle = <LogThrottle>::default();
         let allowed = [7, 8, 1006, 1007, 1008].map(|now_ms| throttle.allow(now_ms));
         assert_eq!(allowed, [Some(0), None, None, Some(2), None]);
     }

@@ -1,0 +1,227 @@
+//! An external merge sort of records, each with a key and a body.
+//!
+//! The caller decides when the records in memory become a sorted run in the scratch file, and what
+//! a lack of space means. One merge then reads all runs, and the records that are still in memory.
+//!
+//! In a run, a record is three varints and its body. The varints are the difference to the previous
+//! key's `main`, the key's `sub`, and the length of the body.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use metastore_domain::Revision;
+use prost::encoding::encode_varint;
+
+use super::unnamed;
+
+/// The most bytes that a record takes in the file beside its body.
+pub const HEAD_BYTES_MAX: usize = 10 + 10 + 5;
+/// Longer reads and writes of the file are not faster.
+const IO_BYTES: usize = 256 << 10;
+
+/// Collects records. No two may have the same key.
+#[derive(Debug, Default)]
+pub struct Sorter {
+    bodies: Vec<u8>,
+    /// The key of each record in memory, and its part of `bodies`.
+    records: Vec<(Revision, Range<u32>)>,
+    file: Option<Arc<File>>,
+    /// Where the runs are in the file.
+    runs: Vec<Range<u64>>,
+}
+
+impl Sorter {
+    pub fn with_capacity(body_bytes: usize) -> Self {
+        Self { bodies: Vec::with_capacity(body_bytes), ..Self::default() }
+    }
+
+    /// Adds a record whose body is `parts`, one after the other. Memory must stay below 4 GiB.
+    pub fn push(&mut self, key: Revision, parts: &[&[u8]]) {
+        let start = self.bodies.len() as u32;
+        for part in parts {
+            self.bodies.extend_from_slice(part);
+        }
+        self.records.push((key, start..self.bodies.len() as u32));
+    }
+
+    pub fn records_in_memory(&self) -> usize {
+        self.records.len()
+    }
+
+    /// The list of records counts twice, because it doubles when it grows.
+    pub fn memory_bytes(&self) -> usize {
+        self.bodies.len() + 2 * size_of_val(self.records.as_slice())
+    }
+
+    /// Moves the records in memory to a file without a name. After an error, they are still there.
+    pub fn spill(&mut self, directory: &Path) -> io::Result<()> {
+        let file = match &self.file {
+            Some(file) => Arc::clone(file),
+            None => Arc::clone(self.file.insert(Arc::new(unnamed::create(directory)?))),
+        };
+        let start = self.runs.last().map_or(0, |run| run.end);
+        let mut writer = BufWriter::with_capacity(IO_BYTES, file);
+        writer.seek(SeekFrom::Start(start))?;
+        self.write_run(&mut writer)?;
+        writer.flush()?;
+        self.runs.push(start..writer.stream_position()?);
+        self.discard();
+        Ok(())
+    }
+
+    /// Drops the records in memory.
+    pub fn discard(&mut self) {
+        self.bodies.clear();
+        self.records.clear();
+    }
+
+    /// Drops the later half of the records in memory, and returns the first key that is dropped.
+    pub fn discard_later_half(&mut self) -> Option<Revision> {
+        let mut records = std::mem::take(&mut self.records);
+        let bodies = std::mem::take(&mut self.bodies);
+        records.sort_unstable_by_key(|(key, _)| *key);
+        let (earlier, later) = records.split_at(records.len() / 2);
+        for (key, body) in earlier {
+            self.push(*key, &[part(&bodies, body)]);
+        }
+        later.first().map(|(key, _)| *key)
+    }
+
+    pub fn finish(mut self) -> io::Result<Sorted> {
+        let mut last_run = Vec::with_capacity(self.bodies.len() + 4 * self.records.len());
+        self.write_run(&mut last_run)?;
+        let mut runs = vec![Run::Memory(last_run.into())];
+        if let Some(file) = self.file {
+            runs.extend(self.runs.into_iter().map(|bytes| Run::File(Arc::clone(&file), bytes)));
+        }
+        Ok(Sorted(runs))
+    }
+
+    fn write_run(&mut self, out: &mut impl Write) -> io::Result<()> {
+        self.records.sort_unstable_by_key(|(key, _)| *key);
+        let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
+        let mut previous = 0;
+        for (key, body) in &self.records {
+            head.clear();
+            for number in [key.main.wrapping_sub(previous), key.sub, body.len() as i64] {
+                encode_varint(number.cast_unsigned(), &mut head);
+            }
+            out.write_all(&head)?;
+            out.write_all(part(&self.bodies, body))?;
+            previous = key.main;
+        }
+        Ok(())
+    }
+}
+
+fn part<'b>(bodies: &'b [u8], range: &Range<u32>) -> &'b [u8] {
+    bodies.get(range.start as usize..range.end as usize).unwrap_or_default()
+}
+
+/// All records, in sorted runs. They can be merged several times.
+#[derive(Debug)]
+pub struct Sorted(Vec<Run>);
+
+/// The unread bytes of a run.
+#[derive(Debug, Clone)]
+pub enum Run {
+    Memory(Bytes),
+    File(Arc<File>, Range<u64>),
+}
+
+impl Read for Run {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Memory(bytes) => bytes.reader().read(buffer),
+            Self::File(file, left) => {
+                let len = (left.end - left.start).min(buffer.len() as u64);
+                file.read_exact_at(buffer.split_at_mut(len as usize).0, left.start)?;
+                left.start += len;
+                Ok(len as usize)
+            }
+        }
+    }
+}
+
+impl Sorted {
+    pub fn runs(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The runs share `buffer_bytes`, so more data only makes the reads shorter.
+    pub fn merge(&self, buffer_bytes: usize) -> io::Result<Merge> {
+        let capacity = (buffer_bytes / self.runs()).clamp(HEAD_BYTES_MAX, IO_BYTES);
+        let body = |run: &Run| BufReader::with_capacity(capacity, run.clone()).take(0);
+        let mut merge = Merge { bodies: self.0.iter().map(body).collect(), ..Merge::default() };
+        for number in 0..self.runs() {
+            merge.read_head(number, 0)?;
+        }
+        Ok(merge)
+    }
+}
+
+/// The unread part of a record. It is read in pieces, so it may have any length.
+pub type Body = io::Take<BufReader<Run>>;
+
+/// Visits the records in the order of their keys.
+#[derive(Debug, Default)]
+pub struct Merge {
+    /// The unread body of each run's current record.
+    bodies: Vec<Body>,
+    /// The next key of each run, with the number of that run.
+    heads: BinaryHeap<Reverse<(Revision, usize)>>,
+    current: Option<(Revision, usize)>,
+}
+
+impl Merge {
+    /// Moves to the next record, and returns its key.
+    pub fn next_key(&mut self) -> io::Result<Option<Revision>> {
+        if let Some((key, number)) = self.current {
+            self.read_head(number, key.main)?;
+        }
+        self.current = self.heads.pop().map(|Reverse(head)| head);
+        Ok(self.current.map(|(key, _)| key))
+    }
+
+    /// The body of the current record.
+    pub fn body(&mut self) -> io::Result<&mut Body> {
+        let body = self.current.and_then(|(_, number)| self.bodies.get_mut(number));
+        body.ok_or_else(|| ErrorKind::InvalidData.into())
+    }
+
+    /// Moves a run to its next record, if it has one.
+    fn read_head(&mut self, number: usize, previous: i64) -> io::Result<()> {
+        let body = self.bodies.get_mut(number).ok_or(ErrorKind::InvalidData)?;
+        if body.limit() > 0 {
+            io::copy(body, &mut io::sink())?;
+        }
+        let run = body.get_mut();
+        if !run.fill_buf()?.is_empty() {
+            let main = previous.wrapping_add(read_varint(run)?);
+            self.heads.push(Reverse((Revision { main, sub: read_varint(run)? }, number)));
+            let len = read_varint(run)?;
+            body.set_limit(len.cast_unsigned());
+        }
+        Ok(())
+    }
+}
+
+fn read_varint(run: &mut impl Read) -> io::Result<i64> {
+    let mut number = 0;
+    for shift in (0..i64::BITS).step_by(7) {
+        let mut byte = [0];
+        run.read_exact(&mut byte)?;
+        number |= i64::from(byte[0] & 0x7f) << shift;
+        if byte[0] < 0x80 {
+            break;
+        }
+    }
+    Ok(number)
+}

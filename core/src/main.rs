@@ -4,8 +4,10 @@ mod cli;
 
 use std::process::ExitCode;
 
+use metastore_settings::environment;
+
 use crate::cli::arguments::{self, Command, Invocation};
-use crate::cli::{prestop, probe, root_password, serve, settings, validate};
+use crate::cli::{prestop, probe, root_password, serve, validate};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -15,7 +17,7 @@ fn main() -> ExitCode {
         Ok(invocation) => invocation,
         Err(error) => return arguments::report(&error),
     };
-    settings::keep_flags(flags);
+    environment::keep_flags(flags);
     match command {
         None => serve::execute(),
         Some(Command::Validate { explain }) => validate::execute(explain),

@@ -2,15 +2,16 @@
 
 use std::process::ExitCode;
 
+use metastore_settings::environment;
 use metastore_sidecar::cli::arguments::{self, Command, Format, Invocation};
-use metastore_sidecar::cli::{backup, backups, rollout, serve, settings, status, usage, validate};
+use metastore_sidecar::cli::{backup, backups, rollout, serve, status, usage, validate};
 
 fn main() -> ExitCode {
     let Invocation { flags, command } = match arguments::parse(std::env::args_os()) {
         Ok(invocation) => invocation,
         Err(error) => return arguments::report(&error),
     };
-    settings::keep_flags(flags);
+    environment::keep_flags(flags);
     match command {
         None => serve::execute(),
         Some(Command::Validate { explain, format }) => validate::execute(explain, format),

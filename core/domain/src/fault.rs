@@ -1,7 +1,5 @@
 //! Why a member stops, or a command fails.
 
-use std::fmt;
-
 /// A failure after which a member or a command cannot continue.
 ///
 /// A refusal that all members agree on is a [`super::Rejection`], and never a fault.
@@ -46,28 +44,19 @@ pub enum FaultKind {
 }
 
 /// What the operator can do about a fault.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Remedy {
-    /// The data is damaged or missing, so that of a backup or of other members must replace it.
+    /// The data is damaged or missing.
+    #[error(
+        "restore from a backup or from other members: docs/operations/recovery.md, \"Damaged data\""
+    )]
     Restore,
+    #[error("run the newer version of metastore that wrote it")]
     RunNewerVersion,
+    #[error("free space or enlarge the volume: docs/operations/space.md, \"Full disk\"")]
     FreeSpace,
+    #[error("{0}")]
     Other(String),
-}
-
-impl fmt::Display for Remedy {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Restore => {
-                "restore from a backup or from other members: docs/operations/recovery.md, \"Damaged data\""
-            }
-            Self::RunNewerVersion => "run the newer version of metastore that wrote it",
-            Self::FreeSpace => {
-                "free space or enlarge the volume: docs/operations/space.md, \"Full disk\""
-            }
-            Self::Other(text) => text,
-        })
-    }
 }
 
 impl From<&str> for Remedy {

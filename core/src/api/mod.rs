@@ -31,4 +31,4 @@ pub use worker::call::Call;
 pub use worker::context::{Context, Freed, Identity, Parts, Reclaim, ReplicaHandles, Telemetry};
 pub use worker::mailbox::NewEvents;
 pub use worker::read_rounds::ReadRounds;
-pub use worker::state::{ProposeOptions, Worker};
+pub use worker::state::{AS_MEMBER, Worker};

@@ -12,17 +12,15 @@ use metastore_messages::admin::admin_client::AdminClient;
 use metastore_messages::admin::{ObserveRequest, ObserveResponse};
 use metastore_messages::cause::{nothing_listens, root};
 use metastore_messages::socket_path::ShortPath;
-use metastore_settings::Settings;
+use metastore_settings::{Settings, environment};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use crate::cli::settings;
-
 /// The settings of the running core; `None` if they are wrong. That core reports the errors
 /// itself.
 pub(crate) fn settings() -> Option<Settings> {
-    let read = settings::review(None).into_result();
+    let read = environment::review(None).into_result();
     read.ok().map(|(settings, _warnings)| settings)
 }
 

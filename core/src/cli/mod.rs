@@ -8,7 +8,6 @@ pub(crate) mod probe;
 pub(crate) mod restore;
 pub(crate) mod root_password;
 pub(crate) mod serve;
-pub(crate) mod settings;
 pub(crate) mod take_over;
 pub(crate) mod undo;
 pub(crate) mod validate;

@@ -9,10 +9,10 @@ use metastore_core::api::auth::Secrets;
 use metastore_core::api::worker::context::{Hooks, Reading, Variables};
 use metastore_core::store::directory::read_incarnation;
 use metastore_messages::file_modes;
-use metastore_settings::{ConfigError, LogFormat, Review, Settings, Warning};
+use metastore_settings::{ConfigError, LogFormat, Review, Settings, Warning, environment};
 
 use crate::cli::output::EX_USAGE;
-use crate::cli::{copying, log, settings};
+use crate::cli::{copying, log};
 
 /// How long a first start waits for the name of its own peer URL to resolve, as in etcd.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ pub(crate) fn execute() -> ExitCode {
     file_modes::restrict_umask();
     #[cfg(target_env = "gnu")]
     crate::cli::allocator::tune();
-    let Review { mut settings, mut errors, warnings } = settings::review(None);
+    let Review { mut settings, mut errors, warnings } = environment::review(None);
     log::init(&settings);
     errors.extend(metastore_settings::wrong_store(&settings));
     let patience = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
@@ -127,5 +127,5 @@ fn refuse(errors: &[ConfigError]) -> ExitCode {
 
 /// Reads the settings again while core runs. `lines` replace the settings file.
 fn read_again(lines: Option<Variables>) -> Reading {
-    settings::review(lines).into_result()
+    environment::review(lines).into_result()
 }

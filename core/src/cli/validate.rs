@@ -12,18 +12,18 @@ use metastore_core::api::auth::Secrets;
 use metastore_core::{server, tls};
 use metastore_messages::data_dir;
 use metastore_messages::words::counted;
-use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings, listen};
+use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings, environment, listen};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::getuid;
 
+use crate::cli::admin_call;
 use crate::cli::output::{EX_USAGE, print_line};
-use crate::cli::{admin_call, settings};
 
 const CORE_DEADLINE: Duration = Duration::from_secs(2);
 
 pub(crate) fn execute(explain: bool) -> ExitCode {
-    let Review { settings, mut errors, mut warnings } = settings::review(None);
+    let Review { settings, mut errors, mut warnings } = environment::review(None);
     let explains_start = explain && errors.is_empty();
     if errors.is_empty() {
         warnings.extend(server::start_warnings(&settings));

@@ -53,12 +53,6 @@ pub use write::proposer::Proposer;
 pub use write::replay::Replay;
 pub use write::store_writer::PartSizes;
 
-pub use crate::raft::log::files::written_bytes as log_written_bytes;
+// These are part of the replica's own interface: of its inputs, its status and its readers.
 pub use crate::raft::{Follower, Proposal, Role, TraceContext};
 pub use crate::store::Kept;
-pub use crate::store::columns::FORMAT;
-pub use crate::store::etcd::layout::HASH_LEN;
-pub use crate::store::etcd::write::{Exported, SnapshotFile, Supervisor, WriteError};
-pub use crate::store::read::hash::KvHash;
-pub use crate::store::read::usage::{Scanned, UsageScan, scan_prefix};
-pub use crate::store::snapshot::{Checkpoint, Frozen, Summary, has_unfinished_change};

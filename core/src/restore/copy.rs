@@ -5,7 +5,8 @@ use std::path::Path;
 use metastore_domain::usage::{Query, names};
 use metastore_domain::{Fault, FaultKind, Machine, View};
 
-use super::request::{Progress, RestoreSource, Stage};
+use super::progress::{Progress, Stage};
+use super::request::RestoreSource;
 use super::scratch::{Scratch, Temporary};
 use super::sources::{self, Loaded, Origin, Purpose};
 use crate::store::read::key_history::{KeyChange, key_history};

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use metastore_domain::Fault;
 use rustix::fs::FlockOperation;
 
-use super::request::{Progress, RestoreSource, Stage};
+use super::progress::{Progress, Stage};
+use super::request::RestoreSource;
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Purpose};
 use crate::disk::directories::remove_if_exists;

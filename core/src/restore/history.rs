@@ -7,7 +7,8 @@ use metastore_domain::{At, Fault, Revision};
 
 use super::backup::{self, BackupSource, Mode, Observer, Until};
 use super::copy::{SourceCopy, copy, explained};
-use super::request::{Progress, RestoreSource, Stage};
+use super::progress::{Progress, Stage};
+use super::request::RestoreSource;
 use super::scratch::{Scratch, Temporary};
 use super::sources;
 use crate::store::Rows;

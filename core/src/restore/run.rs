@@ -7,8 +7,9 @@ use metastore_domain::role::Standby;
 use metastore_domain::{Fault, Machine};
 
 use super::backup;
+use super::progress::Progress;
 use super::renew::{EPOCH_MS, first_unused_revision, random_id, renew};
-use super::request::{Progress, Request, RestoreSource, Restored};
+use super::request::{Request, RestoreSource, Restored};
 use super::scratch::Scratch;
 use super::sources::{self, Loaded, Origin, Purpose};
 use crate::disk::ballast::Ballast;

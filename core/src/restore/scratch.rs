@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use metastore_domain::Fault;
 
-use super::request::{Progress, Stage};
+use super::progress::{Progress, Stage};
 use crate::disk::directories::remove_if_exists;
 use crate::store::Store;
 use crate::store::directory::Name;

@@ -103,14 +103,14 @@ impl Opening {
 
 /// The first members of a cluster, as the settings, DNS or a StatefulSet list them.
 #[derive(Clone)]
-pub(crate) struct Roster {
+pub(crate) struct FirstMembers {
     pub token: String,
     pub members: Vec<ListedMember>,
     /// This member's name in the list.
     pub name: String,
 }
 
-impl Roster {
+impl FirstMembers {
     pub(crate) fn of(Settings { member, .. }: &Settings) -> Self {
         let (token, name) = (member.initial_cluster_token.clone(), member.name.clone());
         Self { token, members: member.cluster.clone(), name }
@@ -307,11 +307,11 @@ fn has_freed(what: &str, removed: Result<bool, impl Display>) -> bool {
 /// between, the next start begins again. Without `incarnations` this member is the only one.
 pub(super) fn create(
     opening: &Opening,
-    roster: &Roster,
+    first_members: &FirstMembers,
     incarnations: &[u64],
 ) -> Result<Opened, Fault> {
     let (directory, incarnation) = (&opening.directory, opening.directory.incarnation()?);
-    let Roster { token, members, name } = &roster.as_agreed(&incarnation);
+    let FirstMembers { token, members, name } = &first_members.as_agreed(&incarnation);
     let alone = [incarnation.number];
     let incarnations = if incarnations.is_empty() { &alone[..] } else { incarnations };
     let first = members.iter().zip(incarnations).map(|(listed, incarnation)| Member {

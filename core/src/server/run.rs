@@ -16,7 +16,7 @@ use super::cluster::{bootstrap, duplicate, root};
 use super::maintenance::quota;
 use super::net::listener::Acceptor;
 use super::net::{listener, serving, systemd, tls};
-use super::open::{Opening, Roster};
+use super::open::{FirstMembers, Opening};
 use super::pod::{leave, recover, rejoin, token};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
@@ -104,7 +104,7 @@ async fn serve(
     tokio::spawn(admin.service.clone().compact_without_sidecar(admin_worker.clone()));
     admin.connect(admin_worker.clone());
     let introduction =
-        bootstrap::introduction(settings, &Roster::of(settings), &directory.incarnation()?);
+        bootstrap::introduction(settings, &FirstMembers::of(settings), &directory.incarnation()?);
     peers.connect(introduction, Arc::clone(&running.workers.peers));
     spawn_tasks(&admin_worker, &directory, hangups);
     let context = &admin_worker.context;

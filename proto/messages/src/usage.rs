@@ -64,7 +64,7 @@ impl UsageReport {
     pub fn text(&self, keys: usize) -> String {
         let groups = || self.total.iter().chain(&self.prefixes);
         let mut text = self.table("PREFIX", groups()) + &self.accuracy(groups()) + "\n";
-        let omitted = self.omitted.iter().sum();
+        let omitted: u64 = self.omitted.iter().sum();
         if omitted > 0 {
             text += &format!(
                 "Not listed: {}.\n",

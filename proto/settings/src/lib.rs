@@ -19,6 +19,7 @@ pub mod compaction;
 mod completions;
 mod docs;
 mod effective;
+pub mod environment;
 mod etcd;
 mod file;
 mod finding;

@@ -5,7 +5,6 @@ pub mod backup;
 pub mod backups;
 pub mod rollout;
 pub mod serve;
-pub mod settings;
 pub mod status;
 pub mod usage;
 pub mod validate;

@@ -4,10 +4,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use metastore_backups::{ErrorKind, Repository};
-use metastore_settings::{Settings, harmless};
+use metastore_settings::{Settings, environment, harmless};
 use tokio::runtime::Runtime;
-
-use crate::cli::settings;
 
 /// `EX_USAGE`: the environment or the command line is wrong.
 pub(super) const EXIT_CONFIGURATION: u8 = 64;
@@ -44,7 +42,7 @@ pub(super) fn complain(level: &str, text: &str) {
 
 /// Runs a command unless the settings have errors.
 pub(super) fn with_settings(command: impl FnOnce(&Settings) -> ExitCode) -> ExitCode {
-    match settings::review().into_result() {
+    match environment::review(None).into_result() {
         Ok((settings, _)) => command(&settings),
         Err(errors) => refuse(&errors.iter().map(|it| format!("{it}\n")).collect::<String>()),
     }

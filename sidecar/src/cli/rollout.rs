@@ -4,7 +4,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use metastore_settings::Settings;
+use metastore_settings::{Settings, environment};
 use tokio::sync::watch;
 use tracing::error;
 
@@ -12,14 +12,13 @@ use crate::cli::app::tasks::Stop;
 use crate::cli::app::telemetry;
 use crate::cli::arguments::Rollout;
 use crate::cli::process::{EXIT_SOFTWARE, EXIT_UNAVAILABLE, refuse, runtime};
-use crate::cli::settings;
 use crate::kubernetes::api::Api;
 use crate::kubernetes::rollout::{Controller, Progress, router};
 use crate::server::listen;
 use crate::server::serve::{CONNECTIONS_MAX, serve};
 
 pub fn execute(arguments: Rollout) -> ExitCode {
-    let settings = settings::review().settings;
+    let settings = environment::review(None).settings;
     let Some(api) =
         Api::find(arguments.kubernetes_url.clone(), arguments.service_account_dir.clone())
     else {

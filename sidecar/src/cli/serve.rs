@@ -4,21 +4,20 @@
 use std::process::ExitCode;
 
 use metastore_messages::file_modes;
-use metastore_settings::{ConfigError, LogFormat, Review, Settings, Warning};
+use metastore_settings::{ConfigError, LogFormat, Review, Settings, Warning, environment};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::cli::app::telemetry::{self, Verbosity};
 use crate::cli::app::{Start, tasks};
 use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, EXIT_UNAVAILABLE, refuse, runtime};
-use crate::cli::settings;
 use crate::reload::Warnings;
 use crate::server::listen;
 use crate::validate::report;
 
 pub fn execute() -> ExitCode {
     file_modes::restrict_umask();
-    let Review { settings, mut errors, warnings } = settings::review();
+    let Review { settings, mut errors, warnings } = environment::review(None);
     errors.extend(metastore_settings::sidecar_conflict(&settings));
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !errors.is_empty() {
@@ -93,5 +92,5 @@ async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity
 }
 
 fn read_environment() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
-    settings::review().into_result()
+    environment::review(None).into_result()
 }

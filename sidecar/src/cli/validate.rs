@@ -3,16 +3,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use metastore_settings::{Process, Review};
+use metastore_settings::{Process, Review, environment};
 
 use crate::cli::arguments::Format;
 use crate::cli::process::{EXIT_CONFIGURATION, EXIT_SOFTWARE, output, runtime};
-use crate::cli::settings;
 use crate::validate::{endpoint, print, report};
 
 pub fn execute(explain: bool, format: Format) -> ExitCode {
     let Ok(runtime) = runtime() else { return ExitCode::from(EXIT_SOFTWARE) };
-    let mut review = settings::review();
+    let mut review = environment::review(None);
     let Review { settings, errors, warnings } = &mut review;
     if errors.is_empty() {
         errors.extend(metastore_settings::refused_by_directory(settings));

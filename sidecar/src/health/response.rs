@@ -69,7 +69,7 @@ pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
     })
 }
 
-/// Core's memory with its limit, as in `212 MiB of 512 MiB`, and whether nine tenths of it are used.
+/// Core's memory with its limit, as in `212 MiB of 512 MiB`, and whether 90 % of it are used.
 /// `None` where core does not tell it.
 pub fn memory(response: &ObserveResponse) -> Option<(String, bool)> {
     let memory = response.memory.filter(|memory| memory.resident_bytes > 0)?;

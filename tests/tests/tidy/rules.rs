@@ -51,8 +51,11 @@ pub(crate) const LAYERS: &[Layer] = &[
     Layer { name: "source", may_name: &["rpc", "store", "tls", "disk"], banned: &[] },
     Layer {
         name: "api",
-        may_name: &["replica", "source", "rpc", "tls", "disk"],
-        banned: &[("rocksdb", "the API translates and stores nothing")],
+        may_name: &["replica", "source", "rpc", "store", "tls", "disk"],
+        banned: &[
+            ("rocksdb", "the API translates and stores nothing"),
+            ("Store", "it may read the files of a checkpoint, but live rows only through `Reader`"),
+        ],
     },
 ];
 
@@ -290,6 +293,7 @@ mod tests {
             ("replica/read/reader.rs", "pub async fn read() {}"),
             ("replica/read/reader.rs", "Err(tonic::Status::ok(\"\"))"),
             ("api/etcd/kv.rs", "let db = rocksdb::DB::open();"),
+            ("api/etcd/kv.rs", "use crate::store::Store;"),
             ("api/etcd/kv.rs", "use raft::prelude::Message;"),
             ("server.rs", "fn f() -> Vec<raft::eraftpb::Entry> {}"),
         ];

@@ -12,7 +12,7 @@ use tokio::task::AbortHandle;
 use tonic::Status;
 
 use super::observe;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::replica::MemberStatus;
 
 /// How long core keeps a disk alarm that a sidecar has raised by a stricter threshold than core's
@@ -47,7 +47,7 @@ impl Alarms {
             true => Command::RaiseAlarm { member, kind, cause },
             false => Command::ClearAlarm { member, kind, cause },
         };
-        worker.propose(command, ProposeOptions::default()).await?;
+        worker.propose(command, AS_MEMBER).await?;
         Ok(pb::AlarmResponse { alarms: status.alarms().into_iter().map(observe::alarm).collect() })
     }
 

@@ -19,9 +19,10 @@ use tonic::Status;
 use crate::api::worker::context::Context;
 use crate::clock;
 use crate::disk::faults::io_fault;
-use crate::replica::{
-    Checkpoint, FORMAT, Frozen, KvHash, Level, MemberStatus, Summary, has_unfinished_change,
-};
+use crate::replica::{Level, MemberStatus};
+use crate::store::columns::FORMAT;
+use crate::store::read::hash::KvHash;
+use crate::store::snapshot::{Checkpoint, Frozen, Summary, has_unfinished_change};
 
 /// A scheduled backup and one that an operator asks for.
 const HELD_MAX: usize = 2;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::observe::history;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::clock;
 use crate::replica::{Phase, Role};
 
@@ -83,7 +83,7 @@ async fn compact(worker: &Worker, settings: &CompactionSettings) -> bool {
     let status = &worker.context.replica.status;
     let history = history(status);
     let Some(revision) = policy::target(&history, settings, history.now_ms) else { return true };
-    match worker.propose(Command::Compact { revision }, ProposeOptions::default()).await {
+    match worker.propose(Command::Compact { revision }, AS_MEMBER).await {
         Ok(_outcome) => {
             let removed = policy::removed(&history, revision);
             tracing::info!(revision, removed, "history was compacted");

@@ -20,7 +20,7 @@ use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
 use crate::api::usage::quotas;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::clock;
 use crate::replica::MemberStatus;
 
@@ -128,7 +128,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::CompactResponse>, Status> {
         let pb::CompactRequest { revision, physical } = request.into_inner();
         let worker = self.worker()?;
-        worker.propose(Command::Compact { revision }, ProposeOptions::default()).await?;
+        worker.propose(Command::Compact { revision }, AS_MEMBER).await?;
         if physical && !worker.context.replica.reclaim.wait(revision).await {
             return Err(Status::unavailable("metastore: core is stopping; try again later"));
         }
@@ -211,7 +211,7 @@ impl Admin for AdminService {
         }
         let change = AuthChange::ResetRoot { password: PasswordHash(hash) };
         let line = Actor::local("SetRootPassword").changes(audit::subject(&change));
-        line.ended(worker.propose(Command::Auth(change), ProposeOptions::default()).await)?;
+        line.ended(worker.propose(Command::Auth(change), AS_MEMBER).await)?;
         Ok(Response::new(pb::SetRootPasswordResponse {}))
     }
 

@@ -14,7 +14,7 @@ use super::service::AdminService;
 use crate::api::auth::audit::Actor;
 use crate::api::error::RequestError;
 use crate::api::worker::read_pools::on_pool;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::replica::Unreadable;
 
 /// These proposals take no permits, so they must leave most of the queue to clients.
@@ -169,8 +169,7 @@ async fn write(
         Some((key, is_put, command, reservation))
     };
     let propose = |(key, is_put, command, reservation)| async move {
-        let options =
-            ProposeOptions { in_prefixes: Some(reservation), ..ProposeOptions::default() };
+        let options = ProposeOptions { in_prefixes: Some(reservation), ..AS_MEMBER };
         let (applied, revision) = worker.propose(command, options).await.map_err(fail).ok()?;
         Some((key, is_put, applied, revision))
     };

@@ -30,7 +30,10 @@ use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::{status, version};
 use crate::clock;
-use crate::replica::{Exported, Frozen, HASH_LEN, Scratch, SnapshotFile, Supervisor, WriteError};
+use crate::replica::Scratch;
+use crate::store::etcd::layout::HASH_LEN;
+use crate::store::etcd::write::{Exported, SnapshotFile, Supervisor, WriteError};
+use crate::store::snapshot::Frozen;
 
 /// Each stream takes a thread, up to 32 MiB of memory, and disk space. Further calls wait.
 static STREAMS: Semaphore = Semaphore::const_new(2);

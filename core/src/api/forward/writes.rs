@@ -19,7 +19,7 @@ use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::replica::Unavailable;
 use crate::source::{Incoming, SourceClient, Unanswered};
 
@@ -89,10 +89,7 @@ pub async fn write_as_member(
     {
         return reads::reach(worker, incoming.revision).await;
     }
-    worker
-        .propose(command, ProposeOptions { deadline, ..ProposeOptions::default() })
-        .await
-        .map(drop)
+    worker.propose(command, ProposeOptions { deadline, ..AS_MEMBER }).await.map(drop)
 }
 
 /// `None`: this cluster has taken over, and the source has not executed the command.
@@ -171,11 +168,9 @@ async fn send(
 /// Follows a compaction at once, so that the client cannot read the history after the response.
 /// If that fails, the leader finds the compaction by itself.
 async fn compact(worker: &Worker, revision: i64) {
-    let followed = worker
-        .propose(Command::Follow(Follow::Compact { revision }), ProposeOptions::default())
-        .await;
+    let followed = worker.propose(Command::Follow(Follow::Compact { revision }), AS_MEMBER).await;
     if followed.is_err() && !worker.context.replica.status.is_standby() {
-        let _tried = worker.propose(Command::Compact { revision }, ProposeOptions::default()).await;
+        let _tried = worker.propose(Command::Compact { revision }, AS_MEMBER).await;
     }
 }
 

@@ -16,7 +16,7 @@ use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::transport::peer_errors;
 use crate::api::worker::context::Context;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::clock;
 use crate::replica::{Unavailable, Unreadable};
 
@@ -160,9 +160,7 @@ async fn renew_or_read(
         match leases.renew(id, clock::monotonic_ms()) {
             Ok(renewed) => return Ok(renewed.map(|ttl| (ttl, ttl))),
             Err(Checkpointed) => {
-                worker
-                    .propose(Command::LeaseCheckpoint(vec![(id, 0)]), ProposeOptions::default())
-                    .await?;
+                worker.propose(Command::LeaseCheckpoint(vec![(id, 0)]), AS_MEMBER).await?;
                 if !leases.may_renew(clock::monotonic_ms()) {
                     return Err(Unavailable::NoLeader.into());
                 }

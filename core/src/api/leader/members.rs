@@ -27,7 +27,7 @@ use crate::api::transport::{
     RESPONSE_TIMEOUT, call_with_timeout, handshake, may_be_of_original, peer_errors,
 };
 use crate::api::worker::context::Context;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::clock;
 use crate::replica::{Follower, Input, Role, Unavailable};
 use crate::rpc::connect::{is_of_transport, was_never_sent};
@@ -230,9 +230,7 @@ async fn propose(
     for change in changes {
         let caller = client::from_wire(request.client.as_ref());
         let command = Command::ChangeMember(change);
-        worker
-            .propose(command, ProposeOptions { caller, deadline, ..ProposeOptions::default() })
-            .await?;
+        worker.propose(command, ProposeOptions { caller, deadline, ..AS_MEMBER }).await?;
     }
     Ok(())
 }

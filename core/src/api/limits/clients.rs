@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use metastore_settings::Exempt;
 use parking_lot::Mutex;
 
-use super::admission::ByLane;
+use super::lanes::ByLane;
 use super::names::{Address, ClientName};
 
 /// Slots in each per-client rate limit. 8,191 clients get their own slot, and all further clients

@@ -24,11 +24,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::admission::{ByLane, Lane, TooMany, Waiting};
+use super::admission::{TooMany, Waiting};
 use super::capacity::{
     LANE_MIN, LARGE_BESIDE_SMALL, large_beside_small, scale, sync_without_bytes,
 };
 use super::clients::Client;
+use super::lanes::{ByLane, Lane};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
 /// One for each command that fits into the proposal queue of a small member.

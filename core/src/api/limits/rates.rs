@@ -10,9 +10,10 @@ use arc_swap::ArcSwap;
 use metastore_settings::RateSettings;
 use tokio::time::{Instant, sleep_until};
 
-use super::admission::{Admission, Lane, Reservation, TooMany};
+use super::admission::{Admission, Reservation, TooMany};
 use super::budget::{Budget, Share};
 use super::clients::{Client, Clients, Connection, Held};
+use super::lanes::Lane;
 use super::limiter;
 use super::names::ClientName;
 use super::rules::{PLAIN, RuleUse, Rules};

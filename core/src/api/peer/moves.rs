@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, handshake};
 use crate::api::transport::known;
 use crate::api::transport::peers::Peer;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::replica::Role;
 
 /// The most URLs of a claim that are tried.
@@ -90,10 +90,7 @@ async fn admit(worker: &Worker, id: u64, claim: &Claim) -> Result<Vec<String>, S
         return Err("the leader or the member list has changed".to_owned());
     }
     let update = Command::ChangeMember(MemberChange::Update { id, peer_urls: peer_urls.clone() });
-    worker
-        .propose(update, ProposeOptions::default())
-        .await
-        .map_err(|refused| refused.to_string())?;
+    worker.propose(update, AS_MEMBER).await.map_err(|refused| refused.to_string())?;
     Ok(peer_urls)
 }
 

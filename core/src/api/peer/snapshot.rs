@@ -28,7 +28,8 @@ use crate::api::telemetry::peer_metrics::SnapshotSend;
 use crate::api::worker::context::Context;
 use crate::clock;
 use crate::disk::faults::io_fault;
-use crate::replica::{Checkpoint, MemberStatus, Reader, TransferCost};
+use crate::replica::{MemberStatus, Reader, TransferCost};
+use crate::store::snapshot::Checkpoint;
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;

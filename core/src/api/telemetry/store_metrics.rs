@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, exponential_buckets};
 
 use super::register::{Register, Registered, advance};
-use crate::replica::{MemberStatus, log_written_bytes};
+use crate::replica::MemberStatus;
 
 #[derive(Debug)]
 pub struct StoreMetrics {
@@ -110,7 +110,7 @@ impl StoreMetrics {
         ] {
             advance(metric, total.load(Ordering::Relaxed));
         }
-        self.log_bytes.set(log_written_bytes().cast_signed());
+        self.log_bytes.set(MemberStatus::log_written_bytes().cast_signed());
         let PendingEvents { sum, workers } = &self.pending_events;
         sum.set(workers.lock().iter().map(|gauge| gauge.load(Ordering::Relaxed)).sum());
     }

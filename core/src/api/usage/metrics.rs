@@ -2,12 +2,11 @@
 //! the number of series.
 
 use metastore_messages::admin::{KeyGroup, UsageReport};
-use prometheus::Gauge;
 use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
+use prometheus::{GaugeVec, Opts, TextEncoder};
 
-use super::gauges;
-
-const BY_PREFIX: [gauges::Gauge<KeyGroup>; 7] = [
+const BY_PREFIX: [Gauge<KeyGroup>; 7] = [
     ("metastore_usage_keys", "Live keys with the prefix.", |it| Some(it.keys as f64)),
     ("metastore_usage_live_bytes", "Bytes of the live keys with the prefix.", |it| {
         Some(it.live_bytes as f64)
@@ -41,9 +40,35 @@ const BY_PREFIX: [gauges::Gauge<KeyGroup>; 7] = [
 
 /// The metrics in the Prometheus text format.
 pub(crate) fn metrics_text(report: &UsageReport) -> prometheus::Result<String> {
-    let age = Gauge::new("metastore_usage_age_seconds", "The age of the sizes by prefix.")?;
+    let age =
+        prometheus::Gauge::new("metastore_usage_age_seconds", "The age of the sizes by prefix.")?;
     age.set(report.age_ms as f64 / 1000.0);
     let groups = report.total.iter().chain(&report.prefixes);
     let groups = groups.map(|it| ([it.level.to_string(), it.name.clone()], it));
-    gauges::text(age.collect(), &BY_PREFIX, ["level", "prefix"], groups)
+    gauges_text(age.collect(), &BY_PREFIX, ["level", "prefix"], groups)
+}
+
+// Gauges that are new for each scrape, so that the series of a prefix end when it is gone.
+
+/// A name, its help, and the value for an item. `None`: the item has no series.
+pub(super) type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+
+/// `families`, and the series of each gauge for each item, in the Prometheus text format.
+pub(super) fn gauges_text<'i, T: 'i>(
+    mut families: Vec<MetricFamily>,
+    gauges: &[Gauge<T>],
+    label_names: [&str; 2],
+    items: impl Iterator<Item = ([String; 2], &'i T)> + Clone,
+) -> prometheus::Result<String> {
+    for (name, help, value) in gauges {
+        let series = GaugeVec::new(Opts::new(*name, *help), &label_names)?;
+        for (labels, item) in items.clone() {
+            if let Some(value) = value(item) {
+                series.with_label_values(&labels).set(value);
+            }
+        }
+        families.extend(series.collect());
+    }
+    families.retain(|it| !it.get_metric().is_empty());
+    TextEncoder::new().encode_to_string(&families)
 }

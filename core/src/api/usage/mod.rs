@@ -1,7 +1,6 @@
 //! The usage by key prefix (`docs/design/usage.md`): what the thread `usage` shares with the
 //! serving threads, and its result as a message and as metrics.
 
-mod gauges;
 mod metrics;
 pub(crate) mod quotas;
 mod report;

@@ -6,7 +6,7 @@ use metastore_settings::{PrefixQuota, QuotaSettings};
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
-use super::gauges::{self, Gauge};
+use super::metrics::{self, Gauge};
 use crate::clock;
 use crate::replica::MemberStatus;
 
@@ -64,5 +64,10 @@ pub(crate) fn metrics_text(quotas: &[pb::PrefixQuota]) -> prometheus::Result<Str
     let refused =
         IntCounterVec::new(Opts::new("metastore_prefix_quota_refused_total", help), &LABELS)?;
     quotas.iter().for_each(|it| refused.with_label_values(&labels(it)).inc_by(it.refused));
-    gauges::text(refused.collect(), &GAUGES, LABELS, quotas.iter().map(|it| (labels(it), it)))
+    metrics::gauges_text(
+        refused.collect(),
+        &GAUGES,
+        LABELS,
+        quotas.iter().map(|it| (labels(it), it)),
+    )
 }

@@ -6,7 +6,7 @@ use metastore_domain::usage::names::{DEPTH_MAX, prefixes, shown};
 use metastore_domain::usage::{Group, Rate, Size, WriteSample};
 use metastore_messages::admin as pb;
 
-use crate::replica::Scanned;
+use crate::store::read::usage::Scanned;
 
 const HOTTEST: usize = 10;
 const _: () = assert!(DEPTH_MAX == metastore_settings::USAGE_DEPTH_MAX as usize);

@@ -4,7 +4,7 @@
 use metastore_settings::{Change, ConfigError, Process, Settings, Variable, Warning};
 
 use super::context::{Context, Variables};
-use super::state::{ProposeOptions, Worker};
+use super::state::{AS_MEMBER, Worker};
 use crate::api::usage;
 
 /// Variables on which the quota depends.
@@ -70,7 +70,7 @@ impl Worker {
     /// Returns `false` if that has failed.
     pub async fn clear_quota_alarm(&self) -> bool {
         let Some(command) = self.context.replica.quota.alarm_to_clear() else { return true };
-        let cleared = self.propose(command, ProposeOptions::default()).await.inspect_err(|error| {
+        let cleared = self.propose(command, AS_MEMBER).await.inspect_err(|error| {
             tracing::warn!(error = error.to_string(), "cannot clear the alarm NOSPACE now");
         });
         cleared.is_ok()

@@ -52,7 +52,7 @@ pub struct Worker {
     is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
-/// For whom a command is proposed. By default, the member proposes it for itself.
+/// For whom a command is proposed.
 #[derive(Debug)]
 pub struct ProposeOptions<'c> {
     /// The command is applied only if this caller then has the right.
@@ -65,11 +65,9 @@ pub struct ProposeOptions<'c> {
     pub in_prefixes: Option<Reservation>,
 }
 
-impl Default for ProposeOptions<'_> {
-    fn default() -> Self {
-        Self { caller: Caller::Member, call: None, deadline: None, in_prefixes: None }
-    }
-}
+/// The member proposes a command for itself.
+pub const AS_MEMBER: ProposeOptions<'_> =
+    ProposeOptions { caller: Caller::Member, call: None, deadline: None, in_prefixes: None };
 
 impl<'c> ProposeOptions<'c> {
     pub fn for_call(call: &'c CallRecord, caller: Caller) -> Self {
@@ -230,7 +228,7 @@ impl Worker {
         while !replica.status.has_alarm(AlarmKind::NoSpace) && Instant::now() < until {
             if let Some((command, _proposing)) = replica.quota.alarm_to_raise(cause) {
                 // If this fails, the next refused request tries again.
-                let _tried = self.replicate(command, ProposeOptions::default(), 0).await;
+                let _tried = self.replicate(command, AS_MEMBER, 0).await;
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

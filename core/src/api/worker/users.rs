@@ -9,7 +9,7 @@ use metastore_domain::command::TokenChange;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::state::{ProposeOptions, Worker};
+use super::state::{AS_MEMBER, Worker};
 use crate::api::auth::simple::Timing;
 use crate::replica::Role;
 
@@ -103,16 +103,14 @@ impl Worker {
             let mut has_failed = false;
             for hashes in auth.next_period().chunks(RENEWED_MAX) {
                 let renewal = Command::Tokens(TokenChange::Renew(hashes.to_vec()));
-                has_failed =
-                    has_failed || self.propose(renewal, ProposeOptions::default()).await.is_err();
+                has_failed = has_failed || self.propose(renewal, AS_MEMBER).await.is_err();
                 if has_failed {
                     hashes.iter().for_each(|hash| drop(auth.in_use.note(*hash)));
                 }
             }
             if status.role() == Role::Leader && status.tokens() > 0 && !has_failed {
                 // If this fails, tokens last one period longer.
-                let _tried =
-                    self.propose(Command::Tokens(tick.clone()), ProposeOptions::default()).await;
+                let _tried = self.propose(Command::Tokens(tick.clone()), AS_MEMBER).await;
             }
         }
     }

@@ -10,10 +10,9 @@ use metastore_core::restore::backup::command_line;
 use metastore_domain::Fault;
 use metastore_domain::undo::{Scope, Selection};
 use metastore_domain::usage::names::escaped;
-use metastore_settings::unescaped_key;
+use metastore_settings::{environment, unescaped_key};
 
 use crate::cli::restore::{option, time};
-use crate::cli::settings;
 
 pub(super) const NAME: &str = "undo";
 
@@ -146,7 +145,7 @@ impl Undo {
             ("--apply", self.apply),
         ];
         let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(it, _)| it.into());
-        let flags = settings::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
+        let flags = environment::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
         let before = [NAME.to_owned(), word(self.prefix.as_bytes())];
         (
             before.into(),

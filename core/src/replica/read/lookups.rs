@@ -40,9 +40,7 @@ impl Reader {
     pub fn auth_digest(&self) -> Result<(u64, u32), Fault> {
         self.report(users::digest(self.store.engine().snapshot().as_ref()))
     }
-}
 
-impl Reader {
     /// Adds a part of the revision after the newest one.
     pub fn condense(&self, condenser: &mut Condenser, part: &[KeyChange]) -> Result<(), Fault> {
         // Another leader may replace and compact a value that lies apart meanwhile.
@@ -59,9 +57,7 @@ impl Reader {
     pub fn last_written_keys(&self) -> Result<Vec<Bytes>, Fault> {
         self.report(self.store.at_one_moment(last_written_keys))
     }
-}
 
-impl Reader {
     /// The keys of the scope at `revision`, from the key `from` on; 0 is the newest revision.
     pub fn page(&self, scope: &Scope, from: Bytes, revision: i64) -> Result<Page, Unreadable> {
         let oldest = if revision > 0 { revision } else { self.status.visible_revision() };

@@ -5,6 +5,11 @@ use std::sync::atomic::Ordering;
 use super::MemberStatus;
 
 impl MemberStatus {
+    /// The bytes that this process has written to the raft log.
+    pub fn log_written_bytes() -> u64 {
+        crate::raft::log::files::written_bytes()
+    }
+
     /// The effective quota, in bytes; negative: none.
     pub fn quota_bytes(&self) -> i64 {
         self.disk.quota_bytes.load(Ordering::Relaxed)

@@ -50,12 +50,7 @@ impl MemberStatus {
         self.revisions.compacted.store(compacted, Ordering::Release);
         self.revisions.visible.store(revision, Ordering::Release);
     }
-}
 
-// The steady time of the store (docs/design/replication.md#time), and which revision could be read
-// when.
-
-impl MemberStatus {
     /// The steady time, in milliseconds since the epoch: proposals are stamped with it. It goes on
     /// while the consensus loop runs, and a change of the time of day does not move it.
     pub fn steady_ms(&self) -> i64 {

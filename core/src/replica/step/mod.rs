@@ -1,14 +1,15 @@
 //! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and
-//! the order of an iteration. `replica.rs` has the fields of a leader. Each other file has its
+//! the order of an iteration. Each other file has its
 //! methods for one subject.
 
 mod apply;
 mod consistency;
 mod full_disk;
 pub(super) mod job;
-mod log;
 mod packets;
 mod publishing;
 pub(super) mod replica;
+mod stored_log;
 mod submit;
 mod ticks;
+mod truncation;

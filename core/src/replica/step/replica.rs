@@ -15,7 +15,7 @@ use metastore_domain::cluster::membership::Membership;
 use metastore_messages::peer::Progress;
 
 use super::job::Applier;
-use super::log;
+use super::stored_log;
 use crate::raft::{Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, TraceContext};
 use crate::replica::cluster::behind::Behind;
 use crate::replica::cluster::checksums::{ConsistencyCheck, OwnSums};
@@ -218,7 +218,7 @@ impl Replica {
             Input::ReadLog(read) => {
                 self.status.enter(Operation::StoreRead);
                 let store = (self.applied.index, self.revision);
-                (read.respond)(log::read(&mut self.driver, read.from_index, store));
+                (read.respond)(stored_log::read(&mut self.driver, read.from_index, store));
                 self.status.leave();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,

@@ -17,7 +17,7 @@ use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
 use crate::raft::Committed;
 use crate::replica::Replay;
-use crate::restore::request::{Progress, Stage};
+use crate::restore::progress::{Progress, Stage};
 use crate::store::columns::FORMAT;
 use crate::store::directory::sync;
 use crate::store::engine::budget::Budget;

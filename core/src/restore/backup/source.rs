@@ -7,7 +7,7 @@ use metastore_domain::{Fault, FaultKind};
 use metastore_messages::words::shell_quoted;
 
 use crate::disk::volume::check_space;
-use crate::restore::request::{Progress, Stage};
+use crate::restore::progress::{Progress, Stage};
 
 #[derive(Debug, Clone)]
 pub struct BackupSource {

@@ -10,7 +10,7 @@ use metastore_messages::words::counted;
 use super::fetch::{Fetch, Fetched, is_damage};
 use super::source::{BackupSource, fault, retrying};
 use crate::disk::directories::remove_if_exists;
-use crate::restore::request::Progress;
+use crate::restore::progress::Progress;
 use crate::restore::scratch::Temporary;
 
 /// What was restored. The object store has it, too.

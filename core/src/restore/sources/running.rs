@@ -7,7 +7,7 @@ use metastore_domain::{Fault, FaultKind};
 
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
-use crate::restore::request::Stage;
+use crate::restore::progress::Stage;
 use crate::restore::scratch::Scratch;
 use crate::source::{Access, SourceClient, SourceError};
 

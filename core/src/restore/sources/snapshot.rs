@@ -11,7 +11,7 @@ use zip::ZipArchive;
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
-use crate::restore::request::Stage;
+use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
 use crate::store::directory::Name;

@@ -17,7 +17,7 @@ use crate::disk::volume::check_space;
 use crate::raft::log::files::FileLog;
 use crate::raft::{Committed, LogEntry, LogStart, LogStore, members};
 use crate::replica::Replay;
-use crate::restore::request::Stage;
+use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};

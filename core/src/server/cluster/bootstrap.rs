@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::transport;
-use crate::server::open::Roster;
+use crate::server::open::FirstMembers;
 use crate::store::directory::{Directory, Environment, Incarnation};
 
 /// Once a member with data has answered, the others get this time: a dead one must not delay a
@@ -40,14 +40,14 @@ pub(crate) struct Responses {
 }
 
 /// Asks the first members once. Their names are those that the members have agreed on, if they
-/// have. Their URLs are those of the present `roster`.
+/// have. Their URLs are those of the present `first_members`.
 pub(crate) async fn ask_listed(
-    roster: &Roster,
+    first_members: &FirstMembers,
     incarnation: &Incarnation,
     me: &Introduction,
 ) -> (Listed, Responses) {
-    let agreed = roster.as_agreed(incarnation);
-    let now = |name: &String| roster.members.iter().find(|now| now.name == *name);
+    let agreed = first_members.as_agreed(incarnation);
+    let now = |name: &String| first_members.members.iter().find(|now| now.name == *name);
     let own = agreed.members.iter().position(|it| it.name == agreed.name).unwrap_or_default();
     let others = agreed.members.iter().enumerate().filter(|(at, _)| *at != own);
     let others: Vec<_> = others.map(|(_, member)| now(&member.name).unwrap_or(member)).collect();
@@ -107,14 +107,14 @@ impl Responses {
 /// What a member without data says of itself.
 pub(crate) fn introduction(
     settings: &Settings,
-    roster: &Roster,
+    first_members: &FirstMembers,
     incarnation: &Incarnation,
 ) -> Introduction {
     let Environment { token, members } = incarnation.environment.clone().unwrap_or_default();
     let listed = |(name, peer_urls)| FirstMember { name, peer_urls };
     Introduction {
-        environment: hash(&environment(&roster.as_agreed(incarnation))),
-        name: roster.name.clone(),
+        environment: hash(&environment(&first_members.as_agreed(incarnation))),
+        name: first_members.name.clone(),
         volume: incarnation.number,
         agreed: incarnation.agreed.clone(),
         cluster_id: 0,
@@ -187,9 +187,9 @@ fn agreed(introduction: &Introduction) -> Environment {
 }
 
 /// What must be the same at all members.
-fn environment(roster: &Roster) -> Environment {
-    let members = roster.members.iter().map(|it| (it.name.clone(), it.peer_urls.clone()));
-    Environment { token: roster.token.clone(), members: members.collect() }
+fn environment(first_members: &FirstMembers) -> Environment {
+    let members = first_members.members.iter().map(|it| (it.name.clone(), it.peer_urls.clone()));
+    Environment { token: first_members.token.clone(), members: members.collect() }
 }
 
 /// A hash of the environment. The members compare their hashes.

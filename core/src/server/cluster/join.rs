@@ -12,7 +12,7 @@ use super::relocation;
 use super::resync::{self, BESIDE_SNAPSHOT, SnapshotSource};
 use super::transfer::FetchError;
 use crate::api::transport::{call_with_timeout, dial, peer_errors};
-use crate::server::open::{self, Opening, Roster};
+use crate::server::open::{self, FirstMembers, Opening};
 use crate::store::columns::FORMAT;
 use crate::store::directory::Identity;
 
@@ -26,7 +26,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// missing; the caller tries again.
 pub(crate) async fn join(
     opening: &Opening,
-    roster: &Roster,
+    first_members: &FirstMembers,
     urls: &[String],
 ) -> Result<(), FetchError> {
     let Opening { settings, directory, status, .. } = opening;
@@ -40,7 +40,10 @@ pub(crate) async fn join(
     };
     // As in etcd, the cluster may know this member by its entry in the list.
     let mut own = vec![settings.member.advertise_peer_urls.as_slice()];
-    let listed = roster.members.iter().find(|it| it.name == roster.name && settings.pod.is_none());
+    let listed = first_members
+        .members
+        .iter()
+        .find(|it| it.name == first_members.name && settings.pod.is_none());
     own.extend(listed.map(|it| it.peer_urls.as_slice()));
     own.dedup();
     let mut reasons = Vec::new();
@@ -50,7 +53,7 @@ pub(crate) async fn join(
             call_with_timeout(JOIN_TIMEOUT, client.members(request(own))).await
         };
         match response.await {
-            Ok(joined) => return receive(opening, &roster.name, joined).await,
+            Ok(joined) => return receive(opening, &first_members.name, joined).await,
             Err(status) => reasons.push(reason(settings, url, &status)),
         }
     }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::relocation;
 use crate::api::peer::reach_at;
-use crate::api::{Context, ProposeOptions, RequestError, Worker};
+use crate::api::{AS_MEMBER, Context, RequestError, Worker};
 use crate::rpc::names::is_local;
 use crate::store::directory::{Directory, Incarnation, Name};
 
@@ -106,7 +106,7 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
         let mut is_taken = false;
         if !peer_urls.is_empty() && !is_listed(&peer_urls) {
             let command = Command::ChangeMember(MemberChange::Update { id, peer_urls });
-            let outcome = worker.propose(command, ProposeOptions::default()).await;
+            let outcome = worker.propose(command, AS_MEMBER).await;
             is_taken = matches!(outcome, Err(RequestError::Rejected(Rejection::PeerUrlExists)));
         }
         if is_taken && !std::mem::replace(&mut has_warned, true) {

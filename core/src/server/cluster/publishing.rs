@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::own_urls;
-use crate::api::{ProposeOptions, Worker, status};
+use crate::api::{AS_MEMBER, Worker, status};
 use crate::replica::{Phase, Withheld};
 use crate::server::running::Running;
 use crate::store::directory::Directory;
@@ -64,12 +64,12 @@ pub(crate) async fn prepare_to_serve(
     let peer_urls = settings.member.advertise_peer_urls.clone();
     if settings.pod.is_some() && !status.members().iter().all(|it| it.peer_urls == peer_urls) {
         let update = Command::ChangeMember(MemberChange::Update { id, peer_urls });
-        if let Err(refused) = worker.propose(update, ProposeOptions::default()).await {
+        if let Err(refused) = worker.propose(update, AS_MEMBER).await {
             tracing::warn!(error = refused.to_string(), "cannot publish the peer URL of this pod");
         }
     }
     let Some(command) = command else { return Ok(()) };
-    let published = worker.propose(command, ProposeOptions::default()).await;
+    let published = worker.propose(command, AS_MEMBER).await;
     published.map(drop).map_err(|error| {
         Fault::unusable(format!(
             "cannot publish this member's name and client URLs: {error}; start core again"
@@ -104,7 +104,7 @@ async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
 async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     worker.context.until(|state| state.leader != 0).await;
     while let Some(command) = command.clone()
-        && let Err(error) = worker.propose(command, ProposeOptions::default()).await
+        && let Err(error) = worker.propose(command, AS_MEMBER).await
     {
         tracing::debug!(
             error = error.to_string(),

@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::api::auth::audit::Actor;
 use crate::api::peer::inspection::ROOT_PASSWORD_LOCKS_OUT;
 use crate::api::worker::users::Unready;
-use crate::api::{ProposeOptions, Worker, status};
+use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -73,10 +73,7 @@ async fn add(worker: &Worker, password: &Secret) -> Result<(), Status> {
     let hash = worker.context.auth.passwords.hash(password.expose().to_owned()).await;
     let password = PasswordHash(hash.map_err(status::password)?);
     worker
-        .propose(
-            Command::Auth(AuthChange::AddRoot { password: password.clone() }),
-            ProposeOptions::default(),
-        )
+        .propose(Command::Auth(AuthChange::AddRoot { password: password.clone() }), AS_MEMBER)
         .await?;
     // All members of a new cluster propose this, each with a salt of its own. One of them wins.
     let tables = worker.context.replica.status.auth();

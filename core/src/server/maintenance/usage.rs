@@ -15,9 +15,10 @@ use metastore_messages::admin::UsageReport;
 use crate::api::usage::{Activity, OwnScan, Pending, report};
 use crate::api::{Context, Worker};
 use crate::clock;
-use crate::replica::{Phase, Scanned, Sum, UsageScan, scan_prefix};
+use crate::replica::{Phase, Sum};
 use crate::server::threads::spawn;
 use crate::store::Store;
+use crate::store::read::usage::{Scanned, UsageScan, scan_prefix};
 
 /// A periodic scan works for 1 % of the time. One that is requested, or that runs under the alarm
 /// NOSPACE, works for half of it.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::api::transport::handshake;
 use crate::replica::MemberStatus;
 use crate::rpc::names::{DialError, DialFailure};
-use crate::server::open::Roster;
+use crate::server::open::FirstMembers;
 
 /// Each round looks up eight names, of which most do not exist.
 pub(crate) const ROUND: Duration = Duration::from_millis(500);
@@ -33,13 +33,21 @@ pub(crate) fn replicas(pod: &PodSettings, status: &MemberStatus) -> Replicas {
 }
 
 /// The pods that would bootstrap, if this pod is among them.
-pub(crate) fn roster(settings: &Settings, pod: &PodSettings, replicas: &Replicas) -> Roster {
+pub(crate) fn first_members(
+    settings: &Settings,
+    pod: &PodSettings,
+    replicas: &Replicas,
+) -> FirstMembers {
     let count = match replicas {
         Replicas::Known(count) | Replicas::Configured(count) => siblings::first_pods(*count),
         Replicas::Unknown(_) => 0,
     };
-    let own = Roster::of(settings);
-    if pod.ordinal < count { Roster { members: pod.first_members(count), ..own } } else { own }
+    let own = FirstMembers::of(settings);
+    if pod.ordinal < count {
+        FirstMembers { members: pod.first_members(count), ..own }
+    } else {
+        own
+    }
 }
 
 /// Adds why the cluster does not grow by this pod, if the StatefulSet is the reason.

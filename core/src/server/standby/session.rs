@@ -10,7 +10,7 @@ use metastore_messages::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep};
 
 use crate::api::standby::{NEW_COPY, Task};
-use crate::api::{Context, ProposeOptions, RequestError, Worker};
+use crate::api::{AS_MEMBER, Context, RequestError, Worker};
 use crate::replica::Unavailable;
 use crate::source::{ANY_KEY, Access, Described, Past, SourceClient, SourceError, Token};
 
@@ -198,11 +198,7 @@ impl<'w> Session<'w> {
     }
 
     pub(super) async fn propose(&self, follow: Follow) -> Result<(), Failure> {
-        Ok(self
-            .worker
-            .propose(Command::Follow(follow), ProposeOptions::default())
-            .await
-            .map(drop)?)
+        Ok(self.worker.propose(Command::Follow(follow), AS_MEMBER).await.map(drop)?)
     }
 }
 

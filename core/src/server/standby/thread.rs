@@ -15,7 +15,7 @@ use super::session::{self, Failure, Next, Retry, Session, connect, prompt_revisi
 use super::{forwarding, revisions, role, take_over, users};
 use crate::api::leader::members;
 use crate::api::standby::{self, Task};
-use crate::api::{Context, ProposeOptions, Worker};
+use crate::api::{AS_MEMBER, Context, Worker};
 use crate::replica::{MemberState, Phase, Role};
 use crate::server::threads;
 use crate::source::Connected;
@@ -169,7 +169,7 @@ async fn follow(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
         let Next { stop, pause } = retry.after(context, Task::Revisions, &failure, urls.len());
         if let Some(stop) = stop {
             // If this fails, the next session finds the same reason.
-            let _tried = worker.propose(Command::Follow(stop), ProposeOptions::default()).await;
+            let _tried = worker.propose(Command::Follow(stop), AS_MEMBER).await;
         }
         sleep(pause).await;
     }

@@ -18,7 +18,7 @@ use crate::server::cluster::bootstrap::{self, Responses};
 use crate::server::cluster::{force, join, repair, restored, resync};
 use crate::server::limits;
 use crate::server::net::{sockets, srv};
-use crate::server::open::{self, Opened, Opening, Roster};
+use crate::server::open::{self, FirstMembers, Opened, Opening};
 use crate::server::peers::{self, PeerThread};
 use crate::server::pod::{discovery, rejoin};
 use crate::store::directory::{Aside, Incarnation, Name};
@@ -33,7 +33,7 @@ const TAKEN_RETRY: Duration = Duration::from_millis(50);
 pub(crate) struct Start {
     pub opening: Opening,
     known: Known,
-    roster: Roster,
+    first_members: FirstMembers,
     peers: Option<PeerThread>,
     responses: Responses,
     attempts: Attempts,
@@ -46,7 +46,7 @@ pub(crate) struct Start {
 impl Start {
     pub(crate) fn new(opening: Opening) -> Self {
         Self {
-            roster: Roster::of(&opening.settings),
+            first_members: FirstMembers::of(&opening.settings),
             opening,
             known: Known::default(),
             peers: None,
@@ -62,17 +62,18 @@ impl Start {
         let mut before = None;
         let opened = loop {
             let disk = self.opening.blocking(|it| Ok(facts::disk(&it.settings))).await?;
-            let wishes = facts::wishes(&self.opening.settings, self.roster.members.len() > 1);
+            let wishes =
+                facts::wishes(&self.opening.settings, self.first_members.members.len() > 1);
             let facts = Facts { disk, wishes, known: self.known.clone() };
             let step = start::next(&facts);
             tracing::debug!(%step, "the start takes a step");
             match step {
                 StartStep::Open => break self.opening.blocking(open::open).await?,
                 StartStep::Create(list) => {
-                    let roster = self.roster.clone();
+                    let first_members = self.first_members.clone();
                     break self
                         .opening
-                        .blocking(move |it| open::create(it, &roster, &list))
+                        .blocking(move |it| open::create(it, &first_members, &list))
                         .await?;
                 }
                 // A restore that has failed is repeated after a pause.
@@ -108,7 +109,7 @@ impl Start {
             StartStep::AskListed => {
                 let (incarnation, me) = self.introduce()?;
                 let (listed, responses) =
-                    bootstrap::ask_listed(&self.roster, &incarnation, &me).await;
+                    bootstrap::ask_listed(&self.first_members, &incarnation, &me).await;
                 (self.known.listed, self.responses) = (Some(listed), responses);
             }
             StartStep::Agree(list) => self.responses.agree(directory, list)?,
@@ -142,12 +143,13 @@ impl Start {
         let has_data = disk.data == Data::Member;
         explain::start_warnings(settings).iter().for_each(|it| limits::warn(status, it));
         if let Some(discovery) = settings.member.discovery.as_ref().filter(|_| !has_data) {
-            (self.roster.members, self.roster.name) =
+            (self.first_members.members, self.first_members.name) =
                 srv::discover(discovery, &settings.member.advertise_peer_urls).await?;
         }
         // Such a member must be called before it asks for a snapshot.
         let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
-        let (listen, has_peers) = (&settings.listen, self.roster.members.len() > 1 || awaits_call);
+        let (listen, has_peers) =
+            (&settings.listen, self.first_members.members.len() > 1 || awaits_call);
         let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
         let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
         self.peers = Some(peers::start(settings, calls.clone(), take_with_retry(bind).await?)?);
@@ -157,7 +159,7 @@ impl Start {
     /// From here on this member tells the others that it has no data.
     fn introduce(&self) -> Result<(Incarnation, Introduction), Fault> {
         let incarnation = self.opening.directory.incarnation()?;
-        let me = bootstrap::introduction(&self.opening.settings, &self.roster, &incarnation);
+        let me = bootstrap::introduction(&self.opening.settings, &self.first_members, &incarnation);
         self.peers.iter().for_each(|peers| peers.service.set_identity(me.clone()));
         Ok((incarnation, me))
     }
@@ -171,7 +173,7 @@ impl Start {
         };
         let replicas = discovery::replicas(pod, &self.opening.status);
         if !is_restored {
-            self.roster = discovery::roster(&settings, pod, &replicas);
+            self.first_members = discovery::first_members(&settings, pod, &replicas);
             self.introduce()?;
         }
         self.known.siblings = Some((replicas, discovery::ask_siblings(pod).await));
@@ -186,7 +188,9 @@ impl Start {
             Some(pod) => pods.iter().map(|at| pod.url_of(*at)).collect(),
             None => self.responses.with_data.clone(),
         };
-        let Err(error) = join::join(&self.opening, &self.roster, &urls).await else { return };
+        let Err(error) = join::join(&self.opening, &self.first_members, &urls).await else {
+            return;
+        };
         let mut why = format!("this member cannot join the cluster: {error}");
         if let Some((pod, (replicas, _))) = pod.zip(self.known.siblings.as_ref()) {
             why = discovery::with_replicas(why, pod, replicas);

@@ -1,8 +1,8 @@
 //! Sorts the checksums of rows by position, in bounded memory.
 //!
-//! When memory is full, its checksums go to a scratch file, about 9 bytes for each. A full disk must
-//! not fail a hash: without space for them, the later half of the positions is left out, and the
-//! caller reads the rows again.
+//! When memory is full, its checksums go to a scratch file, about 9 bytes for each. A full disk
+//! must not fail a hash: without space for them, the later half of the positions is left out, and
+//! the caller reads the rows again.
 
 use std::io::{self, Read};
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! What can be restored and what can be deleted, as pure functions of a listing.
 
 pub(super) mod catalog;
-pub(super) mod choices;
 pub(super) mod cut;
 mod labels;
 pub(super) mod plan;

@@ -98,11 +98,7 @@ impl Task {
         self.read_verification(self.poll_interval().max(DUE_POLL));
         Ok(())
     }
-}
 
-// When this member makes a backup.
-
-impl Task {
     /// Whether the stored log cannot go on, or be the newest one, without a new backup.
     fn needs_new_timeline(&mut self, own: &Own) -> bool {
         let Some(tip) = self.head().tip.filter(|_| self.context.settings.stores_log()) else {

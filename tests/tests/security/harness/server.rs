@@ -1,7 +1,6 @@
 //! A server of a test: core, or etcd with the same settings.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
 use metastore_tests::eventually::eventually;

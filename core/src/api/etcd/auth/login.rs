@@ -21,7 +21,7 @@ use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::state::{ProposeOptions, Worker};
+use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::clock;
 use crate::log_throttle::LogThrottle;
 
@@ -137,9 +137,9 @@ async fn attempt(
 
 /// If a proposal fails, a later login chooses its token again.
 async fn evict(worker: &Worker, user: &str, Evictions { due, has_forced_one }: Evictions) {
-    let ends = due.into_iter().map(|hash| {
-        worker.propose(Command::Tokens(TokenChange::end(hash)), ProposeOptions::default())
-    });
+    let ends = due
+        .into_iter()
+        .map(|hash| worker.propose(Command::Tokens(TokenChange::end(hash)), AS_MEMBER));
     let ended = join_all(ends).await.into_iter().filter(Result::is_ok).count();
     let evicted = &worker.context.telemetry.metrics.auth_tokens_evicted;
     evicted.inc_by(ended as u64 + u64::from(has_forced_one));

@@ -5,7 +5,7 @@ use metastore_domain::command::Follow;
 use metastore_domain::role::{Cause, Change, Phase};
 
 use crate::api::standby::{self, Task};
-use crate::api::{ProposeOptions, Worker};
+use crate::api::{AS_MEMBER, Worker};
 use crate::server::standby::session::Failure;
 
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ impl Notes<'_> {
 
     pub(super) async fn propose(self, change: Change) -> Result<(), Failure> {
         let command = Command::Follow(Follow::TakeOver { attempt: self.attempt, change });
-        Ok(self.worker.propose(command, ProposeOptions::default()).await.map(drop)?)
+        Ok(self.worker.propose(command, AS_MEMBER).await.map(drop)?)
     }
 
     pub(super) async fn undo(self, cause: Cause) -> Result<(), Failure> {

@@ -15,22 +15,22 @@ use tonic::Status;
 
 use super::auth::Remote;
 use super::etcd::auth::{changes, login, reads};
-use super::etcd::locks::{election, lock};
+use super::etcd::locks::services;
 use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, snapshot, watch};
 use super::grpc::call_memory::CallMemory;
-pub use super::grpc::counted::CountedBody;
 use super::grpc::counted::{Counted, ResponseFuture, Started};
 use super::grpc::request_body::{BodySource, RequestBody};
 use super::grpc::rpc;
-use super::http as plain;
 use super::http::gateway::Exchange;
 use super::telemetry::rpc_metrics::RpcMetrics;
 use super::wire::gzip;
 use super::worker::call::Call;
 use super::worker::context::Context;
 use super::worker::state::Worker;
-use super::{hand_over, status};
+use super::{hand_over, http as plain, status};
 use crate::replica::{Unfit, Withheld};
+
+pub use super::grpc::counted::CountedBody;
 
 /// Serves one request on the client port. Not `async`: the future would have room for the request
 /// several times, in the task of each call.
@@ -213,13 +213,13 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (AUTH, "RoleRevokePermission") => Box::pin(rpc::unary(call, body, changes::revoke)),
         (HEALTH, "Check") => Box::pin(rpc::unary(call, body, health::check)),
         (HEALTH, "Watch") => Box::pin(rpc::server_stream(call, body, health::watch)),
-        (LOCK, "Lock") => Box::pin(rpc::unary(call, body, lock::lock)),
-        (LOCK, "Unlock") => Box::pin(rpc::unary(call, body, lock::unlock)),
-        (ELECTION, "Campaign") => Box::pin(rpc::unary(call, body, election::campaign)),
-        (ELECTION, "Proclaim") => Box::pin(rpc::unary(call, body, election::proclaim)),
-        (ELECTION, "Leader") => Box::pin(rpc::unary(call, body, election::leader)),
-        (ELECTION, "Observe") => Box::pin(rpc::server_stream(call, body, election::observe)),
-        (ELECTION, "Resign") => Box::pin(rpc::unary(call, body, election::resign)),
+        (LOCK, "Lock") => Box::pin(rpc::unary(call, body, services::lock)),
+        (LOCK, "Unlock") => Box::pin(rpc::unary(call, body, services::unlock)),
+        (ELECTION, "Campaign") => Box::pin(rpc::unary(call, body, services::campaign)),
+        (ELECTION, "Proclaim") => Box::pin(rpc::unary(call, body, services::proclaim)),
+        (ELECTION, "Leader") => Box::pin(rpc::unary(call, body, services::leader)),
+        (ELECTION, "Observe") => Box::pin(rpc::server_stream(call, body, services::observe)),
+        (ELECTION, "Resign") => Box::pin(rpc::unary(call, body, services::resign)),
         (MAINTENANCE, "Downgrade") => Box::pin(rpc::unary(call, body, maintenance::downgrade)),
         (SOURCE, "Describe") => Box::pin(rpc::unary(call, body, hand_over::describe)),
         (SOURCE, "HandOver") => Box::pin(rpc::unary(call, body, hand_over::hand_over)),

@@ -10,8 +10,7 @@ use metastore_domain::kv::footprint::Footprint;
 use metastore_messages::peer::Packet;
 
 use super::status::MemberStatus;
-use super::timing::replication_times::Replicated;
-use super::timing::write_times::WriteTimes;
+use super::timing::stages::{Replicated, WriteTimes};
 use crate::raft::TraceContext;
 use crate::store::{Kept, Store};
 

@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
-use super::cluster::{bootstrap, duplicate, root};
+use super::cluster::{bootstrap, root};
 use super::maintenance::quota;
-use super::net::listener::Acceptor;
-use super::net::{listener, serving, systemd, tls};
+use super::net::listener::{self, Acceptor};
+use super::net::{serving, systemd, tls};
 use super::open::{FirstMembers, Opening};
 use super::pod::{leave, recover, rejoin, token};
 use super::running::Running;
@@ -111,7 +111,7 @@ async fn serve(
     let listen = |it| listener::listen(it, &running.workers.threads, context, connections_max);
     let (metrics, listen) = (listen(for_metrics)?, || listen(for_clients));
     let ended = tokio::select! {
-        fault = duplicate::found(context, &directory) => Err(fault),
+        fault = leaving::when_duplicate(context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, &directory, listen, stop, &mut faulted) => ended,
     };
     drop(metrics);

@@ -7,7 +7,6 @@
 pub mod evaluate;
 pub mod observation;
 pub mod observer;
-pub mod quotas;
 pub mod response;
 pub mod trend;
 pub mod verdict;

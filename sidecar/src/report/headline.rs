@@ -5,7 +5,7 @@ use metastore_messages::words::{counted, milliseconds};
 use super::checks::advice;
 use super::model::{Quorum, Report, Status};
 use super::rows::{Level, STANDBY_LAG_LONG_MS, age};
-use crate::health::quotas::{is_almost_full, is_full, prefix_names};
+use crate::health::warnings::{is_almost_full, is_full, prefix_names};
 
 const REMOVED: &str = "This member was removed from its cluster, and does not start on this data. \
     See docs/operations/members.md, \"A member exits with code 65\".";

@@ -177,7 +177,8 @@ fn marks(status: &MemberStatus) -> Vec<pb::TimeMark> {
 fn operations(status: &MemberStatus) -> Vec<pb::LongOperation> {
     let age_ms = |since: i64| (clock::monotonic_ms() - since).max(0).cast_unsigned();
     let reclaim = status
-        .reclaiming_since()
+        .state()
+        .reclaiming_since
         .map(|since| pb::LongOperation { name: "reclaim".to_owned(), age_ms: age_ms(since) });
     reclaim.into_iter().collect()
 }
@@ -231,11 +232,11 @@ mod tests {
         let status = MemberStatus::new();
         assert_eq!(operations(&status), []);
         let now = clock::monotonic_ms();
-        status.set_reclaiming(Some(0));
+        status.update(|state| state.reclaiming_since = Some(0));
         let [reclaim] = operations(&status).try_into().unwrap();
         let is_as_old = reclaim.age_ms >= now.cast_unsigned();
         assert!(reclaim.name == "reclaim" && is_as_old, "{reclaim:?} at {now}");
-        status.set_reclaiming(None);
+        status.update(|state| state.reclaiming_since = None);
         assert_eq!(operations(&status), []);
     }
 

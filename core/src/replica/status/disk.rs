@@ -32,13 +32,4 @@ impl MemberStatus {
     pub fn last_write_us(&self) -> u64 {
         self.disk.last_write_us.load(Ordering::Relaxed)
     }
-
-    /// Since when the space of compacted history is being reclaimed, on the monotonic clock.
-    pub fn reclaiming_since(&self) -> Option<i64> {
-        Some(self.disk.reclaiming_since.load(Ordering::Relaxed)).filter(|since| *since >= 0)
-    }
-
-    pub fn set_reclaiming(&self, since: Option<i64>) {
-        self.disk.reclaiming_since.store(since.unwrap_or(-1), Ordering::Relaxed);
-    }
 }

@@ -166,8 +166,6 @@ pub(super) struct Disk {
     pub(super) quota_bytes: AtomicI64,
     pub(super) last_sync_us: AtomicU64,
     pub(super) last_write_us: AtomicU64,
-    /// −1: no space is being reclaimed.
-    pub(super) reclaiming_since: AtomicI64,
 }
 
 impl MemberStatus {
@@ -177,7 +175,6 @@ impl MemberStatus {
         status.revisions.visible.store(1, Ordering::Relaxed);
         status.revisions.writing.store(1, Ordering::Relaxed);
         status.revisions.compacted.store(-1, Ordering::Relaxed);
-        status.disk.reclaiming_since.store(-1, Ordering::Relaxed);
         status
     }
 

@@ -44,6 +44,8 @@ pub struct MemberState {
     pub keep_free_bytes: u64,
     /// How long the synced test writes took before the store was opened, or 0.
     pub probed_sync_us: u64,
+    /// Since when the space of compacted history is being reclaimed, on the monotonic clock.
+    pub reclaiming_since: Option<i64>,
 
     pub role: Role,
     pub term: u64,

@@ -15,7 +15,7 @@ use crate::raft::ProposalId;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Hold, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::status::Operation;
-use crate::replica::timing::write_times::WriteTimes;
+use crate::replica::timing::stages::WriteTimes;
 use crate::replica::write::groups::{Decided, Decisions, GROUP_MAX};
 use crate::replica::write::prefetch::{NextGroup, Prefetch};
 

@@ -1,6 +1,7 @@
 //! When a serving member stops or restarts by itself, and how it transfers the leadership.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use crate::api::leader::members;
 use crate::api::{Context, RequestError};
 use crate::clock;
 use crate::replica::Role;
+use crate::store::directory::{Directory, Name};
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
@@ -119,4 +121,26 @@ pub(crate) fn restart() -> Fault {
     let started = program.map(|path| Command::new(path).args(std::env::args_os().skip(1)).exec());
     let error = started.unwrap_or_else(|error| error);
     Fault::system(format!("core cannot start itself again: {error}; start it"))
+}
+
+// Ends a second process with the id of a member (`api/peer/service.rs` finds it).
+//
+// Its directory lacks what the first process acknowledges. If it started again while the first one
+// is down, its vote could lose these writes. So the file `DUPLICATE` refuses every further start.
+
+/// Returns when another member has refused this process as a duplicate.
+pub(crate) async fn when_duplicate(context: &Context, directory: &Directory) -> Fault {
+    context.until(|_state| context.peers.duplicate().is_some()).await;
+    if let Err(fault) = directory.record(Name::Duplicate).mark() {
+        tracing::error!("cannot mark the data directory as a duplicate: {fault}");
+    }
+    duplicate_refusal(directory.path(), context.peers.duplicate().unwrap_or_default())
+}
+
+pub(crate) fn duplicate_refusal(data_dir: &Path, why: &str) -> Fault {
+    Fault::corrupt(format!(
+        "{}: {why}, so this directory is a copy that lacks its writes; move it away, and add a further \
+         member with etcdctl member add; keep it until you have checked that the cluster has all writes",
+        data_dir.display()
+    ))
 }

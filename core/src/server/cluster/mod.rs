@@ -5,7 +5,6 @@
 
 pub(super) mod block_check;
 pub(super) mod bootstrap;
-pub(super) mod duplicate;
 pub(super) mod force;
 pub(super) mod hash_check;
 pub(super) mod join;

@@ -241,7 +241,7 @@ impl Thread {
             }
             let since = clock::monotonic_ms();
             let outcome = self.reclaim(revision, is_defragmentation);
-            self.status.set_reclaiming(None);
+            self.status.update(|state| state.reclaiming_since = None);
             match outcome {
                 Ok(()) => {
                     self.task.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
@@ -286,7 +286,8 @@ impl Thread {
             free_bytes: self.status.space.left_for_growth(),
         };
         // The sidecar excuses a member that is slow while it reclaims, but not while it only waits.
-        let begin = || self.status.set_reclaiming(Some(clock::monotonic_ms()));
+        let begin =
+            || self.status.update(|state| state.reclaiming_since = Some(clock::monotonic_ms()));
         let reclaimed =
             self.store.reclaim_when(pressure, begin, revision, how).and_then(|()| match how {
                 Thoroughness::Thorough => {

@@ -8,7 +8,7 @@ use metastore_settings::{Finding, Settings, harmless, omitted_peers};
 
 use super::facts;
 use crate::server::cluster::bootstrap::Responses;
-use crate::server::cluster::{duplicate, force, restored};
+use crate::server::cluster::{force, leaving, restored};
 use crate::server::pod::discovery::{described, with_replicas};
 use crate::store::directory::{Name, cluster_id};
 use crate::store::snapshot::flushed_revision;
@@ -83,7 +83,7 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
             None => CHANGED,
         },
         Refusal::Duplicate => {
-            return duplicate::refusal(path, "another process has run as this member");
+            return leaving::duplicate_refusal(path, "another process has run as this member");
         }
         Refusal::BesideEtcd => return Fault::corrupt(beside_etcd(settings)),
         Refusal::UnfinishedRestore => {

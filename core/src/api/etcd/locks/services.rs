@@ -1,13 +1,14 @@
-//! The service Election.
+//! The services Lock and Election.
 
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use metastore_domain::Command;
 use metastore_domain::auth::Need;
 use metastore_domain::command::Access;
 use metastore_domain::kv::key::detached;
 use metastore_domain::lease::locks::{Place, commands};
-use metastore_messages::v3electionpb as pb;
+use metastore_messages::{v3electionpb, v3lockpb};
 use tonic::Status;
 
 use super::calls::{self, uncoded};
@@ -19,24 +20,55 @@ use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 
+pub async fn lock(call: Call, request: v3lockpb::LockRequest) -> Result<EncodedResponse, Status> {
+    let v3lockpb::LockRequest { name, lease } = request;
+    let request = Request { name, lease, value: None, gone: status::SESSION_EXPIRED };
+    let call = Arc::new(call);
+    let Granted { place, granted_at, .. } =
+        waiter::acquire(&call, request).await.map_err(uncoded)?;
+    let header = Some(header::at(&call.worker.context, granted_at));
+    Ok(EncodedResponse::of(&v3lockpb::LockResponse { header, key: place.key }))
+}
+
+/// As in etcd, this deletes any key that the caller may delete, and a missing key is no error.
+pub async fn unlock(
+    call: Call,
+    request: v3lockpb::UnlockRequest,
+) -> Result<EncodedResponse, Status> {
+    if request.key.is_empty() {
+        return Err(uncoded(status::EMPTY_KEY.into()));
+    }
+    calls::check_size(&call, request.key.len()).map_err(uncoded)?;
+    let command = Command::DeleteRange(commands::delete(request.key));
+    let revision = calls::write(&call, command).await.map_err(uncoded)?.revision();
+    let header = Some(header::at(&call.worker.context, revision));
+    Ok(EncodedResponse::of(&v3lockpb::UnlockResponse { header }))
+}
+
 /// As in etcd, the header has the revision at which the candidate entered the queue.
-pub async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<EncodedResponse, Status> {
+pub async fn campaign(
+    call: Call,
+    request: v3electionpb::CampaignRequest,
+) -> Result<EncodedResponse, Status> {
     let (call, name) = (Arc::new(call), detached(&request.name));
     let acquiring = waiter::acquire(&call, candidate(request));
     let Granted { place, lease, entered_at, .. } = acquiring.await.map_err(uncoded)?;
-    Ok(EncodedResponse::of(&pb::CampaignResponse {
+    Ok(EncodedResponse::of(&v3electionpb::CampaignResponse {
         header: Some(header::at(&call.worker.context, entered_at)),
-        leader: Some(pb::LeaderKey { name, key: place.key, rev: place.create, lease }),
+        leader: Some(v3electionpb::LeaderKey { name, key: place.key, rev: place.create, lease }),
     }))
 }
 
-fn candidate(request: pb::CampaignRequest) -> Request {
-    let pb::CampaignRequest { name, lease, value } = request;
+fn candidate(request: v3electionpb::CampaignRequest) -> Request {
+    let v3electionpb::CampaignRequest { name, lease, value } = request;
     Request { name, lease, value: Some(value), gone: status::NOT_ELECTED }
 }
 
 /// As in etcd, a candidate that still waits may change its value too.
-pub async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result<EncodedResponse, Status> {
+pub async fn proclaim(
+    call: Call,
+    request: v3electionpb::ProclaimRequest,
+) -> Result<EncodedResponse, Status> {
     let proclaiming = async {
         let (place, lease) = named_place(&call, request.leader, request.value.len())?;
         // A key that does not exist has the create revision 0, and would be created.
@@ -51,25 +83,29 @@ pub async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result<Encode
     };
     let revision = proclaiming.await.map_err(uncoded)?;
     let header = Some(header::at(&call.worker.context, revision));
-    Ok(EncodedResponse::of(&pb::ProclaimResponse { header }))
+    Ok(EncodedResponse::of(&v3electionpb::ProclaimResponse { header }))
 }
 
 /// Succeeds also if the key is gone.
-pub async fn resign(call: Call, request: pb::ResignRequest) -> Result<EncodedResponse, Status> {
+pub async fn resign(
+    call: Call,
+    request: v3electionpb::ResignRequest,
+) -> Result<EncodedResponse, Status> {
     let (place, _lease) = named_place(&call, request.leader, 0).map_err(uncoded)?;
     let (_has_succeeded, revision) =
         calls::propose(&call, commands::resign(&place)).await.map_err(uncoded)?;
     let header = Some(header::at(&call.worker.context, revision));
-    Ok(EncodedResponse::of(&pb::ResignResponse { header }))
+    Ok(EncodedResponse::of(&v3electionpb::ResignResponse { header }))
 }
 
 /// The place and the lease that a request names.
 fn named_place(
     call: &Call,
-    leader: Option<pb::LeaderKey>,
+    leader: Option<v3electionpb::LeaderKey>,
     value_len: usize,
 ) -> Result<(Place, i64), Status> {
-    let pb::LeaderKey { key, rev, lease, name: _ } = leader.ok_or(status::NO_LEADER_KEY)?;
+    let v3electionpb::LeaderKey { key, rev, lease, name: _ } =
+        leader.ok_or(status::NO_LEADER_KEY)?;
     if key.is_empty() {
         return Err(status::EMPTY_KEY.into());
     }
@@ -78,13 +114,19 @@ fn named_place(
     Ok((Place { create: rev, key }, lease))
 }
 
-pub async fn leader(call: Call, request: pb::LeaderRequest) -> Result<EncodedResponse, Status> {
+pub async fn leader(
+    call: Call,
+    request: v3electionpb::LeaderRequest,
+) -> Result<EncodedResponse, Status> {
     let found = observer::leader(&call, &request.name).await.map_err(uncoded)?;
     Ok(found.ok_or(status::NONE_ELECTED)?)
 }
 
 /// As in etcd, not even the head of the response is sent before there is a leader.
-pub async fn observe(call: Call, request: pb::LeaderRequest) -> Result<ResponseStream, Status> {
+pub async fn observe(
+    call: Call,
+    request: v3electionpb::LeaderRequest,
+) -> Result<ResponseStream, Status> {
     let mut observer = Observer::start(call, &request.name).await.map_err(uncoded)?;
     // The name keeps all bytes of the request in memory, and the call is not charged for them.
     drop(request);

@@ -35,7 +35,8 @@ pub(super) async fn hand_over(
     call: Call,
     request: pb::HandOverRequest,
 ) -> Result<EncodedResponse, Status> {
-    let (worker, replica) = (&*call.worker, &call.worker.context.replica);
+    let worker = &*call.worker;
+    let replica = &call.worker.context.replica;
     let claim = claim(&request, worker.context.identity.cluster_id)?;
     let obstacles = obstacles(worker).await;
     call.linearize().await?;
@@ -91,8 +92,10 @@ async fn end_renewals(worker: &Worker) -> Result<(), Status> {
 }
 
 fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
-    let (settings, status) = (worker.context.settings(), &worker.context.replica.status);
-    let (standby, hand_over) = (status.standby(), status.state().hand_over);
+    let settings = worker.context.settings();
+    let status = &worker.context.replica.status;
+    let standby = status.standby();
+    let hand_over = status.state().hand_over;
     let successor = |Successor { cluster_id, hand_overs }| pb::Successor { cluster_id, hand_overs };
     pb::Description {
         standby_of: standby.map_or(0, |it| it.source_cluster_id),
@@ -122,7 +125,8 @@ async fn obstacles(worker: &Worker) -> Vec<String> {
 
 /// Tries the settings with which this member would follow `successor`.
 async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
-    let (context, settings) = (&worker.context, worker.context.settings().clone());
+    let context = &worker.context;
+    let settings = worker.context.settings().clone();
     let not_following = match identify(&settings, context.identity.cluster_id).await {
         Named::Standby(id) if id == successor => None,
         Named::Standby(id) | Named::Primary(id) => {

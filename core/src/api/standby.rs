@@ -173,7 +173,8 @@ impl Following {
 
     /// `None` for a primary.
     pub(crate) fn report(&self, status: &MemberStatus, forwards: bool) -> Option<pb::Standby> {
-        let (standby, applied) = (status.standby()?, status.visible_revision());
+        let standby = status.standby()?;
+        let applied = status.visible_revision();
         let failure = |(task, reason): (&Task, &String)| pb::StandbyFailure {
             task: task.name().to_owned(),
             reason: reason.clone(),

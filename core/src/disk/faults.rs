@@ -26,7 +26,8 @@ pub(crate) fn newer(what: impl Display) -> Fault {
 
 /// A file operation that has failed. `verb` completes "cannot …", for example "write".
 pub fn io_fault(path: &Path, verb: &str, error: &io::Error) -> Fault {
-    let (path, kind) = (path.display(), error.kind());
+    let path = path.display();
+    let kind = error.kind();
     if kind == ErrorKind::PermissionDenied {
         return disk_fault(format!("{path}: not allowed to {verb}"), kind);
     }

@@ -45,7 +45,8 @@ pub fn was_never_sent(status: &Status) -> bool {
 }
 
 pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
-    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
+    let host = uri.host().unwrap_or_default();
+    let port = uri.port_u16().unwrap_or(80);
     let by_address = address.map(|it| SocketAddr::new(it, port).to_string());
     let name = names::resolve(&by_address.unwrap_or_else(|| format!("{host}:{port}"))).await?;
     let mut why = String::new();

@@ -150,7 +150,8 @@ fn look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
     let name = names.entry(authority.to_owned()).or_default();
     if !name.borrow().is_pending {
         name.send_modify(|name| name.is_pending = true);
-        let (authority, result) = (authority.to_owned(), name.clone());
+        let authority = authority.to_owned();
+        let result = name.clone();
         let work = move || {
             let hosts = || std::fs::read_to_string("/etc/hosts").unwrap_or_default();
             finish(&result, absolute(&authority, hosts).to_socket_addrs().map(Iterator::collect));

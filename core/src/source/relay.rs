@@ -112,7 +112,8 @@ impl Incoming {
 
 /// Removes gRPC's prefix and the header. Returns the revision, and the length of the rest.
 pub fn take_header(bytes: &mut Bytes) -> Option<(i64, usize)> {
-    let (is_compressed, len) = (bytes.try_get_u8().ok()?, bytes.try_get_u32().ok()? as usize);
+    let is_compressed = bytes.try_get_u8().ok()?;
+    let len = bytes.try_get_u32().ok()? as usize;
     let before = bytes.len();
     (is_compressed == 0 && bytes.try_get_u8().ok()? == HEADER_TAG).then_some(())?;
     let header = ResponseHeader::decode_length_delimited(&mut *bytes).ok()?;

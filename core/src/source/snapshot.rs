@@ -63,7 +63,9 @@ impl Download {
         progress: &dyn Fn(u64),
     ) -> Result<u64, Fault> {
         let unwritable = |error| io_fault(path, "write", &error);
-        let (mut out, mut done, mut part) = (BufWriter::new(file), 0, Some(self.first));
+        let mut out = BufWriter::new(file);
+        let mut done = 0;
+        let mut part = Some(self.first);
         while let Some(blob) = part {
             done += blob.len() as u64;
             if done > self.bytes {

@@ -51,7 +51,8 @@ pub enum Named {
 /// Asks all URLs of `METASTORE_FOLLOW` at once, on behalf of the cluster `own`.
 pub async fn identify(settings: &Settings, own: u64) -> Named {
     const FIND_TIMEOUT: Duration = Duration::from_secs(3);
-    let (urls, access) = (&settings.follow.urls, Access::of(settings));
+    let urls = &settings.follow.urls;
+    let access = Access::of(settings);
     if urls.is_empty() {
         return Named::Nothing("METASTORE_FOLLOW is not set".to_owned());
     }
@@ -166,7 +167,8 @@ impl SourceClient {
     /// Fails unless the source accepts writes. If it is fenced, another cluster has newer data.
     /// Returns the bump that is part of its hash, if its snapshot lacks that.
     pub async fn check_primary(&self) -> Result<Option<i64>, SourceError> {
-        let (url, Report { source, .. }) = (&self.url, self.report().await?);
+        let url = &self.url;
+        let Report { source, .. } = self.report().await?;
         if let Some(id) = source.members.iter().find_map(|it| it.added_by) {
             return Err(SourceError::Refused(format!(
                 "the source {url} is fenced, because the cluster {id:x} has taken over from it, so \
@@ -195,7 +197,8 @@ impl SourceClient {
 
     /// Raises or clears CORRUPT. etcd accepts any id, so the alarm names the standby.
     pub async fn set_alarm(&self, cluster_id: u64, action: AlarmAction) -> Result<(), Unchanged> {
-        let (action, alarm) = (action.into(), pb::AlarmType::Corrupt.into());
+        let action = action.into();
+        let alarm = pb::AlarmType::Corrupt.into();
         let send = async |channel, it| MaintenanceClient::new(channel).alarm(it).await;
         let request = pb::AlarmRequest { action, member_id: cluster_id, alarm };
         self.change(TIMEOUT, request, send).await.map(drop)

@@ -64,7 +64,8 @@ impl SourceClient {
     }
 
     async fn watch_until(&self, range_end: Bytes, first: i64) -> Result<Watch, SourceError> {
-        let (key, start_revision) = (ANY_KEY, first);
+        let key = ANY_KEY;
+        let start_revision = first;
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };

@@ -34,7 +34,8 @@ enum Leased {
 impl Condenser {
     /// The result takes at most `bytes_max` of memory.
     pub fn new(bytes_max: usize) -> Self {
-        let (written, leased) = (BTreeSet::new(), Leased::NoChangeYet);
+        let written = BTreeSet::new();
+        let leased = Leased::NoChangeYet;
         Self { bytes_left: bytes_max, changes: Some(Vec::new()), written, leased }
     }
 
@@ -106,7 +107,8 @@ impl Condenser {
         let written = self.written.range::<Bytes, _>(last..).next();
         let keys = part.iter().map_while(deleted);
         let mut keys = keys.take_while(|key| written.is_none_or(|it| *key < it)).peekable();
-        let (mut count, mut end) = (0, None);
+        let mut count = 0;
+        let mut end = None;
         if keys.peek().is_some_and(|key| *key > last) {
             view.scan(&KeyRange::between(successor(last), None), Detail::Heads, &mut |row| {
                 let Some(key) = keys.next_if(|key| *key == row.key) else {

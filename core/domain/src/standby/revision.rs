@@ -18,7 +18,8 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
         return Ok(count > 0 && first.map(|key| view.live(&key)).transpose()?.flatten().is_some());
     }
     // The revision of creation and the version of the keys that earlier changes have written.
-    let (mut written, mut removed) = (BTreeMap::new(), Spans::default());
+    let mut written = BTreeMap::new();
+    let mut removed = Spans::default();
     for change in &revision.changes {
         let live = |key: &Bytes| match written.get(key) {
             Some(numbers) => Ok(*numbers),
@@ -61,7 +62,8 @@ pub(crate) fn write<V: View>(
     };
     changes.into_iter().try_for_each(|change| match change {
         KeyChange::Put(SourcePut { key, value, lease, .. }) => {
-            let (ignore_value, value) = (value.is_none(), value.unwrap_or_default());
+            let ignore_value = value.is_none();
+            let value = value.unwrap_or_default();
             let put = Put { key, value, lease, prev_kv: false, ignore_value, ignore_lease: false };
             mvcc::put::write(writer, put).map(drop)
         }

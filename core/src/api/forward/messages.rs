@@ -58,7 +58,8 @@ fn put(put: &Put) -> pb::PutRequest {
 }
 
 fn delete(DeleteRange { range, prev_kv }: &DeleteRange) -> pb::DeleteRangeRequest {
-    let (key, range_end) = (range.start().clone(), range.wire_end());
+    let key = range.start().clone();
+    let range_end = range.wire_end();
     pb::DeleteRangeRequest { key, range_end, prev_kv: *prev_kv }
 }
 
@@ -125,7 +126,8 @@ fn compare(Compare { range, relation, operand }: &Compare) -> pb::Compare {
         Operand::Lease(it) => of(CompareTarget::Lease, TargetUnion::Lease(it)),
         Operand::Unknown => (UNDEFINED, None),
     };
-    let (key, range_end) = (range.start().clone(), range.wire_end());
+    let key = range.start().clone();
+    let range_end = range.wire_end();
     pb::Compare { result, target, key, range_end, target_union }
 }
 
@@ -151,7 +153,8 @@ pub(super) async fn receive(
 }
 
 async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Status> {
-    let (replica, len) = (&context.replica, incoming.left);
+    let replica = &context.replica;
+    let len = incoming.left;
     let mut space = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
     space.reserve(len as u64).map_err(lost)?;
     let directory = context.settings().member.data_dir.join(Name::State);

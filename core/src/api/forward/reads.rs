@@ -31,7 +31,8 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
 
 /// [`linearize`] without a call.
 pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
-    let (context, link) = (&worker.context, &worker.context.following.link);
+    let context = &worker.context;
+    let link = &worker.context.following.link;
     while !route::is_read_only(context) {
         if let Some(revision) =
             ask(worker, async |it: SourceConnection| link.revision(&it).await).await?

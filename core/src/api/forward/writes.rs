@@ -123,7 +123,8 @@ async fn send(
     deadline: Option<Instant>,
     command: &Command,
 ) -> Result<Option<Incoming>, RequestError> {
-    let (context, status) = (&worker.context, &worker.context.replica.status);
+    let context = &worker.context;
+    let status = &worker.context.replica.status;
     let until = Instant::now() + context.request_timeout();
     let until = deadline.map_or(until, |it| it.min(until));
     let mut was_refused = false;

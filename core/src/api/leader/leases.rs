@@ -106,7 +106,8 @@ pub async fn answer(
     request: LeaseRequest,
 ) -> Result<Option<(i64, i64)>, RequestError> {
     let LeaseRequest { id, renew, client } = request;
-    let (context, caller) = (&worker.context, client::from_wire(client.as_ref()));
+    let context = &worker.context;
+    let caller = client::from_wire(client.as_ref());
     let need = if renew { Need::Lease(Access::Write, id) } else { Need::User };
     let check = || context.replica.reader.check_rights(&caller, &need);
     if check().is_err() {

@@ -128,7 +128,9 @@ async fn listed_alias(members: &[Member], urls: &[String]) -> Option<Vec<String>
     for member in members {
         for listed in member.peer_urls.iter().take(URLS_MAX) {
             for url in urls.iter().take(URLS_MAX) {
-                let (listed, url, all) = (listed.clone(), url.clone(), member.peer_urls.clone());
+                let listed = listed.clone();
+                let url = url.clone();
+                let all = member.peer_urls.clone();
                 comparisons
                     .spawn(async move { have_same_address(&listed, &url).await.then_some(all) });
             }
@@ -236,7 +238,8 @@ async fn propose(
 }
 
 async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, RequestError> {
-    let (id, peer_urls) = (request.id, request.peer_urls.clone());
+    let id = request.id;
+    let peer_urls = request.peer_urls.clone();
     let change = match request.kind() {
         Kind::Add => Request::Add { id, peer_urls, is_learner: request.is_learner },
         Kind::Promote => Request::Promote { id },
@@ -332,7 +335,8 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
 pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> {
     let followers = context.replica.status.followers();
     let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
-    let (status, settings) = (&context.replica.status, context.settings().clone());
+    let status = &context.replica.status;
+    let settings = context.settings().clone();
     let stays = |id| {
         let members = status.members();
         let member = members.iter().find(|member| member.id == id)?;
@@ -353,7 +357,8 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
 
 /// Makes this member the leader.
 pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
-    let (status, member_id) = (&context.replica.status, context.identity.member_id);
+    let status = &context.replica.status;
+    let member_id = context.identity.member_id;
     let asking = async {
         if status.leader() != member_id {
             let mut leader = context.peers.client(status.leader()).ok_or(Unavailable::NoLeader)?;
@@ -370,7 +375,8 @@ pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
 /// A new member dials each listed URL, so a cluster of copies first has to remove the originals.
 fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), RequestError> {
     let former = context.peers.former_urls();
-    let (members, settings) = (context.replica.status.members(), context.settings());
+    let members = context.replica.status.members();
+    let settings = context.settings();
     let others = members.iter().filter(|it| it.id != context.identity.member_id);
     let mut absent =
         others.filter(|it| !context.is_connected(it.id) && !it.is_at(&request.peer_urls));

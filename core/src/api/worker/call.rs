@@ -60,14 +60,16 @@ impl Call {
         rpc: &'static RpcMetrics,
         metadata: Parts,
     ) -> Result<Self, Status> {
-        let (context, headers) = (&worker.context, &metadata.headers);
+        let context = &worker.context;
+        let headers = &metadata.headers;
         let (credentials, connection) = identify(context, &remote, headers)?;
         let tables = context.replica.status.auth();
         let is_unauthenticated =
             tables.is_enabled() && !remote.note_caller(credentials.caller.as_ref(), &tables);
         let trace = context.telemetry.traces.ids(headers, rpc.rpc);
         let record = Arc::new(CallRecord::new(rpc, connection, deadline(headers), trace));
-        let (metadata, credentials) = (Box::new(metadata), Mutex::new(credentials));
+        let metadata = Box::new(metadata);
+        let credentials = Mutex::new(credentials);
         Ok(Self { worker, record, metadata, is_unauthenticated, remote, credentials })
     }
 

@@ -96,8 +96,8 @@ impl Worker {
         }
         let _memory = self.memory_to_wait(call, command)?;
         let (reader, command) = (reader.clone(), command.clone());
-        let (pool, deadline) =
-            (&self.context.admission.read_pools.compares, call.and_then(|it| it.deadline));
+        let pool = &self.context.admission.read_pools.compares;
+        let deadline = call.and_then(|it| it.deadline);
         pool.read(deadline, move || Ok(read(&reader, &command)?)).await
     }
 }

@@ -223,8 +223,8 @@ impl Worker {
     /// others wait: a client that gets one error may cancel the first call, and with it the alarm.
     async fn raise_no_space(&self, cause: AlarmCause) {
         const POLL_INTERVAL: Duration = Duration::from_millis(10);
-        let (replica, until) =
-            (&self.context.replica, Instant::now() + self.context.request_timeout());
+        let replica = &self.context.replica;
+        let until = Instant::now() + self.context.request_timeout();
         while !replica.status.has_alarm(AlarmKind::NoSpace) && Instant::now() < until {
             if let Some((command, _proposing)) = replica.quota.alarm_to_raise(cause) {
                 // If this fails, the next refused request tries again.
@@ -273,7 +273,8 @@ impl Worker {
         needed: u64,
     ) -> Result<(Response, i64), RequestError> {
         let context = &self.context;
-        let (replica, metrics) = (&context.replica, &context.telemetry.metrics);
+        let replica = &context.replica;
+        let metrics = &context.telemetry.metrics;
         let permit = match call {
             Some(call) => Some(self.permit(call, &command).await?),
             None => None,
@@ -329,7 +330,8 @@ impl Worker {
         proposal: Proposal,
         deadline: Option<Instant>,
     ) -> Result<Pending<'_>, Unavailable> {
-        let (replica, counter) = (&self.context.replica, proposal.id.counter);
+        let replica = &self.context.replica;
+        let counter = proposal.id.counter;
         let input = Input::Propose(proposal, request_timeout::call_times(deadline));
         let is_idle = replica.inbox.add(input).inspect_err(|_unavailable| {
             self.proposals.withdraw(counter);

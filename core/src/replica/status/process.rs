@@ -17,7 +17,8 @@ impl MemberStatus {
     /// While the log is replayed: the entries that are applied, and all that have to be. During a
     /// migration: the same for rows. During a restore: for bytes.
     pub fn replay(&self) -> (u64, u64) {
-        let (done, total) = (&self.process.replay_done, &self.process.replay_total);
+        let done = &self.process.replay_done;
+        let total = &self.process.replay_total;
         (done.load(Ordering::Relaxed), total.load(Ordering::Relaxed))
     }
 

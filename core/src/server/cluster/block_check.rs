@@ -43,8 +43,8 @@ async fn check(context: &Context) -> bool {
     let (reader, began) = (context.replica.reader.clone(), Instant::now());
     let damage = match on_thread(move || reader.verify()).await {
         Ok(()) => {
-            let (bytes, took_ms) =
-                (context.replica.quota.physical_bytes(), began.elapsed().as_millis());
+            let bytes = context.replica.quota.physical_bytes();
+            let took_ms = began.elapsed().as_millis();
             tracing::info!(bytes, took_ms, "this member has verified every block of its files");
             None
         }

@@ -44,8 +44,8 @@ pub(crate) async fn prepare_to_serve(
         status.set_waiting(waits);
         std::future::pending::<()>().await;
     }
-    let (name, client_urls) =
-        (settings.member.name.clone(), settings.member.advertise_client_urls.clone());
+    let name = settings.member.name.clone();
+    let client_urls = settings.member.advertise_client_urls.clone();
     let is_published = status
         .members()
         .iter()

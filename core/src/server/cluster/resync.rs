@@ -202,8 +202,8 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
 
 async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(), String> {
     let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
-    let (settings, request) =
-        (context.settings().clone(), request_while_serving(context, incoming)?);
+    let settings = context.settings().clone();
+    let request = request_while_serving(context, incoming)?;
     let source =
         SnapshotSource::choose(&settings, &context.peers.former_urls(), &leader.checked_urls());
     let members = context.replica.status.members();

@@ -146,8 +146,8 @@ impl Scanner {
 
     /// A request replaces a periodic scan, which is slow, and waits for the end of a requested one.
     fn begin_if_due(&mut self, request: u64) -> Result<(), Fault> {
-        let (status, interval) =
-            (&self.context.replica.status, self.context.settings().usage.interval);
+        let status = &self.context.replica.status;
+        let interval = self.context.settings().usage.interval;
         let is_periodic =
             !interval.is_zero() && matches!(status.phase(), Phase::Serving | Phase::Draining);
         // The writes of a replay, and those that a member has missed, are not new.

@@ -76,8 +76,8 @@ pub(crate) fn listen(
     for Sockets { bound, variable, serves } in sockets {
         let most = connections_max + if serves == Serves::Metrics { FOR_PROBES } else { 0 };
         for mut socket in bound {
-            let (handshakes, has_plain) =
-                (handshakes.clone().filter(|_| socket.has_tls), socket.has_plain);
+            let handshakes = handshakes.clone().filter(|_| socket.has_tls);
+            let has_plain = socket.has_plain;
             let runtime =
                 handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
             let _entered = runtime.enter();

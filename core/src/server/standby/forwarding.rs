@@ -31,7 +31,9 @@ struct Rights {
 
 /// Returns at once if this member forwards nothing.
 pub(super) async fn connect(worker: &Worker, urls: &[String]) {
-    let (context, mut retry, mut rights) = (&worker.context, Retry::default(), Rights::default());
+    let context = &worker.context;
+    let mut retry = Retry::default();
+    let mut rights = Rights::default();
     let following = &context.following;
     for url in urls.iter().cycle().take_while(|_| context.settings().follow.forward) {
         let Err(mut failure) = keep(worker, url, &mut rights).await;
@@ -49,7 +51,8 @@ pub(super) async fn connect(worker: &Worker, urls: &[String]) {
 }
 
 async fn keep(worker: &Worker, url: &str, rights: &mut Rights) -> Result<Infallible, Failure> {
-    let (context, following) = (&worker.context, &worker.context.following);
+    let context = &worker.context;
+    let following = &worker.context.following;
     let source = Arc::new(Session::open(worker, url).await?.source);
     check(context, &source, rights).await?;
     following.link.set(Connected::To(Arc::clone(&source)));

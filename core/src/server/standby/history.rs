@@ -129,7 +129,8 @@ impl History {
             return Ok(None);
         }
         session.compact(theirs.compacted).await?;
-        let (context, revision) = (session.context, theirs.revision);
+        let context = session.context;
+        let revision = theirs.revision;
         // The source's member may not have applied the last compaction.
         if context.replica.status.compacted().max(0) != theirs.compacted.max(0) {
             return Ok(None);

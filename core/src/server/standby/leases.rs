@@ -67,13 +67,15 @@ impl Leases {
     }
 
     async fn round(&mut self, session: &Session<'_>) -> Result<Round, Failure> {
-        let (keeper, source) = (&session.context.replica.leases, &session.source);
+        let keeper = &session.context.replica.leases;
+        let source = &session.source;
         let term = session.context.replica.status.term();
         if self.term != term {
             *self = Self { term, ..Self::default() };
         }
         // Before the source's list, so that one which is missing there has ended.
-        let (mut ended, began) = (keeper.by_deadline(), Instant::now());
+        let mut ended = keeper.by_deadline();
+        let began = Instant::now();
         let listed = BTreeSet::from_iter(source.leases().await?);
         let took = began.elapsed();
         ended.retain(|id| !listed.contains(id));

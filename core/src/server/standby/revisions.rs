@@ -123,7 +123,8 @@ impl<'s> Intake<'s> {
     }
 
     async fn condense(&mut self, mut part: Part) -> Result<Vec<KeyChange>, Failure> {
-        let (session, before) = (self.session, part.revision - 1);
+        let session = self.session;
+        let before = part.revision - 1;
         session.reach(before).await;
         let bytes_max = ENTRY_BYTES_MAX.max(2 * session.context.max_message_bytes());
         let mut condenser = Condenser::new(bytes_max);
@@ -200,7 +201,8 @@ impl<'s> Watches<'s> {
     }
 
     pub(super) async fn next(&mut self) -> Result<Part, Failure> {
-        let (source, mut is_overdue) = (&self.session.source, false);
+        let source = &self.session.source;
+        let mut is_overdue = false;
         loop {
             let Some(queue) = self.queues.front_mut() else {
                 self.open().await?;
@@ -228,7 +230,8 @@ impl<'s> Watches<'s> {
 
     /// Opens the watches together, so that one pass of etcd serves them all.
     async fn open(&mut self) -> Result<(), Failure> {
-        let (source, status) = (&self.session.source, &self.session.context.replica.status);
+        let source = &self.session.source;
+        let status = &self.session.context.replica.status;
         let live_bytes = status.logical_bytes() - status.history_bytes().0;
         let revision_bytes = usize::try_from(live_bytes / status.keys().max(1)).unwrap_or(0);
         let segments = catch_up::segments(self.next, source.revision().await?, revision_bytes);

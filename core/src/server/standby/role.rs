@@ -29,7 +29,8 @@ pub(super) async fn report(context: &Context) -> Infallible {
 }
 
 fn announce_standby(context: &Context) {
-    let (settings, status) = (context.settings(), &context.replica.status);
+    let settings = context.settings();
+    let status = &context.replica.status;
     let source = status.standby().map(|it| format!("{:x}", it.source_cluster_id));
     if settings.follow.forward {
         tracing::info!(source, "this cluster is a standby, and forwards writes to its source");

@@ -88,7 +88,8 @@ pub(super) async fn connect(
 async fn wait_for_successor(context: &Context, source: &SourceClient) -> Result<(), SourceError> {
     const TIMEOUT: Duration = Duration::from_secs(5);
     const POLL_INTERVAL: Duration = Duration::from_millis(10);
-    let (own, until) = (context.identity.cluster_id, Instant::now() + TIMEOUT);
+    let own = context.identity.cluster_id;
+    let until = Instant::now() + TIMEOUT;
     while matches!(source.describe().await?, Described::Metastore(it) if it.standby_of == own) {
         if Instant::now() > until {
             return Err(SourceError::Unavailable(format!(
@@ -107,7 +108,8 @@ pub(super) async fn connect_with(
     url: &str,
     token: Option<Token>,
 ) -> Result<SourceClient, SourceError> {
-    let (access, status) = (Access::of(&context.settings()), &context.replica.status);
+    let access = Access::of(&context.settings());
+    let status = &context.replica.status;
     let source = SourceClient::connect_with(url, &access, token).await?;
     source.check_supported()?;
     let expected = status.standby().map(|it| it.source_cluster_id);
@@ -147,7 +149,8 @@ impl<'w> Session<'w> {
     }
 
     async fn verify_key(&self, key: Bytes) -> Result<(), Failure> {
-        let (source, (version, revision)) = (&self.source, self.context.replica.reader.get(&key)?);
+        let source = &self.source;
+        let (version, revision) = self.context.replica.reader.get(&key)?;
         let expected = version.map(|it| key_value(key.clone(), &it));
         let reason = match source.get(key.clone(), revision).await? {
             Past::Read(found) if found == expected => return Ok(()),
@@ -203,8 +206,10 @@ impl<'w> Session<'w> {
 }
 
 fn key_value(key: Bytes, version: &Version) -> KeyValue {
-    let (fields, value) = (version.fields(), version.value());
-    let (create_revision, mod_revision) = (fields.create, fields.modified);
+    let fields = version.fields();
+    let value = version.value();
+    let create_revision = fields.create;
+    let mod_revision = fields.modified;
     KeyValue {
         key,
         create_revision,
@@ -270,7 +275,8 @@ impl Retry {
         if self.reasons.len() < tries && !is_local {
             return Next { stop: None, pause: PAUSE_MIN };
         }
-        let (mut reasons, stop) = (std::mem::take(&mut self.reasons), self.stop.take());
+        let mut reasons = std::mem::take(&mut self.reasons);
+        let stop = self.stop.take();
         reasons.sort();
         reasons.dedup();
         let stop = stop.filter(|_| !is_local);

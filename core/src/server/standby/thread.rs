@@ -163,7 +163,8 @@ async fn transfer_if_cut_off(context: &Context, last: &mut Option<Instant>) -> I
 /// Opens one session after the other. Returns only if there are no URLs.
 async fn follow(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
     let context = &worker.context;
-    let (mut retry, history) = (Retry::default(), History::default());
+    let mut retry = Retry::default();
+    let history = History::default();
     for url in urls.iter().cycle() {
         let Err(failure) = Box::pin(run_session(worker, url, &history, leases)).await;
         let Next { stop, pause } = retry.after(context, Task::Revisions, &failure, urls.len());
@@ -181,7 +182,8 @@ async fn run_session(
     history: &History,
     leases: &Mutex<Leases>,
 ) -> Result<Infallible, Failure> {
-    let (context, session) = (&worker.context, &Session::open(worker, url).await?);
+    let context = &worker.context;
+    let session = &Session::open(worker, url).await?;
     tracing::debug!(
         url,
         revision = session.revision(),

@@ -62,7 +62,8 @@ pub(super) async fn replace(session: &Session<'_>, tables: &Tables) -> Result<()
 
 /// The users, the roles and the leases of a new snapshot.
 pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), Failure> {
-    let (replica, name) = (&session.context.replica, session.source.url.clone());
+    let replica = &session.context.replica;
+    let name = session.source.url.clone();
     let download = session.source.snapshot().await?;
     let mut space = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
     space.reserve(download.bytes).map_err(|_left| {

@@ -148,8 +148,8 @@ impl Start {
         }
         // Such a member must be called before it asks for a snapshot.
         let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
-        let (listen, has_peers) =
-            (&settings.listen, self.first_members.members.len() > 1 || awaits_call);
+        let listen = &settings.listen;
+        let has_peers = self.first_members.members.len() > 1 || awaits_call;
         let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
         let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
         self.peers = Some(peers::start(settings, calls.clone(), take_with_retry(bind).await?)?);

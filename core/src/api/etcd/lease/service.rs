@@ -185,8 +185,8 @@ pub async fn leases(
         Err(Unreadable::Rejected(Rejection::Auth(error))) => Ok(Err(error)),
         checked => checked.map(|()| Ok(all.0)),
     };
-    let (pool, is_short) =
-        (&context.admission.read_pools.lists, !context.replica.status.auth().is_enabled());
+    let pool = &context.admission.read_pools.lists;
+    let is_short = !context.replica.status.auth().is_enabled();
     let ids = pool.read_here_if(is_short, call.record.deadline, check).await?;
     let ids = ids.map_err(|error| call.refuse(error))?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();

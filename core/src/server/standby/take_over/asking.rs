@@ -42,14 +42,16 @@ pub(super) async fn run<'w>(
     notes: Notes<'w>,
     begun: Option<Survey<'w>>,
 ) {
-    let (context, began) = (&notes.worker.context, Instant::now());
+    let context = &notes.worker.context;
+    let began = Instant::now();
     let status = &context.replica.status;
     let own = Successor::of(context.identity.cluster_id, status.state().hand_over);
     let mut heard = begun.and_then(|Survey { session, description, .. }| {
         Some(Heard { session, description: description?, response: None })
     });
     let mut asking = if heard.is_some() { Asking::NotYet } else { Asking::Asked };
-    let (mut is_overdue, mut renewal_ms) = (false, None);
+    let mut is_overdue = false;
+    let mut renewal_ms = None;
     while notes.is_in(Phase::Fencing) {
         let source = heard.as_ref().map(|it| standing(&it.description, own));
         renewal_ms = heard.as_ref().map(|it| it.description.renewal_ms).or(renewal_ms);

@@ -32,7 +32,8 @@ pub(super) async fn plan<'w>(
     members: &mut Members<'w>,
     is_thorough: bool,
 ) -> Result<(pb::TakeOverPlan, Survey<'w>), String> {
-    let (worker, own) = (members.worker, members.worker.context.identity.cluster_id);
+    let worker = members.worker;
+    let own = members.worker.context.identity.cluster_id;
     let mut survey = survey(members).await?;
     match survey.session.source.check_for(own).await.map_err(|it| it.to_string())? {
         Described::Etcd => {}
@@ -56,7 +57,8 @@ pub(super) async fn plan<'w>(
         survey = self::survey(members).await?;
         obstacles.extend(of_etcd(members, &survey));
     }
-    let (kept_id, voter_url) = (survey.source.reporter, voter_url(own));
+    let kept_id = survey.source.reporter;
+    let voter_url = voter_url(own);
     let source_version = survey.session.source.version.clone();
     let plan = pb::TakeOverPlan {
         kept_id,
@@ -74,10 +76,11 @@ async fn of_metastore(
     source: &Description,
     is_thorough: bool,
 ) -> pb::TakeOverPlan {
-    let (worker, context) = (survey.session.worker, survey.session.context);
+    let worker = survey.session.worker;
+    let context = survey.session.context;
     let own = Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
-    let (standing, mut obstacles) =
-        (standing(source, own), of_standby(worker, LEVEL_HAND_OVER).await);
+    let standing = standing(source, own);
+    let mut obstacles = of_standby(worker, LEVEL_HAND_OVER).await;
     match (standing, source.standby_of) {
         (Standing::HandedOver, _) => {}
         (Standing::Primary, _) => obstacles.extend(sentences(&source.obstacles)),

@@ -91,7 +91,8 @@ impl Fence<'_, '_> {
         survey: &Survey<'_>,
         attempt: &Attempt,
     ) -> Result<(), Failed> {
-        let (session, source) = (&survey.session, &survey.session.source);
+        let session = &survey.session;
+        let source = &survey.session.source;
         let own = session.context.identity.cluster_id;
         let done = match step {
             FenceStep::RaiseAlarm => {

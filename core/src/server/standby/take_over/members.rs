@@ -58,7 +58,8 @@ impl<'w> Members<'w> {
 
     /// Asks all members at once. `None`: no member responds.
     pub(super) async fn survey(&mut self) -> Option<Survey<'w>> {
-        let (worker, context) = (self.worker, &*self.worker.context);
+        let worker = self.worker;
+        let context = &*self.worker.context;
         let limit = if self.has_leader { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
         // A login requires the source's quorum, so a token that is still valid comes first.
         let token = self.token.clone().or_else(|| context.following.token());

@@ -49,7 +49,8 @@ pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leas
 }
 
 async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut reply: Reply) {
-    let (context, mut members) = (&worker.context, Members::new(worker));
+    let context = &worker.context;
+    let mut members = Members::new(worker);
     let attempt = match request {
         Request::Begin { attempt } => attempt,
         Request::Check { is_thorough } => {

@@ -2,7 +2,7 @@
 
 /// A refusal: the outcome of a command, the same on every member. Never a fault.
 ///
-/// The texts that clients see are in `api/status.rs`.
+/// The texts that clients see are in `rpc/status.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("revision {asked} is compacted: the oldest readable one is {compacted}")]

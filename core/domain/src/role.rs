@@ -2,10 +2,10 @@
 //! take-over, and its newest hand-over. `standby/` has the rules that lead to these changes.
 //!
 //! A hand-over is how a primary gives its role to one of its standbys. It is the source's side of a
-//! take-over.
-//! One entry makes the primary a standby of its successor, and records that successor. The record
-//! names how often the successor has handed over itself, so it permits exactly one take-over: two
-//! clusters that are each other's standby can never both conclude that they may accept writes.
+//! take-over. One entry makes the primary a standby of its successor, and records that successor.
+//! The record names how often the successor has handed over itself, so it permits exactly one
+//! take-over: two clusters that are each other's standby can never both conclude that they may
+//! accept writes.
 
 use crate::Rejection;
 
@@ -44,7 +44,7 @@ impl Standby {
 
 impl Stop {
     pub fn from_number(number: u32) -> Option<Self> {
-        [Self::Compacted, Self::Diverged].into_iter().find(|it| *it as u32 == number)
+        [Self::Compacted, Self::Diverged].into_iter().find(|stop| *stop as u32 == number)
     }
 }
 
@@ -56,7 +56,7 @@ pub struct TakeOver {
     pub phase: Phase,
     pub source_kind: SourceKind,
     pub source_cluster_id: u64,
-    /// As in [`Standby`]. It remains part of HashKV, which must not change for a given revision.
+    /// The bump of [`Standby`]. It remains part of HashKV, which must not change for a revision.
     pub source_bump: Option<i64>,
     /// The source's last revision; 0 until this cluster accepts writes.
     pub revision: i64,
@@ -105,7 +105,7 @@ pub enum Cause {
 pub enum Change {
     Begin(SourceKind),
     Undo(Cause),
-    /// Rejected unless the standby is at `revision`.
+    /// This change is rejected unless the standby is at `revision`.
     Serve {
         revision: i64,
     },
@@ -129,7 +129,7 @@ impl Cause {
             Self::NotHandedOver,
             Self::Stranded,
         ];
-        all.into_iter().find(|it| *it as u32 == number)
+        all.into_iter().find(|cause| *cause as u32 == number)
     }
 }
 
@@ -141,36 +141,36 @@ impl TakeOver {
         revision: i64,
         (attempt, change): (u64, &Change),
     ) -> Result<Self, Rejection> {
-        let following = standby.filter(|it| it.stopped.is_none());
-        let current = |phase| before.filter(|it| it.attempt == attempt && it.phase == phase);
+        let following = standby.filter(|standby| standby.stopped.is_none());
+        let current = |phase| before.filter(|old| old.attempt == attempt && old.phase == phase);
         let after = match *change {
             Change::Begin(source_kind) => {
-                let is_idle = before.is_none_or(|it| it.has_ended());
+                let is_idle = before.is_none_or(|newest| newest.has_ended());
                 let is_next = attempt == Self::next_attempt(before);
-                following.filter(|_| is_idle && is_next).map(|it| Self {
+                following.filter(|_| is_idle && is_next).map(|standby| Self {
                     attempt,
                     phase: Phase::Fencing,
                     source_kind,
-                    source_cluster_id: it.source_cluster_id,
-                    source_bump: it.source_bump,
+                    source_cluster_id: standby.source_cluster_id,
+                    source_bump: standby.source_bump,
                     revision: 0,
                 })
             }
             Change::Undo(cause) => {
-                current(Phase::Fencing).map(|it| Self { phase: Phase::Undone(cause), ..it })
+                current(Phase::Fencing).map(|old| Self { phase: Phase::Undone(cause), ..old })
             }
             Change::Serve { revision: last } => current(Phase::Fencing)
                 .filter(|_| following.is_some() && last == revision)
-                .map(|it| Self { phase: Phase::Settling, revision, ..it }),
+                .map(|old| Self { phase: Phase::Settling, revision, ..old }),
             Change::Finish { .. } => {
-                current(Phase::Settling).map(|it| Self { phase: Phase::Finished, ..it })
+                current(Phase::Settling).map(|old| Self { phase: Phase::Finished, ..old })
             }
         };
         after.ok_or(Rejection::OutOfOrder)
     }
 
     pub fn next_attempt(before: Option<Self>) -> u64 {
-        before.map_or(0, |it| it.attempt).saturating_add(1)
+        before.map_or(0, |newest| newest.attempt).saturating_add(1)
     }
 
     pub const fn has_ended(&self) -> bool {
@@ -225,7 +225,7 @@ impl Successor {
         Self { cluster_id, hand_overs: HandOver::count_of(own) }
     }
 
-    /// For a source that is a standby of `standby_of`, and has last handed over to `recorded`.
+    /// The standing of a source that follows `standby_of`, and has last handed over to `recorded`.
     pub fn standing(self, standby_of: Option<u64>, recorded: Option<Self>) -> Standing {
         match standby_of {
             None => Standing::Primary,
@@ -237,7 +237,7 @@ impl Successor {
 
 impl HandOver {
     pub fn count_of(newest: Option<Self>) -> u64 {
-        newest.map_or(0, |it| it.count)
+        newest.map_or(0, |hand_over| hand_over.count)
     }
 
     /// The record of a primary after `claim`; `None` if the claim is outdated.

@@ -98,12 +98,12 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
     let hand_over = status.state().hand_over;
     let successor = |Successor { cluster_id, hand_overs }| pb::Successor { cluster_id, hand_overs };
     pb::Description {
-        standby_of: standby.map_or(0, |it| it.source_cluster_id),
-        successor: hand_over.map(|it| successor(it.successor)),
+        standby_of: standby.map_or(0, |standby| standby.source_cluster_id),
+        successor: hand_over.map(|hand_over| successor(hand_over.successor)),
         hand_overs: HandOver::count_of(hand_over),
         obstacles,
         warnings: Vec::new(),
-        source_bump: status.take_over().and_then(|it| it.source_bump).unwrap_or(0),
+        source_bump: status.take_over().and_then(|take_over| take_over.source_bump).unwrap_or(0),
         renewal_ms: u64::try_from(settings.raft.election_timeout.as_millis()).unwrap_or(u64::MAX),
     }
 }
@@ -119,7 +119,7 @@ async fn obstacles(worker: &Worker) -> Vec<String> {
             "the source has not finished its own take-over; run the command again",
         ),
     ];
-    let others = others.into_iter().filter(|it| it.0).map(|it| it.1.to_owned());
+    let others = others.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned());
     of_level.into_iter().chain(others).collect()
 }
 

@@ -50,7 +50,7 @@ impl Task {
         Self::TakeOver,
     ];
 
-    /// As in metrics and logs.
+    /// The name in metrics and logs.
     const fn name(self) -> &'static str {
         match self {
             Self::Lag => "lag",
@@ -68,11 +68,11 @@ impl Task {
 pub struct Following {
     /// The connection over which requests are forwarded.
     pub link: Link,
-    /// That of the last connection that has worked.
+    /// The token of the last connection that has worked.
     token: Mutex<Option<Token>>,
     lag: Mutex<Lag>,
     pub forwarded: Mutex<Forwarded>,
-    /// The warning of a primary whose setting names another one.
+    /// The warning of a primary whose setting names another primary.
     second_primary: Mutex<Option<String>>,
     failures: watch::Sender<BTreeMap<Task, String>>,
     successes: Mutex<BTreeMap<Task, u64>>,
@@ -120,12 +120,8 @@ impl Following {
 
     /// Returns when [`Self::is_failing`] has this result.
     pub async fn until_failing_is(&self, task: Task, fails: bool) {
-        drop(
-            self.failures
-                .subscribe()
-                .wait_for(|failures| failures.contains_key(&task) == fails)
-                .await,
-        );
+        let mut failures = self.failures.subscribe();
+        drop(failures.wait_for(|failures| failures.contains_key(&task) == fails).await);
     }
 
     /// A number that changes whenever the task is found to work.
@@ -171,7 +167,7 @@ impl Following {
         });
     }
 
-    /// `None` for a primary.
+    /// Returns `None` for a primary.
     pub(crate) fn report(&self, status: &MemberStatus, forwards: bool) -> Option<pb::Standby> {
         let standby = status.standby()?;
         let applied = status.visible_revision();
@@ -181,15 +177,16 @@ impl Following {
         };
         let failures = self.failures.borrow().iter().map(failure).collect();
         let lag = self.lag.lock();
+        let behind = |revision: i64| revision.saturating_sub(applied).max(0);
         Some(pb::Standby {
             source_cluster_id: standby.source_cluster_id,
             source_revision: lag.source_revision(),
-            lag_revisions: lag.source_revision().map_or(0, |it| it.saturating_sub(applied).max(0)),
+            lag_revisions: lag.source_revision().map_or(0, behind),
             lag_ms: lag.ms(clock::monotonic_ms(), applied),
-            stopped: standby.stopped.map(|it| stopped(it, applied)).unwrap_or_default(),
+            stopped: standby.stopped.map(|reason| stopped(reason, applied)).unwrap_or_default(),
             failures,
-            compared_revision: standby.comparison.map_or(0, |it| it.revision),
-            hashes_agree: standby.comparison.map(|it| it.is_equal),
+            compared_revision: standby.comparison.map_or(0, |comparison| comparison.revision),
+            hashes_agree: standby.comparison.map(|comparison| comparison.is_equal),
             forwards,
             is_taking_over: status.take_over_is(Phase::Fencing),
         })
@@ -245,16 +242,16 @@ pub(crate) fn metrics_text(report: &pb::Standby) -> prometheus::Result<String> {
     let help = "1 while a task of the standby fails at this member.";
     let failing = GaugeVec::new(Opts::new("metastore_standby_task_failing", help), &["task"])?;
     for task in Task::ALL.map(Task::name) {
-        let fails = report.failures.iter().any(|it| it.task == task);
+        let fails = report.failures.iter().any(|failure| failure.task == task);
         failing.with_label_values(&[task]).set(fails.into());
     }
     families.extend(failing.collect());
     TextEncoder::new().encode_to_string(&families)
 }
 
-/// The notes of one attempt. Later ones are only logged.
+/// The number of notes that one attempt keeps. Later ones are only logged.
 const NOTES_MAX: usize = 100;
-/// Requests that may wait for an earlier one. Further ones are refused.
+/// The number of requests that may wait for an earlier one. Further ones are refused.
 const WAITING_MAX: usize = 8;
 const BUSY: &str = "this member is carrying out another take-over or check; run the command again";
 
@@ -263,7 +260,7 @@ pub enum Request {
     Check {
         is_thorough: bool,
     },
-    /// It has no effect if this attempt has begun meanwhile.
+    /// This request has no effect if this attempt has begun meanwhile.
     Begin {
         attempt: u64,
     },
@@ -276,7 +273,7 @@ pub type Reply = oneshot::Sender<Result<pb::TakeOverPlan, String>>;
 pub struct TakeOverCalls {
     sender: mpsc::Sender<(Request, Reply)>,
     pub requests: tokio::sync::Mutex<mpsc::Receiver<(Request, Reply)>>,
-    /// With their attempt.
+    /// The number of an attempt, and its notes.
     notes: Mutex<(u64, Vec<String>)>,
 }
 
@@ -311,9 +308,9 @@ impl TakeOverCalls {
 
     pub(crate) fn state(&self, status: &MemberStatus) -> pb::TakeOverState {
         // After a hand-over, the take-over before it is of no interest.
-        let newest = status.take_over().filter(|it| !it.serves() || !status.is_standby());
-        let Some(it) = newest else { return pb::TakeOverState::default() };
-        let (phase, cause) = match it.phase {
+        let newest = status.take_over().filter(|newest| !newest.serves() || !status.is_standby());
+        let Some(take_over) = newest else { return pb::TakeOverState::default() };
+        let (phase, cause) = match take_over.phase {
             Phase::Fencing => (WirePhase::Fencing, ""),
             Phase::Undone(cause) => (WirePhase::Undone, explain(cause)),
             Phase::Settling => (WirePhase::Settling, ""),
@@ -322,12 +319,12 @@ impl TakeOverCalls {
         let notes = self.notes.lock();
         pb::TakeOverState {
             phase: phase.into(),
-            attempt: it.attempt,
-            source_cluster_id: it.source_cluster_id,
-            revision: it.revision,
-            is_metastore: it.source_kind == SourceKind::Metastore,
+            attempt: take_over.attempt,
+            source_cluster_id: take_over.source_cluster_id,
+            revision: take_over.revision,
+            is_metastore: take_over.source_kind == SourceKind::Metastore,
             cause: cause.to_owned(),
-            notes: if notes.0 == it.attempt { notes.1.clone() } else { Vec::new() },
+            notes: if notes.0 == take_over.attempt { notes.1.clone() } else { Vec::new() },
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `metastore-core restore`, `export` and `verify`: the commands that read snapshots and backups,
-//! and need no running core. The doc comments of their arguments are the text of `--help`.
+//! and need no running core. The doc comments of their arguments are the text of `--help`. The
+//! options with which `restore` connects to a running etcd or metastore are named as in etcdctl.
 
 use std::io::{Write, stderr};
 use std::path::{Path, PathBuf};
@@ -272,9 +273,6 @@ pub(super) fn run_command(name: &str, run: impl FnOnce() -> Result<(), Fault>) -
     complain(name, &fault.to_string());
     u8::try_from(fault.kind.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
-
-// The options with which `restore` connects to a running etcd or metastore. Their names are those
-// of etcdctl, and the doc comments are the text of `--help`.
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct AccessArguments {

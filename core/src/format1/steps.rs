@@ -119,13 +119,11 @@ fn write_new(
     write().map_err(|fault| if fault.is_disk_full() { space.ran_out(&fault) } else { fault })
 }
 
-// Reports the progress of a migration: in the member's status for the sidecar, and in the log for
-// people.
-
 const LOG_INTERVAL_MS: i64 = 5000;
 
-/// The process is in the phase `Migrating` while this value lives. The startup probe passes when
-/// the number of rows rises, so a long migration is not restarted.
+/// Reports the progress of a migration: in the member's status for the sidecar, and in the log for
+/// people. The process is in the phase `Migrating` while this value lives. The startup probe passes
+/// when the number of rows rises, so a long migration is not restarted.
 pub(super) struct Progress<'b> {
     status: &'b MemberStatus,
     total: u64,

@@ -1,4 +1,4 @@
-//! A proposal as the bytes of a log entry, and back.
+//! A proposal, which is the content of a log entry, and its conversion to bytes and back.
 //!
 //! The bytes are those of `proto/metastore/raft/v1/command.proto`. Old logs are replayed, so the
 //! meaning of a field never changes.
@@ -161,8 +161,6 @@ pub fn check(data: &EntryData) -> Result<(), Fault> {
     }
     Ok(())
 }
-
-// The content of a log entry.
 
 /// Names a proposal. The member that proposed it finds the waiting client by this id when the entry
 /// is committed; other members, and the same member after a restart, answer no client.

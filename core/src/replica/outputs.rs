@@ -99,10 +99,9 @@ pub struct EventBatch {
     pub hold: Hold,
 }
 
-// Keeps events readable for watchers although a compaction has passed them.
-
-/// Protects the events that were readable when it was made. It ends when the last clone is dropped,
-/// or when reclaiming space stops waiting for it (`store/kept.rs`).
+/// Keeps events readable for watchers although a compaction has passed them. It protects those that
+/// were readable when it was made. It ends when the last clone is dropped, or when reclaiming space
+/// stops waiting for it (`store/kept.rs`).
 #[derive(Debug, Clone)]
 pub struct Hold {
     kept: Kept,

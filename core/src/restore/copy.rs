@@ -74,8 +74,6 @@ pub(super) fn explained(mut fault: Fault, copy: &Path, source: &str) -> Fault {
     fault
 }
 
-// Reads a source for `inspect`, through a copy in a temporary directory.
-
 /// The values of a key's history that are in memory together.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
@@ -110,7 +108,8 @@ pub struct Inspected {
     pub warnings: Vec<String>,
 }
 
-/// Writes only to `temporary`, and removes it. Blocks.
+/// Reads a source for `inspect`, through a copy in a temporary directory. Writes only to
+/// `temporary`, and removes it. Blocks.
 pub fn inspect(
     source: &RestoreSource,
     question: &Question,

@@ -141,14 +141,13 @@ fn write_rows(
     })
 }
 
-// The directory that a restore fills, and what a crash leaves of it.
-//
-// | step | after a crash that follows it |
-// |---|---|
-// | `restoring/` is made, and the rows are written to `restoring/state` | core refuses to start, and the same restore begins again |
-// | they move to `state/`, and an empty log is made | the same |
-// | `IDENTITY` is written | the restore is complete; the first start removes `restoring/` |
-
+/// The directory that a restore fills, and what a crash leaves of it.
+///
+/// | step | after a crash that follows it |
+/// |---|---|
+/// | `restoring/` is made, and the rows are written to `restoring/state` | core refuses to start, and the same restore begins again |
+/// | they move to `state/`, and an empty log is made | the same |
+/// | `IDENTITY` is written | the restore is complete; the first start removes `restoring/` |
 pub(super) struct Target<'d> {
     directory: &'d Directory,
     stage: Stage,

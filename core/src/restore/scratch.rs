@@ -1,4 +1,4 @@
-//! The directory in which a source becomes a store.
+//! The directory in which a source becomes a store, and the temporary one that holds such a copy.
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -60,9 +60,8 @@ pub(super) fn open_stopped(path: &Path, program: &str) -> Result<File, Fault> {
     }
 }
 
-// The directory in which `verify` and `inspect` keep their copy of a store.
-
-/// A private directory, which is locked while it is in use.
+/// The private directory in which `verify` and `inspect` keep their copy of a store. It is locked
+/// while it is in use.
 #[derive(Debug)]
 pub struct Temporary {
     pub path: PathBuf,

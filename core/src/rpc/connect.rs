@@ -17,13 +17,13 @@ use crate::tls::Socket;
 
 /// The error for a host that answers, and has no process at the port.
 pub(crate) const REFUSED: &str = "connection refused";
-/// For each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
+/// The timeout for each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 
-/// For a connection that the calls of all clients share. h2 keeps two accounts of the frames that
-/// arrive for cancelled calls, both over the whole life of a connection, and closes it when one is
-/// used up. Any client could then end the calls of all others. The first account is lifted, and the
-/// second is charged only for streams that h2 remembers.
+/// The endpoint of a connection that the calls of all clients share. h2 keeps two accounts of the
+/// frames that arrive for cancelled calls, both over the whole life of a connection, and closes it
+/// when one is used up. Any client could then end the calls of all others. The first account is
+/// lifted, and the second is charged only for streams that h2 remembers.
 pub(crate) fn shared_endpoint(authority: &str) -> Result<Endpoint, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
     Ok(endpoint.http2_max_local_error_reset_streams(None).http2_max_concurrent_reset_streams(0))
@@ -47,7 +47,7 @@ pub fn was_never_sent(status: &Status) -> bool {
 pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
     let host = uri.host().unwrap_or_default();
     let port = uri.port_u16().unwrap_or(80);
-    let by_address = address.map(|it| SocketAddr::new(it, port).to_string());
+    let by_address = address.map(|ip| SocketAddr::new(ip, port).to_string());
     let name = names::resolve(&by_address.unwrap_or_else(|| format!("{host}:{port}"))).await?;
     let mut why = String::new();
     for address in name.addresses {

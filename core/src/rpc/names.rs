@@ -59,7 +59,7 @@ impl From<DialError> for Status {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Name {
-    /// From the last look-up that has succeeded.
+    /// The result of the last look-up that has succeeded.
     pub addresses: Vec<SocketAddr>,
     /// Why the last look-up has failed.
     pub error: Option<DialError>,
@@ -94,14 +94,15 @@ pub(crate) fn learn(authority: &str, address: SocketAddr) {
 /// Whether a peer URL works only on this host: it is a Unix socket, or has a loopback address.
 pub async fn is_local(url: &str) -> bool {
     let Some(("http" | "https", authority)) = url.split_once("://") else { return true };
-    resolve(authority).await.is_ok_and(|name| name.addresses.iter().all(|it| it.ip().is_loopback()))
+    let Ok(name) = resolve(authority).await else { return false };
+    name.addresses.iter().all(|address| address.ip().is_loopback())
 }
 
 /// Whether two peer URLs resolve to a common address and port.
 pub async fn have_same_address(one: &str, other: &str) -> bool {
     let Some((one, other)) = comparable(one, other) else { return false };
     let (Ok(one), Ok(other)) = tokio::join!(resolve(one), resolve(other)) else { return false };
-    one.addresses.iter().any(|it| other.addresses.contains(it))
+    one.addresses.iter().any(|address| other.addresses.contains(address))
 }
 
 /// [`have_same_address`] by the last look-ups, without waiting. `None`: a first one is under way.
@@ -116,7 +117,7 @@ pub fn had_same_address(one: &str, other: &str) -> Option<bool> {
         (!name.addresses.is_empty() || name.error.is_some()).then_some(name.addresses)
     };
     let (one, other) = known(one).zip(known(other))?;
-    Some(one.iter().any(|it| other.contains(it)))
+    Some(one.iter().any(|address| other.contains(address)))
 }
 
 /// The `host:port` of two TCP URLs that have the same port.
@@ -176,7 +177,7 @@ fn absolute(authority: &str, hosts: impl FnOnce() -> String) -> String {
         Some((host, port))
             if is_of_kubernetes(host)
                 && !host.ends_with('.')
-                && !hosts().split_whitespace().any(|it| it.eq_ignore_ascii_case(host)) =>
+                && !hosts().split_whitespace().any(|name| name.eq_ignore_ascii_case(host)) =>
         {
             format!("{host}.:{port}")
         }

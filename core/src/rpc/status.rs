@@ -39,7 +39,7 @@ pub const REQUEST_TOO_LARGE: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: request is too large");
 pub const COMPACTED: StaticStatus =
     fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
-/// Not a refusal, so it has the code of an unknown outcome.
+/// This is not a refusal, so it has the code of an unknown outcome.
 pub const RESPONSE_COMPACTED: StaticStatus = fixed(
     Code::Unavailable,
     "metastore: the request was applied, but the keys of its response were compacted before they were sent",
@@ -170,7 +170,7 @@ pub const NOT_FOLLOWING: StaticStatus = fixed(
     "metastore: this standby has stopped or paused following, so it forwards no requests; send them \
      to its source",
 );
-/// Not a refusal, so it has the code of an unknown outcome.
+/// This is not a refusal, so it has the code of an unknown outcome.
 pub const RESPONSE_LOST: StaticStatus = fixed(
     Code::Unavailable,
     "metastore: the source has applied the request, but this standby has no space for its response",
@@ -268,8 +268,8 @@ pub fn unfit(why: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("metastore: {why}; ask another member"))
 }
 
-/// The same for a write, which has had no effect. etcd's Go client repeats a write only after
-/// exactly this text, so the reason is in the metadata.
+/// The error of [`unfit`] for a write, which has had no effect. etcd's Go client repeats a write
+/// only after exactly this text, so the reason is in the metadata.
 pub fn unfit_to_write(why: impl std::fmt::Display) -> Status {
     let mut metadata = MetadataMap::new();
     if let Ok(reason) = why.to_string().parse() {

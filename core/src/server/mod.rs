@@ -17,7 +17,7 @@
 //! | `tls-client`, `tls-peer` | `net/tls.rs`, `net/handshake.rs` | accept the connections of a port with TLS, and make its handshakes |
 //! | `reload-client`, `reload-peer` | `net/tls.rs` | read the TLS files of a port again, and end the connections that they refuse |
 //! | `bcrypt` | `api/auth/hashers.rs` | hashes passwords at a low priority; one thread for each two processors, at most 4 |
-//! | `upkeep` | `maintenance/upkeep.rs`, `maintenance/upkeep.rs` | each second: measures the disk, flushes the store, allows log truncation |
+//! | `upkeep` | `maintenance/upkeep.rs` | each second: measures the disk, flushes the store, allows log truncation |
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
 //! | `usage` | `maintenance/usage.rs` | scans the store for the heaviest prefixes |
 //! | `standby` | `standby/thread.rs` | only in a standby: measures the lag, and on the leader copies the source and takes over |

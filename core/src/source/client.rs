@@ -1,4 +1,5 @@
-//! The calls to one member of the source. Each has a timeout.
+//! The calls to one member of the source, each with a timeout. This file also decides which sources
+//! a standby supports, and how their versions differ.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,22 +22,22 @@ use super::connect::{self, Access, Watchdog, connect};
 use super::error::{SourceError, Unchanged};
 use super::failure::{CallFailure, Refusal};
 
-/// For a call that reads little. etcd's own timeout is 7 seconds.
+/// The timeout for a call that reads little. etcd's own timeout is 7 seconds.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
-/// For a call that reads the whole store before it responds.
+/// The timeout for a call that reads the whole store before it responds.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
-/// One large value, or the ids of five million leases.
+/// A response may contain one large value, or the ids of five million leases.
 pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The key for calls that need one, and only want the header.
 pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
 
-/// Its clones share the connection and the token.
+/// A client of one member. Its clones share the connection and the token.
 #[derive(Debug, Clone)]
 pub struct SourceClient {
     pub url: String,
     pub cluster_id: u64,
     pub member_id: u64,
-    /// As the member reports it, shortened and escaped.
+    /// The version that the member reports, shortened and escaped.
     pub version: String,
     pub(super) is_grpc_proxy: bool,
     /// The member has no quorum, so reads are serializable, and watches require no leader.
@@ -45,9 +46,9 @@ pub struct SourceClient {
     pub(super) watchdog: Arc<Watchdog>,
     login: Option<Login>,
     token: Arc<parking_lot::Mutex<Option<AsciiMetadataValue>>>,
-    /// Locked during a login, so that calls whose token has expired share the next one.
+    /// This is locked during a login, so that calls whose token has expired share the next one.
     logging_in: Arc<Mutex<()>>,
-    /// Those that wait for the next batch. The callers bound their number.
+    /// The renewals that wait for the next batch. The callers bound their number.
     pub(super) renewals: Arc<parking_lot::Mutex<Vec<Renewal>>>,
 }
 
@@ -71,7 +72,7 @@ pub enum Past {
 pub struct Hashed {
     pub hash: u32,
     pub revision: i64,
-    /// −1 before the first compaction.
+    /// This is −1 before the first compaction.
     pub compacted: i64,
 }
 
@@ -81,7 +82,7 @@ impl SourceClient {
         Self::connect_with(url, access, None).await
     }
 
-    /// With `token`, logs in only when the source refuses that.
+    /// Connects with `token`, if one is given, and then logs in only when the source refuses it.
     pub async fn connect_with(
         url: &str,
         access: &Access,
@@ -98,7 +99,7 @@ impl SourceClient {
             channel,
             watchdog: Arc::new(watchdog),
             login: access.login.clone(),
-            token: Arc::new(token.clone().and_then(|it| it.0).into()),
+            token: Arc::new(token.clone().and_then(|Token(value)| value).into()),
             logging_in: Arc::default(),
             renewals: Arc::default(),
         };
@@ -111,8 +112,8 @@ impl SourceClient {
         let header = status.header.unwrap_or_default();
         (client.cluster_id, client.member_id) = (header.cluster_id, header.member_id);
         client.version = harmless(&format!("{:.40}", status.version));
-        client.is_grpc_proxy = health
-            .is_err_and(|it| CallFailure::of(&it) == CallFailure::Refused(Refusal::GrpcProxy));
+        let proxy_refusal = CallFailure::Refused(Refusal::GrpcProxy);
+        client.is_grpc_proxy = health.is_err_and(|error| CallFailure::of(&error) == proxy_refusal);
         if client.cluster_id == 0 {
             return Err(SourceError::not_etcd(url, "it has no cluster id"));
         }
@@ -133,23 +134,23 @@ impl SourceClient {
     }
 
     pub(super) async fn status(&self) -> Result<pb::StatusResponse, SourceError> {
-        let send = async |channel, it| MaintenanceClient::new(channel).status(it).await;
+        let send = async |channel, request| MaintenanceClient::new(channel).status(request).await;
         self.call(TIMEOUT, pb::StatusRequest {}, send).await
     }
 
     /// The newest revision, by a linearizable read.
     pub async fn revision(&self) -> Result<i64, SourceError> {
         let request = pb::RangeRequest { count_only: true, ..self.read_of(ANY_KEY) };
-        let send = async |channel, it| KvClient::new(channel).range(it).await;
+        let send = async |channel, request| KvClient::new(channel).range(request).await;
         Ok(self.call(TIMEOUT, request, send).await?.header.unwrap_or_default().revision)
     }
 
     /// Reads a key at a revision, linearizably.
     pub async fn get(&self, key: Bytes, revision: i64) -> Result<Past, SourceError> {
-        let send = async |channel, it| {
+        let send = async |channel, request| {
             let mut client = KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            match client.range(it).await {
-                Ok(found) => Ok(found.map(|mut it| Past::Read(it.kvs.pop()))),
+            match client.range(request).await {
+                Ok(found) => Ok(found.map(|mut range| Past::Read(range.kvs.pop()))),
                 Err(status) => match CallFailure::of(&status) {
                     CallFailure::Refused(Refusal::Compacted) => Ok(Past::Compacted.into()),
                     CallFailure::Refused(Refusal::FutureRevision) => Ok(Past::Future.into()),
@@ -170,12 +171,12 @@ impl SourceClient {
         if !self.is_fenced {
             self.revision().await?;
         }
-        let send = async |channel, it| {
+        let send = async |channel, request| {
             let client = LeaseClient::new(channel);
-            client.max_decoding_message_size(RESPONSE_BYTES_MAX).lease_leases(it).await
+            client.max_decoding_message_size(RESPONSE_BYTES_MAX).lease_leases(request).await
         };
         let listed = self.call(TIMEOUT, pb::LeaseLeasesRequest {}, send).await?;
-        Ok(listed.leases.into_iter().map(|it| it.id).collect())
+        Ok(listed.leases.into_iter().map(|lease| lease.id).collect())
     }
 
     /// The granted time to live in seconds; `None` if the lease does not exist.
@@ -185,18 +186,19 @@ impl SourceClient {
 
     /// The granted and the remaining seconds; `None` if the lease does not exist.
     pub async fn time_to_live(&self, id: i64) -> Result<Option<(i64, i64)>, SourceError> {
-        let send = async |channel, it| LeaseClient::new(channel).lease_time_to_live(it).await;
-        let lease =
-            self.call(TIMEOUT, pb::LeaseTimeToLiveRequest { id, keys: false }, send).await?;
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let send =
+            async |channel, request| LeaseClient::new(channel).lease_time_to_live(request).await;
+        let lease = self.call(TIMEOUT, request, send).await?;
         Ok((lease.granted_ttl > 0).then_some((lease.granted_ttl, lease.ttl)))
     }
 
     /// The hash at the member's newest revision.
     pub async fn hash(&self) -> Result<Hashed, SourceError> {
-        let send = async |channel, it| MaintenanceClient::new(channel).hash_kv(it).await;
-        let it = self.call(LONG_TIMEOUT, pb::HashKvRequest { revision: 0 }, send).await?;
-        let revision = it.header.unwrap_or_default().revision;
-        Ok(Hashed { hash: it.hash, revision, compacted: it.compact_revision })
+        let send = async |channel, request| MaintenanceClient::new(channel).hash_kv(request).await;
+        let response = self.call(LONG_TIMEOUT, pb::HashKvRequest { revision: 0 }, send).await?;
+        let revision = response.header.unwrap_or_default().revision;
+        Ok(Hashed { hash: response.hash, revision, compacted: response.compact_revision })
     }
 
     /// Makes a call, and explains its error.
@@ -245,7 +247,9 @@ impl SourceClient {
     ) -> Result<Result<T, Status>, SourceError> {
         let attempt = |token: Option<AsciiMetadataValue>| {
             let mut request = Request::new(message.clone());
-            token.map(|token| request.metadata_mut().insert("token", token));
+            if let Some(token) = token {
+                request.metadata_mut().insert("token", token);
+            }
             within(limit, send(self.channel.clone(), request))
         };
         let Token(token) = self.token();
@@ -270,47 +274,29 @@ impl SourceClient {
             return Ok(token);
         };
         let password = password_text(password).map_err(|why| {
-            let file = if let Password::File(it) = password {
-                it.display().to_string()
-            } else {
-                String::new()
+            let file = match password {
+                Password::File(path) => path.display().to_string(),
+                Password::Text(_) => String::new(),
             };
             SourceError::Refused(format!("cannot read the source's password file {file}: {why}"))
         })?;
         let request =
             pb::AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
         let mut client = AuthClient::new(self.channel.clone());
-        let mut token: Option<AsciiMetadataValue> =
-            match within(TIMEOUT, client.authenticate(request)).await {
-                Ok(response) => response.into_inner().token.parse().ok(),
-                Err(status)
-                    if CallFailure::of(&status) == CallFailure::Refused(Refusal::AuthIsOff) =>
-                {
-                    None
-                }
-                Err(status) => return Err(self.explain(&status)),
-            };
-        token.iter_mut().for_each(|token| token.set_sensitive(true));
+        let mut token = match within(TIMEOUT, client.authenticate(request)).await {
+            Ok(response) => response.into_inner().token.parse::<AsciiMetadataValue>().ok(),
+            Err(status) => match CallFailure::of(&status) {
+                CallFailure::Refused(Refusal::AuthIsOff) => None,
+                _ => return Err(self.explain(&status)),
+            },
+        };
+        if let Some(token) = &mut token {
+            token.set_sensitive(true);
+        }
         self.token.lock().clone_from(&token);
         Ok(token)
     }
-}
 
-fn needs_login(status: &Status) -> bool {
-    matches!(CallFailure::of(status), CallFailure::Refused(Refusal::Token | Refusal::NoUser))
-}
-
-pub(super) async fn within<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let late = |_elapsed| Status::deadline_exceeded(format!("timeout after {limit:?}"));
-    timeout(limit, call).await.map_err(late)?
-}
-
-// Which sources a standby supports, and how their versions differ.
-
-impl SourceClient {
     /// Whether a watch from the compacted revision gets its deletes.
     pub fn keeps_compacted_deletes(&self) -> bool {
         is_at_least(&self.version, [3, 5, 16])
@@ -342,7 +328,7 @@ impl SourceClient {
     /// users nor roles. With those it fails, because no call would reveal a changed password.
     pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, SourceError> {
         if self.reports_auth_revision() {
-            let send = async |channel, it| AuthClient::new(channel).auth_status(it).await;
+            let send = async |channel, request| AuthClient::new(channel).auth_status(request).await;
             let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
             return Ok(Some((status.enabled, status.auth_revision.max(1))));
         }
@@ -357,13 +343,13 @@ impl SourceClient {
     }
 
     async fn has_users_or_roles(&self) -> Result<bool, SourceError> {
-        let users = async |channel, it| AuthClient::new(channel).user_list(it).await;
-        let roles = async |channel, it| AuthClient::new(channel).role_list(it).await;
+        let users = async |channel, request| AuthClient::new(channel).user_list(request).await;
+        let roles = async |channel, request| AuthClient::new(channel).role_list(request).await;
         let (users, roles) = tokio::try_join!(
             self.try_call(TIMEOUT, pb::AuthUserListRequest {}, users),
             self.try_call(TIMEOUT, pb::AuthRoleListRequest {}, roles)
         )?;
-        match users.and_then(|it| Ok((it.users, roles?.roles))) {
+        match users.and_then(|list| Ok((list.users, roles?.roles))) {
             Ok((users, roles)) => Ok(!users.is_empty() || !roles.is_empty()),
             Err(status) => match CallFailure::of(&status) {
                 CallFailure::Refused(Refusal::NoUser | Refusal::Permission) => Ok(true),
@@ -373,8 +359,20 @@ impl SourceClient {
     }
 }
 
+fn needs_login(status: &Status) -> bool {
+    matches!(CallFailure::of(status), CallFailure::Refused(Refusal::Token | Refusal::NoUser))
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_elapsed| Status::deadline_exceeded(format!("timeout after {limit:?}"));
+    timeout(limit, call).await.map_err(late)?
+}
+
 fn is_at_least(version: &str, least: [u32; 3]) -> bool {
-    version.split(['.', '-']).map_while(|it| it.parse::<u32>().ok()).ge(least)
+    version.split(['.', '-']).map_while(|part| part.parse::<u32>().ok()).ge(least)
 }
 
 #[cfg(test)]

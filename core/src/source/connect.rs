@@ -1,4 +1,4 @@
-//! Opens one connection to a member of the source.
+//! Opens one connection to a member of the source, and closes it if the member hangs.
 
 use std::future::Ready;
 use std::io::{self, ErrorKind};
@@ -55,7 +55,7 @@ pub(super) async fn connect(
     access: &Access,
 ) -> Result<(Channel, Watchdog), SourceError> {
     let outgoing = url.starts_with("https://").then(|| Outgoing::load(&access.files, &access.tls));
-    let outgoing = outgoing.transpose().map_err(|it| SourceError::Refused(it.to_string()))?;
+    let outgoing = outgoing.transpose().map_err(|error| SourceError::Refused(error.to_string()))?;
     // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
     let endpoint = connect::shared_endpoint(connect::authority(url))
         .map_err(|error| SourceError::of_connection(url, &error))?
@@ -106,12 +106,6 @@ impl Service<Uri> for Once {
     }
 }
 
-// Closes the connection to a member that hangs, which ends every call and stream on it.
-//
-// HTTP/2's pings are too slow for this: etcd closes a connection that pings more often than every
-// 5 seconds. So the watchdog makes a call when the connection is quiet. Any byte counts as a sign
-// of life, so neither a slow call nor a long download is mistaken for a hang.
-
 /// The watchdog makes its call after this time without a byte.
 const QUIET: Duration = Duration::from_secs(1);
 /// A member hangs if it then sends nothing for this time.
@@ -119,7 +113,12 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time is counted in ticks, so that a pause of this process closes nothing.
 const TICK: Duration = Duration::from_millis(250);
 
-/// It stops when it is dropped.
+/// Closes the connection to a member that hangs, which ends every call and stream on it. The
+/// watchdog stops when it is dropped.
+///
+/// HTTP/2's pings are too slow for this: etcd closes a connection that pings more often than every
+/// 5 seconds. So the watchdog makes a call when the connection is quiet. Any byte counts as a sign
+/// of life, so neither a slow call nor a long download is mistaken for a hang.
 #[derive(Debug)]
 pub(super) struct Watchdog {
     _task: JoinSet<()>,

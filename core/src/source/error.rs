@@ -14,7 +14,7 @@ use crate::tls;
 const TEXT_CHARS_MAX: usize = 300;
 const CREDENTIALS: &str = "give a user with the role root, or a certificate of such a user";
 
-/// Never contains a password or a token. It does not tell whether the call has had an effect.
+/// The text never contains a password or a token, nor tells whether the call has had an effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// Another attempt may succeed.
@@ -77,7 +77,7 @@ impl SourceError {
     pub(super) fn of_connection(url: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         let root = cause::root(error);
         let of_io = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
-        if of_io.is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::TimedOut) {
+        if of_io.is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut) {
             return Self::silent(url);
         }
         let why = of_io.map_or_else(|| root.to_string(), tls::reason);
@@ -91,7 +91,7 @@ impl SourceError {
     /// A connection that ends at its first call may have reached something else.
     pub(super) fn of_first_call(url: &str, status: &Status) -> Self {
         let of_http2 = cause::root(status).downcast_ref::<h2::Error>();
-        if of_http2.is_some_and(|it| it.is_library() && it.is_go_away()) {
+        if of_http2.is_some_and(|error| error.is_library() && error.is_go_away()) {
             return Self::not_etcd(url, "it does not speak HTTP/2");
         }
         match Self::of(url, status) {

@@ -71,8 +71,8 @@ pub(super) fn lacks_only_method(status: &Status) -> bool {
 
 /// The refusal that a watcher's `cancel_reason` names.
 pub(super) fn of_cancel_reason(reason: &str) -> Option<Status> {
-    let is_it = |known: &StaticStatus| reason == status::cancel_reason(*known);
-    refusals().map(|(known, _)| known).find(is_it).map(Status::from)
+    let is_named = |known: &StaticStatus| reason == status::cancel_reason(*known);
+    refusals().map(|(known, _)| known).find(is_named).map(Status::from)
 }
 
 fn refusals() -> impl Iterator<Item = (StaticStatus, Refusal)> {

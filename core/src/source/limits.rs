@@ -38,14 +38,15 @@ impl SourceClient {
     /// Whether the source has the alarm NOSPACE, and its quota: negative if it has none.
     pub async fn space(&self) -> (bool, Option<i64>) {
         let status = self.status().await.unwrap_or_default();
-        let is_full = status.errors.iter().any(|it| it.contains("NOSPACE"));
+        let is_full = status.errors.iter().any(|error| error.contains("NOSPACE"));
         if status.db_size_quota != 0 {
             return (is_full, Some(status.db_size_quota));
         }
-        // Before etcd 3.6, only a metric has it.
+        // Before etcd 3.6, only a metric has the quota.
         let page = self.page("/metrics").await.map(Response::into_body).unwrap_or_default();
-        let quota = page.lines().find_map(|it| it.strip_prefix("etcd_server_quota_backend_bytes "));
-        (is_full, quota.and_then(|it| it.parse::<f64>().ok()).map(|it| it as i64))
+        let quota =
+            page.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
+        (is_full, quota.and_then(|text| text.parse::<f64>().ok()).map(|bytes| bytes as i64))
     }
 
     /// Whether the source accepts a message that is longer than `bytes`.
@@ -68,7 +69,7 @@ impl SourceClient {
             return false;
         }
         let compare = vec![pb::Compare { key: ANY_KEY, ..<_>::default() }; operations + 1];
-        let send = async |channel, it| KvClient::new(channel).txn(it).await;
+        let send = async |channel, request| KvClient::new(channel).txn(request).await;
         self.call(TIMEOUT, pb::TxnRequest { compare, ..<_>::default() }, send).await.is_ok()
     }
 

@@ -16,7 +16,7 @@ pub struct Link {
     pub suspected: Notify,
     /// The number of reads of the source's revision that have begun.
     reads: AtomicU64,
-    /// The number and the result of the last one that has succeeded. It is locked during a read.
+    /// The number and the result of the last successful read. It is locked during a read.
     last_read: Mutex<(u64, i64)>,
 }
 

@@ -38,7 +38,8 @@ pub(super) async fn send(
     *request.uri_mut() = http::Uri::from_static(path);
     *request.headers_mut() = metadata.into_headers();
     let headers = [(CONTENT_TYPE, "application/grpc"), (TE, "trailers")];
-    request.headers_mut().extend(headers.map(|(name, it)| (name, HeaderValue::from_static(it))));
+    let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
+    request.headers_mut().extend(headers);
     let failed = |error| Status::from_error(Box::new(error));
     poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
     let (head, body) = channel.call(request).await.map_err(failed)?.into_parts();
@@ -52,7 +53,7 @@ pub(super) async fn next(body: &mut Body) -> Result<Option<Bytes>, Status> {
         Some(Ok(data)) => Ok(Some(data)),
         Some(Err(trailers)) => {
             let status = trailers.trailers_ref().and_then(Status::from_header_map);
-            status.filter(|it| it.code() != Code::Ok).map_or(Ok(None), Err)
+            status.filter(|status| status.code() != Code::Ok).map_or(Ok(None), Err)
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::rpc::{PREFIX_LEN, status};
 
 /// The key of the field `header`, with which every response of etcd begins.
 const HEADER_TAG: u8 = (1 << 3) | 2;
-/// That of a number which follows it.
+/// The key of a numeric field that follows the header.
 const SECOND_TAG: u8 = 2 << 3;
 /// The longest encoding of the header.
 const HEADER_BYTES_MAX: usize = 64;
@@ -23,9 +23,9 @@ const WRITE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
 /// Why the source has sent no response to a write.
 #[derive(Debug)]
 pub enum Unanswered {
-    /// It was not sent, or the source has refused the standby's credentials. It may be sent again.
+    /// The write was not sent, or the standby's credentials were refused. It may be sent again.
     NotExecuted,
-    /// The source has refused it, as it does during and after a take-over. It may be sent again.
+    /// The source has refused the write, as during and after a take-over. It may be sent again.
     Fenced(Status),
     /// The source has no space. etcd may have executed the write nevertheless.
     NoSpace,
@@ -87,8 +87,8 @@ impl Incoming {
         Ok(Self { revision, left, arrived, body })
     }
 
-    /// Whether the field after the header is set: `succeeded` of a transaction, or `deleted`. To be
-    /// called before [`Self::next`].
+    /// Whether the field after the header is set: `succeeded` of a transaction, or `deleted`. Call
+    /// this before [`Self::next`].
     pub fn has_second_field(&self) -> bool {
         self.arrived.first() == Some(&SECOND_TAG)
     }
@@ -115,7 +115,9 @@ pub fn take_header(bytes: &mut Bytes) -> Option<(i64, usize)> {
     let is_compressed = bytes.try_get_u8().ok()?;
     let len = bytes.try_get_u32().ok()? as usize;
     let before = bytes.len();
-    (is_compressed == 0 && bytes.try_get_u8().ok()? == HEADER_TAG).then_some(())?;
+    if is_compressed != 0 || bytes.try_get_u8().ok()? != HEADER_TAG {
+        return None;
+    }
     let header = ResponseHeader::decode_length_delimited(&mut *bytes).ok()?;
     Some((header.revision, len.checked_sub(before - bytes.len())?))
 }

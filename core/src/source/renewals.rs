@@ -61,7 +61,7 @@ impl SourceClient {
         let (first, mut rest) = timeout(STALL_TIMEOUT, starting).await.ok()?.ok()?;
         let mut next = Some(first);
         for (id, reply) in batch {
-            let _is_cancelled = reply.send(next.filter(|it| it.id == id)?.ttl);
+            let _is_cancelled = reply.send(next.filter(|response| response.id == id)?.ttl);
             // After the last response, this reads the end, so that the stream is not reset.
             next = timeout(STALL_TIMEOUT, rest.message()).await.ok()?.ok()?;
         }

@@ -77,7 +77,8 @@ impl Download {
             out.write_all(&blob).map_err(unwritable)?;
             progress(done);
             let next = within(PART_TIMEOUT, self.rest.message()).await;
-            part = next.map_err(|status| SourceError::of(&self.url, &status))?.map(|it| it.blob);
+            let next = next.map_err(|status| SourceError::of(&self.url, &status))?;
+            part = next.map(|response| response.blob);
         }
         out.flush().map(|()| done).map_err(unwritable)
     }

@@ -20,6 +20,13 @@ use super::connect::Access;
 use super::error::{SourceError, Unchanged};
 use super::failure;
 
+/// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
+/// its own loopback address, at a privileged port that no service uses.
+const VOTER_URL: [&str; 2] = ["http://metastore-", "@127.0.0.1:1"];
+/// etcd may drop a change of members that follows another one closely, and then never responds. The
+/// take-over repeats it after this time, if the members show that it is still missing.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// What serves at a URL.
 #[derive(Debug)]
 pub enum Described {
@@ -57,9 +64,9 @@ pub async fn identify(settings: &Settings, own: u64) -> Named {
         return Named::Nothing("METASTORE_FOLLOW is not set".to_owned());
     }
     let ask = async |url: &String| {
-        let client = SourceClient::connect(url, &access).await.map_err(|it| it.to_string())?;
-        match client.describe().await.map_err(|it| it.to_string())? {
-            Described::Metastore(it) if it.standby_of == own => {
+        let client = SourceClient::connect(url, &access).await.map_err(|why| why.to_string())?;
+        match client.describe().await.map_err(|why| why.to_string())? {
+            Described::Metastore(description) if description.standby_of == own => {
                 Ok(Named::Standby(client.cluster_id))
             }
             _ if client.cluster_id != own && client.check_primary().await.is_ok() => {
@@ -75,6 +82,19 @@ pub async fn identify(settings: &Settings, own: u64) -> Named {
     }
 }
 
+/// What one member reports. No member counts as responding yet.
+#[derive(Debug)]
+pub struct Report {
+    pub source: SourceState,
+    pub term: u64,
+    pub members: Vec<pb::Member>,
+}
+
+/// The peer URL of the voter that the standby `cluster_id` adds.
+pub fn voter_url(cluster_id: u64) -> String {
+    format!("{}{cluster_id:x}{}", VOTER_URL[0], VOTER_URL[1])
+}
+
 impl SourceClient {
     pub async fn describe(&self) -> Result<Described, SourceError> {
         self.check_for(0).await
@@ -82,10 +102,10 @@ impl SourceClient {
 
     /// The description, with what stands in the way of a hand-over to the cluster `check_for`.
     pub async fn check_for(&self, check_for: u64) -> Result<Described, SourceError> {
-        let send = async |channel, it| match Client::new(channel).describe(it).await {
+        let send = async |channel, request| match Client::new(channel).describe(request).await {
             Ok(response) => Ok(response.map(Described::Metastore)),
-            Err(it) if it.code() == Code::Unimplemented => {
-                let is_older = failure::lacks_only_method(&it);
+            Err(status) if status.code() == Code::Unimplemented => {
+                let is_older = failure::lacks_only_method(&status);
                 Ok(Response::new(if is_older { Described::Older } else { Described::Etcd }))
             }
             Err(other) => Err(other),
@@ -116,48 +136,26 @@ impl SourceClient {
         };
         self.change(limit, request, send).await
     }
-}
 
-/// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
-/// its own loopback address, at a privileged port that no service uses.
-const VOTER_URL: [&str; 2] = ["http://metastore-", "@127.0.0.1:1"];
-/// etcd may drop a change of members that follows another one closely, and then never responds. The
-/// take-over repeats it after this time, if the members show that it is still missing.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// What one member reports. No member counts as responding yet.
-#[derive(Debug)]
-pub struct Report {
-    pub source: SourceState,
-    pub term: u64,
-    pub members: Vec<pb::Member>,
-}
-
-/// The peer URL of the voter that the standby `cluster_id` adds.
-pub fn voter_url(cluster_id: u64) -> String {
-    format!("{}{cluster_id:x}{}", VOTER_URL[0], VOTER_URL[1])
-}
-
-impl SourceClient {
-    /// Works without a quorum.
+    /// This call works without a quorum.
     pub async fn report(&self) -> Result<Report, SourceError> {
-        // The members first: if they show the fence, the status must not be older.
-        let send = async |channel, it| ClusterClient::new(channel).member_list(it).await;
+        // The members are read first: if they show the fence, the status must not be older.
+        let send = async |channel, request| ClusterClient::new(channel).member_list(request).await;
         let request = pb::MemberListRequest { linearizable: false };
         let members = self.call(TIMEOUT, request, send).await?.members;
         let status = self.status().await?;
-        let member = |it: &pb::Member| SourceMember {
-            id: it.id,
-            is_learner: it.is_learner,
+        let member = |member: &pb::Member| SourceMember {
+            id: member.id,
+            is_learner: member.is_learner,
             responds: false,
-            added_by: it.peer_ur_ls.iter().find_map(|url| added_by(url)),
+            added_by: member.peer_ur_ls.iter().find_map(|url| added_by(url)),
         };
         let header = status.header.unwrap_or_default();
         let source = SourceState {
             reporter: header.member_id,
             leader: status.leader,
             members: members.iter().map(member).collect(),
-            alarms: status.errors.iter().filter_map(|it| corrupt_member(it)).collect(),
+            alarms: status.errors.iter().filter_map(|error| corrupt_member(error)).collect(),
             revision: header.revision,
             is_applied: status.raft_applied_index >= status.raft_index,
         };
@@ -169,7 +167,7 @@ impl SourceClient {
     pub async fn check_primary(&self) -> Result<Option<i64>, SourceError> {
         let url = &self.url;
         let Report { source, .. } = self.report().await?;
-        if let Some(id) = source.members.iter().find_map(|it| it.added_by) {
+        if let Some(id) = source.members.iter().find_map(|member| member.added_by) {
             return Err(SourceError::Refused(format!(
                 "the source {url} is fenced, because the cluster {id:x} has taken over from it, so \
                  its data is outdated; follow that cluster, or restore its backup"
@@ -182,14 +180,14 @@ impl SourceClient {
             )));
         }
         let bump = match self.describe().await? {
-            Described::Metastore(it) if it.standby_of != 0 => {
+            Described::Metastore(description) if description.standby_of != 0 => {
                 return Err(SourceError::Refused(format!(
                     "{url} is a standby itself; use the URLs of its source, the cluster {:x}, or \
                  promote it if that is lost",
-                    it.standby_of
+                    description.standby_of
                 )));
             }
-            Described::Metastore(it) => Some(it.source_bump).filter(|bump| *bump > 0),
+            Described::Metastore(primary) => Some(primary.source_bump).filter(|bump| *bump > 0),
             Described::Etcd | Described::Older => None,
         };
         self.revision().await.map(|_revision| bump)
@@ -199,20 +197,21 @@ impl SourceClient {
     pub async fn set_alarm(&self, cluster_id: u64, action: AlarmAction) -> Result<(), Unchanged> {
         let action = action.into();
         let alarm = pb::AlarmType::Corrupt.into();
-        let send = async |channel, it| MaintenanceClient::new(channel).alarm(it).await;
+        let send = async |channel, request| MaintenanceClient::new(channel).alarm(request).await;
         let request = pb::AlarmRequest { action, member_id: cluster_id, alarm };
         self.change(TIMEOUT, request, send).await.map(drop)
     }
 
     pub async fn remove_member(&self, id: u64) -> Result<(), Unchanged> {
-        let send = async |channel, it| ClusterClient::new(channel).member_remove(it).await;
+        let send =
+            async |channel, request| ClusterClient::new(channel).member_remove(request).await;
         self.change(MEMBERS_TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
     }
 
     pub async fn add_voter(&self, cluster_id: u64) -> Result<(), Unchanged> {
         let request =
             pb::MemberAddRequest { peer_ur_ls: vec![voter_url(cluster_id)], is_learner: false };
-        let send = async |channel, it| ClusterClient::new(channel).member_add(it).await;
+        let send = async |channel, request| ClusterClient::new(channel).member_add(request).await;
         self.change(MEMBERS_TIMEOUT, request, send).await.map(drop)
     }
 }
@@ -225,7 +224,7 @@ fn added_by(peer_url: &str) -> Option<u64> {
 /// The member of an alarm CORRUPT, which Status lists in protobuf's text format.
 fn corrupt_member(error: &str) -> Option<u64> {
     let id = error.split_once("memberID:").map_or("", |(_, rest)| rest.trim_start());
-    let id = id.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok());
+    let id = id.split(|c: char| !c.is_ascii_digit()).next().and_then(|id| id.parse().ok());
     error.contains("CORRUPT").then_some(id.unwrap_or(0))
 }
 

@@ -1,4 +1,5 @@
-//! One watcher at the source, on a stream of its own. Dropping it cancels the watcher.
+//! One watcher at the source, on a stream of its own. Dropping it cancels the watcher. Its
+//! responses are decoded event by event.
 
 use bytes::{Buf, Bytes, BytesMut};
 use metastore_domain::command::{KeyChange, SourcePut};
@@ -63,13 +64,12 @@ impl SourceClient {
         }
     }
 
-    async fn watch_until(&self, range_end: Bytes, first: i64) -> Result<Watch, SourceError> {
+    async fn watch_until(&self, range_end: Bytes, start: i64) -> Result<Watch, SourceError> {
         let key = ANY_KEY;
-        let start_revision = first;
         let create =
-            pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+            pb::WatchCreateRequest { key, range_end, start_revision: start, ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let send = |channel, it| open(channel, it, !self.is_fenced);
+        let send = |channel, request| open(channel, request, !self.is_fenced);
         Ok(Watch { url: self.url.clone(), responses: self.call(TIMEOUT, request, send).await? })
     }
 }
@@ -104,9 +104,8 @@ fn cancellation(response: &pb::WatchResponse) -> Status {
 impl Responses {
     async fn next(&mut self) -> Result<Decoded, Status> {
         loop {
-            if let Some(decoded) =
-                self.decoder.pop().map_err(|it| Status::unknown(it.to_string()))?
-            {
+            let decoded = self.decoder.pop().map_err(|error| Status::unknown(error.to_string()))?;
+            if let Some(decoded) = decoded {
                 return Ok(decoded);
             }
             let ended = || Status::unavailable("it has ended the watch");
@@ -130,7 +129,9 @@ impl Watch {
             Decoded::End(response) if response.fragment => {
                 Err(Status::unknown("it sends fragments"))
             }
-            Decoded::End(it) => Ok(Watched::End { newest: it.header.unwrap_or_default().revision }),
+            Decoded::End(response) => {
+                Ok(Watched::End { newest: response.header.unwrap_or_default().revision })
+            }
         });
         watched.map_err(|status| SourceError::of(&self.url, &status))
     }
@@ -148,11 +149,6 @@ fn change(event: mvccpb::Event) -> Option<Watched> {
     Some(Watched::Change { revision: mod_revision, change })
 }
 
-// Decodes the responses of a watch event by event.
-//
-// A delete of a million keys is one response, which a gRPC library would decode whole. Fragments
-// are no remedy: etcd takes quadratic time to cut them, which is minutes for such a delete.
-
 /// The field `events` of `WatchResponse`.
 const EVENTS: u32 = 11;
 /// A field begins with at most two varints.
@@ -169,7 +165,11 @@ pub enum Decoded {
 #[error("a watch response does not decode, or contains an event of more than 64 MiB")]
 pub struct Undecodable;
 
-/// Holds at most one field, and the bytes of the last [`Self::push`].
+/// Decodes the responses of a watch event by event. It holds at most one field, and the bytes of
+/// the last [`Self::push`].
+///
+/// A delete of a million keys is one response, which a gRPC library would decode whole. Fragments
+/// are no remedy: etcd takes quadratic time to cut them, which is minutes for such a delete.
 #[derive(Debug, Default)]
 pub struct WatchDecoder {
     buffer: BytesMut,
@@ -184,7 +184,7 @@ impl WatchDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// `None`: it needs more bytes.
+    /// Returns `None` if the decoder needs more bytes.
     pub fn pop(&mut self) -> Result<Option<Decoded>, Undecodable> {
         loop {
             let Some(left) = self.left else {
@@ -205,7 +205,7 @@ impl WatchDecoder {
                 return Err(Undecodable);
             }
             let Some(field) = self.buffer.get(..len) else { return Ok(None) };
-            // Decoded from a slice, so that a key does not keep the buffer in memory.
+            // The field is decoded from a slice, so that a key does not keep the buffer in memory.
             let event = match field.get(head_len..).filter(|_| number == EVENTS) {
                 Some(event) => mvccpb::Event::decode(event).map(Some),
                 None => self.rest.merge(field).map(|()| None),

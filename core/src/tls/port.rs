@@ -1,5 +1,8 @@
 //! TLS on one port: the credentials in use, handshakes with them, and the connections whose
 //! certificates must stay trusted.
+//!
+//! The ports of this process that have TLS are set once, before the first connection, because a
+//! member calls others and reports its state before it has data, or a context for requests.
 
 use std::collections::HashMap;
 use std::io;
@@ -199,9 +202,6 @@ impl Port {
         }
     }
 }
-
-// The ports of this process that have TLS. They are set once, before the first connection: a
-// member calls others and reports its state before it has data, or a context for requests.
 
 static CLIENT: OnceLock<Arc<Port>> = OnceLock::new();
 static PEER: OnceLock<Arc<Port>> = OnceLock::new();

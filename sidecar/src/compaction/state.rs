@@ -31,8 +31,7 @@ pub struct Run {
     pub took: Duration,
 }
 
-// The result of a run, in a word and in a sentence.
-
+/// The result of a run, in a word and in a sentence.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Outcome {
     #[error("compacted to revision {revision}, {removed} revisions removed")]

@@ -1,4 +1,5 @@
-//! What an operator should know about core although no probe fails. Pure.
+//! What an operator should know about core although no probe fails, including which quotas by
+//! prefix are full or almost full. All functions here are pure.
 
 use std::time::Duration;
 
@@ -149,8 +150,6 @@ pub fn is_unreachable(member: &ClusterMember) -> bool {
 pub fn name(member: &ClusterMember) -> String {
     if member.name.is_empty() { words::id(member.id) } else { member.name.clone() }
 }
-
-// Which quotas by prefix are full or almost full. Pure.
 
 /// As the alert `MetastorePrefixQuotaAlmostFull`.
 const WARN_PERMILLE: u64 = 800;

@@ -1,4 +1,4 @@
-//! Which watches fetch the revisions that a standby lacks.
+//! Plans the watches that fetch the revisions that a standby lacks, and groups their events.
 //!
 //! etcd sends a lagging watcher 1,000 revisions in each pass. A pass reads all newer history under
 //! the lock that writes need, and serves all lagging watchers. So one watch would be slow and stall
@@ -30,7 +30,7 @@ pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
         let last = first.saturating_add(SEGMENT_REVISIONS - 1);
         Segment { first, last: (last < newest).then_some(last) }
     };
-    std::iter::successors(Some(from(next)), |it| Some(from(it.last? + 1))).take(most).collect()
+    std::iter::successors(Some(from(next)), |prev| Some(from(prev.last? + 1))).take(most).collect()
 }
 
 /// Whether a watch without an end is to be replaced by new segments, because it has received
@@ -38,8 +38,6 @@ pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
 pub const fn has_fallen_behind(revision: i64, newest: i64) -> bool {
     newest.saturating_sub(revision) > 4 * SEGMENT_REVISIONS
 }
-
-// Groups the events of a watch by revision, and finds a revision that is missing.
 
 /// Changes of one revision. Most revisions are one part.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,6 +54,7 @@ pub struct Gap {
     pub found: i64,
 }
 
+/// Groups the events of a watch by revision, and finds a revision that is missing.
 #[derive(Debug)]
 pub struct Assembler {
     /// The revision of `changes`, or the next one if there are none.

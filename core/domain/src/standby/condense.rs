@@ -16,7 +16,7 @@ use crate::{Fault, KeyRange, View};
 #[derive(Debug)]
 pub struct Condenser {
     bytes_left: usize,
-    /// `None` after they have become too large.
+    /// This is `None` after the changes have become too large.
     changes: Option<Vec<KeyChange>>,
     /// The keys of the puts among them, which the view lacks.
     written: BTreeSet<Bytes>,
@@ -64,7 +64,7 @@ impl Condenser {
         Ok(())
     }
 
-    /// `None` if the revision is still too large.
+    /// Returns `None` if the revision is still too large.
     pub fn finish(self) -> Option<Vec<KeyChange>> {
         // The keys of a lease may form many short ranges, whose events would not be spilled.
         match self.leased {
@@ -78,7 +78,7 @@ impl Condenser {
     fn compare_with_lease(&mut self, view: &impl View, part: &[KeyChange]) -> Result<(), Fault> {
         if let (Leased::NoChangeYet, Some(first)) = (&self.leased, part.first()) {
             let version = deleted(first).map(|key| view.live(key)).transpose()?.flatten();
-            self.leased = match version.map_or(0, |it| it.fields().lease) {
+            self.leased = match version.map_or(0, |version| version.fields().lease) {
                 0 => Leased::No,
                 lease => Leased::Yes { lease, count: 0, next: Bytes::new() },
             };
@@ -98,7 +98,7 @@ impl Condenser {
     /// If the last change is a delete, extends it by the first changes of `part` that delete the
     /// next keys. Returns their number.
     fn extend_range(&mut self, view: &impl View, part: &[KeyChange]) -> Result<usize, Fault> {
-        let Some(change) = self.changes.as_mut().and_then(|it| it.last_mut()) else { return Ok(0) };
+        let Some([.., change]) = self.changes.as_deref_mut() else { return Ok(0) };
         let (first, last) = match &*change {
             KeyChange::Delete { key } => (key, key),
             KeyChange::DeleteRange { first, last } => (first, last),
@@ -106,7 +106,7 @@ impl Condenser {
         };
         let written = self.written.range::<Bytes, _>(last..).next();
         let keys = part.iter().map_while(deleted);
-        let mut keys = keys.take_while(|key| written.is_none_or(|it| *key < it)).peekable();
+        let mut keys = keys.take_while(|key| written.is_none_or(|put| *key < put)).peekable();
         let mut count = 0;
         let mut end = None;
         if keys.peek().is_some_and(|key| *key > last) {
@@ -138,11 +138,9 @@ impl Condenser {
         // After a delete in this revision the version is 1.
         let is_first_write = self.written.insert(put.key.clone()) && put.version > 1;
         let old = if is_first_write { view.live(&put.key)? } else { None };
-        let old = old.map(|version| view.whole(version)).transpose()?.map(|it| it.value());
-        Ok(SourcePut {
-            value: put.value.clone().filter(|it| Some(it) != old.as_ref()),
-            ..put.clone()
-        })
+        let old = old.map(|version| view.whole(version)).transpose()?.map(|old| old.value());
+        let value = put.value.clone().filter(|new| Some(new) != old.as_ref());
+        Ok(SourcePut { value, ..put.clone() })
     }
 }
 

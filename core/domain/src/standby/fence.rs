@@ -1,4 +1,4 @@
-//! The next step of fencing the source.
+//! The next step of fencing the source, and what the reports of its members mean for a take-over.
 //!
 //! Only the source and the phase are durable. A leader that finds an attempt under way derives the
 //! next step from the source alone, and every step may be repeated.
@@ -24,9 +24,9 @@ pub struct Attempt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Copied {
     UnderAlarm,
-    /// And the fenced source has the same leases.
+    /// The copy was made under the alarm, and the fenced source has the same leases.
     Verified,
-    /// From the fenced source, after it has given up its leadership.
+    /// The copy was made from the fenced source, after that had given up its leadership.
     Finally,
 }
 
@@ -74,7 +74,7 @@ pub enum FenceStep {
 pub enum Waiting {
     ForResponse,
     ForLeader,
-    /// For the fenced member to apply its last entries.
+    /// The fenced member has yet to apply its last entries.
     ForLastEntries,
 }
 
@@ -88,7 +88,7 @@ pub enum Outcome {
 }
 
 impl Attempt {
-    /// For the leader that has begun the attempt.
+    /// The state of the leader that has begun the attempt.
     pub const fn begun(own: u64) -> Self {
         Self { may_raise: true, is_intact: true, ..Self::resumed(own) }
     }
@@ -114,7 +114,7 @@ impl Attempt {
         match source.fenced_by() {
             Some(by) if by != self.own => return FenceStep::Undo(Cause::OtherTakeOver),
             Some(_) if facts.is_stopped => return FenceStep::Undo(Cause::Stopped),
-            // Also while the attempt is being undone: the source cannot serve again.
+            // This holds even while the attempt is being undone: the source cannot serve again.
             Some(_) => return self.finish(source),
             None if source.leader == 0 => return FenceStep::Wait(Waiting::ForLeader),
             None => {}
@@ -147,17 +147,16 @@ impl Attempt {
             FenceStep::RaiseAlarm
         } else if self.copied != Some((source.revision, Copied::UnderAlarm)) {
             FenceStep::Copy { revision: source.revision }
+        } else if let Some(&member) = source.removals().first() {
+            FenceStep::Remove { member }
         } else {
-            source
-                .removals()
-                .first()
-                .map_or(FenceStep::AddVoter, |&member| FenceStep::Remove { member })
+            FenceStep::AddVoter
         }
     }
 
     fn finish(&self, source: &SourceState) -> FenceStep {
         let revision = source.revision;
-        let copied = self.copied.filter(|it| it.0 == revision).map(|it| it.1);
+        let copied = self.copied.filter(|(at, _)| *at == revision).map(|(_, copied)| copied);
         // Without the alarm, a write may be committed that the member does not report yet.
         let has_alarm = source.alarms.contains(&self.own);
         match copied {
@@ -171,10 +170,10 @@ impl Attempt {
     }
 
     fn undo(&self, source: &SourceState, cause: Cause) -> FenceStep {
-        if let Some(voter) = source.members.iter().find(|it| it.added_by == Some(self.own)) {
+        if let Some(voter) = source.members.iter().find(|voter| voter.added_by == Some(self.own)) {
             FenceStep::Remove { member: voter.id }
         } else if !self.has_cleared || source.alarms.contains(&self.own) {
-            // Also if none is reported: a call that raises it may have timed out.
+            // The alarm is cleared even if none is reported: a call to raise it may have timed out.
             FenceStep::ClearAlarm
         } else {
             FenceStep::Undo(cause)
@@ -206,16 +205,14 @@ impl Attempt {
     }
 }
 
-// What one member of the source reports, and what that means for a take-over.
-
-/// The state that the member `reporter` has applied.
+/// What one member of the source reports: the state that the member `reporter` has applied.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SourceState {
     pub reporter: u64,
-    /// 0 if it knows none.
+    /// This is 0 if the reporter knows no leader.
     pub leader: u64,
     pub members: Vec<SourceMember>,
-    /// The ids in its alarms CORRUPT. That of a standby has the standby's cluster id.
+    /// The ids in its alarms CORRUPT. A standby raises the alarm with its own cluster id.
     pub alarms: Vec<u64>,
     pub revision: i64,
     /// It has applied every entry that it knows to be committed.
@@ -228,7 +225,7 @@ pub struct SourceMember {
     pub is_learner: bool,
     /// It has responded to the standby just now.
     pub responds: bool,
-    /// Set for the voter that never starts: the cluster id of the standby that has added it.
+    /// The cluster id of the standby that has added this member as the voter that never starts.
     pub added_by: Option<u64>,
 }
 
@@ -247,27 +244,29 @@ impl SourceState {
     /// The standby that has taken the source's quorum: the reporter and that standby's voter are
     /// the only voters. No entry can be committed any more, so this never changes.
     pub fn fenced_by(&self) -> Option<u64> {
-        let mut others = self.members.iter().filter(|it| !it.is_learner && it.id != self.reporter);
-        let votes = self.members.iter().any(|it| it.id == self.reporter && !it.is_learner);
+        let voters = || self.members.iter().filter(|member| !member.is_learner);
+        let mut others = voters().filter(|voter| voter.id != self.reporter);
+        let votes = voters().any(|voter| voter.id == self.reporter);
         others.next().filter(|_| votes && others.next().is_none())?.added_by
     }
 
-    pub(super) fn other_standby(&self, own: u64) -> Option<u64> {
-        self.members.iter().filter_map(|it| it.added_by).find(|by| *by != own)
+    fn other_standby(&self, own: u64) -> Option<u64> {
+        self.members.iter().filter_map(|member| member.added_by).find(|by| *by != own)
     }
 
-    pub(super) fn has_other_alarm(&self, own: u64) -> bool {
+    fn has_other_alarm(&self, own: u64) -> bool {
         self.alarms.iter().any(|id| *id != own)
     }
 
     /// The members that a take-over removes, in order: all but the reporter, silent voters first.
     pub fn removals(&self) -> Vec<u64> {
-        let mut others: Vec<_> = self.members.iter().filter(|it| it.id != self.reporter).collect();
-        others.sort_by_key(|it| it.responds || it.is_learner);
-        others.into_iter().map(|it| it.id).collect()
+        let mut others: Vec<_> =
+            self.members.iter().filter(|member| member.id != self.reporter).collect();
+        others.sort_by_key(|member| member.responds || member.is_learner);
+        others.into_iter().map(|member| member.id).collect()
     }
 
-    /// For the standby with the cluster id `own`.
+    /// Returns the obstacles for the standby with the cluster id `own`.
     pub fn obstacles(&self, own: u64) -> Vec<Obstacle> {
         if let Some(other) = self.other_standby(own) {
             return vec![Obstacle::OtherTakeOver(other)];
@@ -275,9 +274,10 @@ impl SourceState {
         if self.fenced_by() == Some(own) {
             return Vec::new();
         }
-        let voters = self.members.iter().filter(|it| !it.is_learner && it.added_by.is_none());
-        let mut found: Vec<_> =
-            voters.filter(|it| !it.responds).map(|it| Obstacle::Silent(it.id)).collect();
+        let voters =
+            self.members.iter().filter(|member| !member.is_learner && member.added_by.is_none());
+        let silent = voters.filter(|voter| !voter.responds);
+        let mut found: Vec<_> = silent.map(|voter| Obstacle::Silent(voter.id)).collect();
         if found.is_empty() && self.leader != self.reporter {
             found.push(Obstacle::NoLeader);
         }

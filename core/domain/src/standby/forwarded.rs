@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How far back a record reaches.
 const WINDOW_MS: i64 = 60_000;
-/// And how many revisions it covers at least, if that time has more.
+/// How many revisions a record covers at least, if that time has more.
 const REVISIONS_MAX: i64 = 100_000;
-/// Twice that many bits, for the writes that follow while the records are collected.
+/// Twice that many bits are kept, for the writes that follow while the records are collected.
 const WORDS_MAX: usize = 2 * REVISIONS_MAX as usize / 64;
 /// The keys of unanswered writes that are kept. With more, the record reaches back less far.
 const UNANSWERED_MAX: usize = 1 << 16;
@@ -23,7 +23,7 @@ pub struct Forwarded {
 struct Sample {
     at_ms: i64,
     revision: i64,
-    /// Those until the next sample.
+    /// The hashes of the keys of unanswered writes, until the next sample.
     unanswered: BTreeSet<u32>,
 }
 
@@ -47,7 +47,7 @@ impl Forwarded {
         while self.samples.get(1).is_some_and(|next| {
             next.at_ms <= now_ms - WINDOW_MS
                 || next.revision < revision.saturating_sub(REVISIONS_MAX)
-        }) || self.samples.iter().map(|it| it.unanswered.len()).sum::<usize>()
+        }) || self.samples.iter().map(|sample| sample.unanswered.len()).sum::<usize>()
             >= UNANSWERED_MAX
         {
             self.samples.pop_front();
@@ -63,7 +63,7 @@ impl Forwarded {
 
     pub fn note_unanswered(&mut self, key_hash: u32) {
         if let Some(newest) =
-            self.samples.back_mut().filter(|it| it.unanswered.len() < UNANSWERED_MAX)
+            self.samples.back_mut().filter(|sample| sample.unanswered.len() < UNANSWERED_MAX)
         {
             newest.unanswered.insert(key_hash);
         }
@@ -73,11 +73,12 @@ impl Forwarded {
         let Some(first) = self.samples.front() else { return Record::default() };
         let is_full = self.words.len() == WORDS_MAX;
         let dropped = self.words.keys().next().filter(|_| is_full).map(|word| (word << 6) - 1);
+        let unanswered = self.samples.iter().flat_map(|sample| &sample.unanswered);
         Record {
             after: first.revision.max(dropped.unwrap_or(0)),
             age_ms: now_ms - first.at_ms,
             words: self.words.clone(),
-            unanswered: self.samples.iter().flat_map(|it| &it.unanswered).copied().collect(),
+            unanswered: unanswered.copied().collect(),
         }
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn double(leases: &mut Leases) -> Vec<Mutation> {
 
 /// A standby does not learn of renewals, so a checkpoint could end a lease too early.
 pub(crate) fn clear_checkpoints(leases: &mut Leases) -> Vec<Mutation> {
-    let ids: Vec<_> = leases.iter().map(|it| it.0).filter(|id| leases.left(*id) != 0).collect();
+    let ids: Vec<_> = leases.iter().map(|(id, _)| id).filter(|id| leases.left(*id) != 0).collect();
     let clear =
         |id| leases.checkpoint(id, 0).map(|ttl| Mutation::SetLeaseLeft { id, ttl, left: 0 });
     ids.into_iter().filter_map(clear).collect()

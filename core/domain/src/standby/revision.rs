@@ -24,7 +24,9 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
         let live = |key: &Bytes| match written.get(key) {
             Some(numbers) => Ok(*numbers),
             None if removed.contains(key) => Ok(None),
-            None => view.live(key).map(|it| it.map(|it| (it.fields().create, it.fields().version))),
+            None => {
+                view.live(key).map(|row| row.map(|row| (row.fields().create, row.fields().version)))
+            }
         };
         match change {
             KeyChange::Put(SourcePut { key, value, create, version, .. }) => {
@@ -42,7 +44,7 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
             KeyChange::DeleteRange { first, last }
                 if first <= last
                     && live(first)?.is_some()
-                    && !written.range::<&Bytes, _>(first..=last).any(|(_, it)| it.is_some()) =>
+                    && !written.range::<&Bytes, _>(first..=last).any(|(_, put)| put.is_some()) =>
             {
                 removed.insert(first.clone(), successor(last));
             }

@@ -199,9 +199,6 @@ impl Size {
     }
 }
 
-// Sums of weights by name for a stream in any order, in bounded memory: lossy counting, which
-// drops the lighter half of the names when the table is full.
-
 /// No sum lacks more than 2 / `CAPACITY` of all weight.
 pub(super) const CAPACITY: usize = 1024;
 
@@ -212,6 +209,8 @@ pub(super) struct Sum {
     pub error: u64,
 }
 
+/// Sums of weights by name for a stream in any order, in bounded memory: lossy counting, which
+/// drops the lighter half of the names when the table is full.
 #[derive(Debug, Default)]
 pub(super) struct Sketch {
     sums: HashMap<Vec<u8>, Sum>,

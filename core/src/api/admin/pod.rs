@@ -1,6 +1,9 @@
 //! The RPCs about this member's pod. That of the preStop hook makes the member unready, and says
-//! whether it may stop. With the others, the sidecar keeps the members equal to the pods of its
-//! StatefulSet.
+//! whether a rollout must wait for the quorum (`metastore_domain::cluster::rollout`).
+//!
+//! With the others, the sidecar keeps the members equal to the pods of its StatefulSet. It decides
+//! (`sidecar/src/kubernetes/scaling/policy.rs`); the leader checks each removal as it does an
+//! operator's.
 
 use std::time::Duration;
 

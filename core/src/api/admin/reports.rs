@@ -1,4 +1,5 @@
-//! What core reports to the sidecar about its clients and about the members of the cluster.
+//! What core reports to the sidecar about its clients (the use of each limit, the busiest clients,
+//! and slow calls), and about each member of the cluster, as far as this member knows its state.
 
 use metastore_domain::cluster::member::{Member, without_user};
 use metastore_messages::admin as pb;

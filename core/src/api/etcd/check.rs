@@ -1,4 +1,5 @@
-//! Refuses malformed requests of KV. Looks only at the request.
+//! Refuses requests of KV that are malformed, or whose compares would take too long. Only the
+//! latter check looks at more than the request.
 
 use std::collections::HashSet;
 
@@ -161,15 +162,14 @@ fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(),
     Ok(())
 }
 
-// Bounds the compares of a transaction. All writes wait while a transaction is decided, so one
-// whose compares would take long is refused before it is proposed.
-
 /// Keys that the compares of a transaction may look at; that takes less than a second.
 const KEYS_MAX: i64 = 2_000_000;
 /// The keys are not counted if a transaction has fewer expensive compares than this, and each of
 /// them reads a single key.
 const COUNTED_MIN: usize = 16;
 
+/// Bounds the compares of a transaction. All writes wait while a transaction is decided, so one
+/// whose compares would take long is refused before it is proposed.
 pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     let mut long = Vec::new();
     txn.visit_compares(&mut |compare| {

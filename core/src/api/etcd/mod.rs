@@ -1,6 +1,6 @@
 //! The handlers of etcd's v3 API, a file for each service. They share the checks of requests
-//! (`check.rs`, `check.rs`), the conversion to commands (`convert.rs`) and the encoding of
-//! responses (`responses.rs`, `builder.rs`).
+//! (`check.rs`), the conversion to commands (`convert.rs`) and the encoding of responses
+//! (`responses.rs`, `builder.rs`).
 //!
 //! docs/concepts/compatibility.md says what is served of each RPC.
 

@@ -1,5 +1,5 @@
-//! Encodes a command for the source, and receives the response. That cannot be requested again, so
-//! what does not fit into the member's memory budget goes to a scratch file.
+//! Encodes a command for the source, and receives the response. A response cannot be requested
+//! again, so one that does not fit into the member's memory budget goes to a scratch file.
 
 use std::fs::File;
 use std::io::Write;
@@ -35,9 +35,9 @@ const UNDEFINED: i32 = 100;
 /// The path of the RPC, and its message. `None` for a command that is never forwarded.
 pub(super) fn encode(command: &Command) -> Option<(&'static str, Bytes)> {
     Some(match *command {
-        Command::Put(ref it) => ("/etcdserverpb.KV/Put", framed(&put(it))),
-        Command::DeleteRange(ref it) => ("/etcdserverpb.KV/DeleteRange", framed(&delete(it))),
-        Command::Txn(ref it) => ("/etcdserverpb.KV/Txn", framed(&txn(it))),
+        Command::Put(ref args) => ("/etcdserverpb.KV/Put", framed(&put(args))),
+        Command::DeleteRange(ref args) => ("/etcdserverpb.KV/DeleteRange", framed(&delete(args))),
+        Command::Txn(ref args) => ("/etcdserverpb.KV/Txn", framed(&txn(args))),
         Command::Compact { revision } => (
             "/etcdserverpb.KV/Compact",
             framed(&pb::CompactionRequest { revision, physical: false }),
@@ -69,7 +69,7 @@ fn range(read: &Range) -> pb::RangeRequest {
         Some(sort) if sort.descending => SortOrder::Descend,
         Some(_) => SortOrder::Ascend,
     };
-    let target = match read.sort.map_or(SortTarget::Key, |it| it.target) {
+    let target = match read.sort.map_or(SortTarget::Key, |sort| sort.target) {
         SortTarget::Key => WireTarget::Key,
         SortTarget::Version => WireTarget::Version,
         SortTarget::Create => WireTarget::Create,
@@ -96,10 +96,10 @@ fn range(read: &Range) -> pb::RangeRequest {
 fn txn(Txn { compare: compares, success, failure }: &Txn) -> pb::TxnRequest {
     let operation = |operation: &Operation| pb::RequestOp {
         request: Some(match operation {
-            Operation::Range(it) => Request::RequestRange(range(it)),
-            Operation::Put(it) => Request::RequestPut(put(it)),
-            Operation::DeleteRange(it) => Request::RequestDeleteRange(delete(it)),
-            Operation::Txn(it) => Request::RequestTxn(txn(it)),
+            Operation::Range(args) => Request::RequestRange(range(args)),
+            Operation::Put(args) => Request::RequestPut(put(args)),
+            Operation::DeleteRange(args) => Request::RequestDeleteRange(delete(args)),
+            Operation::Txn(args) => Request::RequestTxn(txn(args)),
         }),
     };
     pb::TxnRequest {
@@ -119,11 +119,11 @@ fn compare(Compare { range, relation, operand }: &Compare) -> pb::Compare {
     };
     let of = |target: CompareTarget, union| (target.into(), Some(union));
     let (target, target_union) = match operand.clone() {
-        Operand::Version(it) => of(CompareTarget::Version, TargetUnion::Version(it)),
-        Operand::Create(it) => of(CompareTarget::Create, TargetUnion::CreateRevision(it)),
-        Operand::Modified(it) => of(CompareTarget::Mod, TargetUnion::ModRevision(it)),
-        Operand::Value(it) => of(CompareTarget::Value, TargetUnion::Value(it)),
-        Operand::Lease(it) => of(CompareTarget::Lease, TargetUnion::Lease(it)),
+        Operand::Version(version) => of(CompareTarget::Version, TargetUnion::Version(version)),
+        Operand::Create(rev) => of(CompareTarget::Create, TargetUnion::CreateRevision(rev)),
+        Operand::Modified(rev) => of(CompareTarget::Mod, TargetUnion::ModRevision(rev)),
+        Operand::Value(value) => of(CompareTarget::Value, TargetUnion::Value(value)),
+        Operand::Lease(lease) => of(CompareTarget::Lease, TargetUnion::Lease(lease)),
         Operand::Unknown => (UNDEFINED, None),
     };
     let key = range.start().clone();

@@ -2,9 +2,8 @@
 //! `METASTORE_FOLLOW_FORWARD`, passes them to its source.
 //!
 //! `route.rs` decides where a request goes. `reads.rs` has the calls that may be repeated, and
-//! `writes.rs` those that may not. `messages.rs` encodes a command for the source, and
-//! `messages.rs` receives its response within the member's memory budget. `writes.rs` notes
-//! the revisions that the writes have caused.
+//! `writes.rs` those that may not. `messages.rs` encodes a command for the source, and receives its
+//! response within the member's memory budget.
 
 mod messages;
 mod reads;
@@ -13,5 +12,4 @@ mod writes;
 
 pub use reads::{ask, catch_up, linearize};
 pub use route::{SourceConnection, forwards, is_read_only};
-pub use writes::key_hash;
-pub use writes::{Written, write, write_as_member};
+pub use writes::{Written, key_hash, write, write_as_member};

@@ -23,19 +23,19 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
             return Ok(());
         }
     }
-    // Boxed, so that it does not make the future of every read larger.
+    // This future is boxed, so that it does not make the future of every read larger.
     let outcome = Box::pin(catch_up(&call.worker)).await;
     call.record.pass(Stage::Linear);
     Ok(outcome?)
 }
 
-/// [`linearize`] without a call.
+/// Does the same as [`linearize`], without a call.
 pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
     let context = &worker.context;
     let link = &worker.context.following.link;
     while !route::is_read_only(context) {
         if let Some(revision) =
-            ask(worker, async |it: SourceConnection| link.revision(&it).await).await?
+            ask(worker, async |source: SourceConnection| link.revision(&source).await).await?
         {
             return reach(worker, revision).await;
         }
@@ -67,7 +67,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     let asking = async {
         while let Some(source) = route::source(worker, Kind::Read).await? {
             let mut connected = link.subscribe();
-            let is_replaced = |now: &Connected| !matches!(now, Connected::To(it) if SourceConnection::ptr_eq(it, &source));
+            let is_replaced = |now: &Connected| !matches!(now, Connected::To(current) if SourceConnection::ptr_eq(current, &source));
             // A member that hangs, or has been fenced, does not respond.
             let outcome = tokio::select! {
                 outcome = call(SourceConnection::clone(&source)) => outcome,

@@ -1,4 +1,5 @@
-//! Writes. One is sent again only if the source has certainly not executed it.
+//! Forwards writes, and records the revisions that they cause at the source, for
+//! `take-over --check`. A write is sent again only if the source has certainly not executed it.
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
@@ -39,7 +40,7 @@ impl Written {
         *revision
     }
 
-    /// The source's response. For the rest of a `match` on the expected response of this cluster.
+    /// Returns the source's response. Use it in the last arm of a `match` on the expected response.
     pub fn into_relayed(self) -> Result<EncodedResponse, Status> {
         match self {
             Self::Here(..) => Err(status::unexpected()),
@@ -47,16 +48,16 @@ impl Written {
         }
     }
 
-    /// As [`Self::into_relayed`], for a response with at most one value.
+    /// Decodes the result of [`Self::into_relayed`], which must have at most one value.
     pub fn decode<M: Message + Default>(self) -> Result<M, Status> {
         messages::decode(self.into_relayed()?)
     }
 }
 
-/// Checks the caller's rights, and executes a command in this cluster or at its source. Not
+/// Checks the caller's rights, and executes a command in this cluster or at its source. It is not
 /// `async`, and the rare case is boxed, so that the future of a write stays small.
 pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Written, RequestError>> {
-    let here = |command| call.propose(command).map_ok(|(it, revision)| Written::Here(it, revision));
+    let here = |command| call.propose(command).map_ok(|(reply, rev)| Written::Here(reply, rev));
     if !call.worker.context.settings().follow.forward {
         return Either::Left(here(command));
     }
@@ -126,7 +127,7 @@ async fn send(
     let context = &worker.context;
     let status = &worker.context.replica.status;
     let until = Instant::now() + context.request_timeout();
-    let until = deadline.map_or(until, |it| it.min(until));
+    let until = deadline.map_or(until, |deadline| deadline.min(until));
     let mut was_refused = false;
     while Instant::now() < until
         && let Ok(source) = timeout_at(until, route::source(worker, Kind::Write)).await
@@ -175,9 +176,6 @@ async fn compact(worker: &Worker, revision: i64) {
     }
 }
 
-// Records which revisions of the source this member's forwarded writes have caused, for
-// `take-over --check`.
-
 /// Records its write as unanswered when it is dropped, also by a client that cancels its call.
 struct InFlight<'w>(Option<(&'w Following, &'w Command)>);
 
@@ -203,7 +201,7 @@ impl Drop for InFlight<'_> {
     }
 }
 
-/// It is part of the peer protocol.
+/// This hash is part of the peer protocol.
 pub fn key_hash(key: &[u8]) -> u32 {
     crc32c::crc32c(key)
 }
@@ -229,11 +227,11 @@ async fn relay_and_record(
     outcome
 }
 
-/// Otherwise the revision in the response is that of another write.
+/// Whether the command has written. If not, the revision in the response is that of another write.
 fn has_written(command: &Command, response: &Incoming) -> bool {
-    let changes = |it: &Operation| matches!(it, Operation::Put(_) | Operation::DeleteRange(_));
+    let changes = |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
     let writes =
-        |it: &Operation| changes(it) || matches!(it, Operation::Txn(txn) if txn.any(&changes));
+        |op: &Operation| changes(op) || matches!(op, Operation::Txn(txn) if txn.any(&changes));
     match command {
         Command::Put(_) => true,
         Command::DeleteRange(_) => response.has_second_field(),

@@ -368,9 +368,7 @@ impl FromWire for EncodedTxn {
     }
 }
 
-// Tells from its bytes whether a transaction only reads, before it is decoded.
-
-/// Whether an encoded transaction has only ranges.
+/// Whether an encoded transaction has only ranges. Its bytes tell that before it is decoded.
 fn only_reads(txn: &[u8]) -> bool {
     /// `success` and `failure` of a `TxnRequest`.
     const BRANCHES: std::ops::RangeInclusive<u32> = 2..=3;

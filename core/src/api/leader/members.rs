@@ -37,7 +37,7 @@ use crate::rpc::names::have_same_address;
 const RETRY: Duration = Duration::from_millis(50);
 /// The URLs of an applicant at which the leader looks for it.
 const URLS_MAX: usize = 4;
-/// Set in each random member id, so that the id cannot be mistaken for a small number.
+/// This bit is set in each random member id, so that the id cannot be mistaken for a small number.
 const ID_BIT: u64 = 1 << 63;
 
 /// Asks the leader, whichever member that is. The change does not enter the log after `deadline`.
@@ -76,7 +76,8 @@ pub async fn change(
             change_as_leader(worker, request.clone()).await
         } else if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
             let clock = context.replica.status.leader_clock();
-            request.expiry = clock.map(|it| Expiry { term: it.term, at: it.at(expires_ms) });
+            request.expiry =
+                clock.map(|clock| Expiry { term: clock.term, at: clock.at(expires_ms) });
             let result = timeout_at(until, leader.members(request.clone())).await;
             match result {
                 Ok(Ok(response)) => Ok(response.into_inner()),
@@ -106,7 +107,7 @@ pub async fn change(
                 }
                 sleep(RETRY).await;
             }
-            // These would claim that the change has not been made.
+            // These errors would claim that the change has not been made.
             Err(refused)
                 if may_be_done
                     && (is_retryable(&refused) || matches!(refused, RequestError::Unhealthy)) =>
@@ -194,7 +195,7 @@ pub async fn change_as_leader(
             // The list has changed meanwhile. The caller asks again.
             return Err(RequestError::NotLeader);
         }
-        if context.replica.status.members().iter().any(|it| it.is_at(&request.peer_urls)) {
+        if context.replica.status.members().iter().any(|member| member.is_at(&request.peer_urls)) {
             tracing::warn!(
                 urls = request.peer_urls.join(","),
                 "a member has lost its data: a new member at the same URL replaces it"
@@ -313,7 +314,8 @@ fn members_response(context: &Context, id: u64) -> MembersResponse {
 /// voters confirm that.
 async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     let status = &context.replica.status;
-    let vacancy = status.vacancy().filter(|it| it.is_for(applicant, &status.members()))?;
+    let vacancy =
+        status.vacancy().filter(|vacancy| vacancy.is_for(applicant, &status.members()))?;
     let mut calls = JoinSet::new();
     let others = vacancy.voters.iter().filter(|id| **id != vacancy.id);
     for mut voter in others.filter_map(|id| context.peers.client(*id)) {
@@ -334,7 +336,7 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
 /// Transfers leadership to the voter that has most entries. Pods that are scaled away come last.
 pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> {
     let followers = context.replica.status.followers();
-    let can_lead = |it: &&Follower| it.votes && context.is_connected(it.id);
+    let can_lead = |follower: &&Follower| follower.votes && context.is_connected(follower.id);
     let status = &context.replica.status;
     let settings = context.settings().clone();
     let stays = |id| {
@@ -342,7 +344,7 @@ pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> 
         let member = members.iter().find(|member| member.id == id)?;
         Some(status.scale.wants(settings.pod.as_ref()?.ordinal_at(&member.peer_urls)?))
     };
-    let rank = |it: &&Follower| (stays(it.id) != Some(false), it.matched);
+    let rank = |voter: &&Follower| (stays(voter.id) != Some(false), voter.matched);
     let next = followers.iter().filter(can_lead).max_by_key(rank);
     transfer(context, next.ok_or(RequestError::Unhealthy)?.id).await
 }
@@ -377,15 +379,14 @@ fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), 
     let former = context.peers.former_urls();
     let members = context.replica.status.members();
     let settings = context.settings();
-    let others = members.iter().filter(|it| it.id != context.identity.member_id);
+    let others = members.iter().filter(|member| member.id != context.identity.member_id);
     let mut absent =
-        others.filter(|it| !context.is_connected(it.id) && !it.is_at(&request.peer_urls));
+        others.filter(|other| !context.is_connected(other.id) && !other.is_at(&request.peer_urls));
     // A new pod dials only the pods of its StatefulSet.
     let is_of_original =
         |url| settings.pod.is_none() && may_be_of_original(url, &former, &settings);
-    let Some(Member { id, .. }) = absent.find(|it| it.peer_urls.iter().any(is_of_original)) else {
-        return Ok(());
-    };
+    let original = absent.find(|member| member.peer_urls.iter().any(is_of_original));
+    let Some(Member { id, .. }) = original else { return Ok(()) };
     Err(Status::failed_precondition(format!(
         "the leader has a new URL and may be a copy, and the member {id:x} is not connected to it; \
          start that member, or run etcdctl member remove {id:x}"

@@ -1,5 +1,6 @@
 //! Decides whether a caller is the member whose id it has, by the rules of
-//! `domain/src/cluster/links/`. It is if this member's own link reaches the same process.
+//! `domain/src/cluster/links/`. It is if this member's own link reaches the same process. The URLs
+//! that callers name are recorded here, too.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -112,9 +113,8 @@ async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
     }
 }
 
-// The URLs that the latest call to the peer port has named. They tell a member without a
-// configured peer URL whether it is where its cluster expects it (`server/cluster/relocation.rs`).
-
+/// The URLs that the latest call to the peer port has named. They tell a member without a
+/// configured peer URL whether it is where its cluster expects it (`server/cluster/relocation.rs`).
 /// Callers repeat their calls, so only the latest one is kept.
 #[derive(Debug, Clone, Default)]
 pub struct Calls(watch::Sender<Call>);

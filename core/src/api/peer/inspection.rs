@@ -14,7 +14,7 @@ use crate::api::worker::context::Context;
 use crate::clock;
 use crate::source::{Access, SourceClient};
 
-/// For a connection to a member of the source, with its login and one read.
+/// The timeout for a connection to a member of the source, with its login and one read.
 pub const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and the source has no \
@@ -80,7 +80,7 @@ fn of_logins(settings: &Settings, users: &Tables) -> impl Iterator<Item = String
         tls.serves_tls && (tls.trusted_ca_file.is_some() || tls.client_cert_auth && !tls.auto_tls);
     let has_certificate_users = has_certificate
         && (follow.login.is_none() || users.users().any(|(_, user)| user.password.is_none()));
-    let only_verifies = settings.auth.jwt.as_ref().is_some_and(|it| it.priv_key.is_none());
+    let only_verifies = settings.auth.jwt.as_ref().is_some_and(|jwt| jwt.priv_key.is_none());
     let findings = [
         (
             settings.auth.root_password.is_some() && users.user(ROOT).is_none(),
@@ -101,5 +101,5 @@ fn of_logins(settings: &Settings, users: &Tables) -> impl Iterator<Item = String
             "METASTORE_AUTH_TOKEN has no priv-key, so no client can log in with a password there",
         ),
     ];
-    findings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned())
+    findings.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned())
 }

@@ -1,4 +1,4 @@
-//! The connection to one other member, kept for as long as it is a member.
+//! The connection to one other member, kept for as long as it is a member, and its log lines.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -247,11 +247,6 @@ async fn stream_packets(
     }
 }
 
-// Logs the connection to one other member: a line when it is lost, and one when it is back.
-//
-// A restart of the other member is routine, so a loss is a warning only if it lasts, or if that
-// member refuses this one.
-
 /// Longer than the restart of a member usually takes.
 const OUTAGE_LONG: Duration = Duration::from_secs(30);
 
@@ -261,6 +256,10 @@ enum Severity {
     Warning,
 }
 
+/// Logs the connection to one other member: a line when it is lost, and one when it is back.
+///
+/// A restart of the other member is routine, so a loss is a warning only if it lasts, or if that
+/// member refuses this one.
 #[derive(Debug, Default)]
 pub(super) struct LinkLog {
     has_connected: bool,

@@ -1,5 +1,5 @@
 //! The peer protocol (`proto/metastore/peer/v1/peer.proto`): the service that other members call,
-//! the links to them, and the sending of snapshots.
+//! the links to them, the sending of snapshots, and what a standby reports to `take-over --check`.
 //!
 //! Each member opens one stream to each other member, and sends its packets only on that stream. So
 //! the packets of each direction stay in order.

@@ -1,4 +1,4 @@
-//! The packets that wait for one member.
+//! The packets that wait for one member, and the check that it takes them.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -163,8 +163,6 @@ impl Stream for Frames {
     }
 }
 
-// Notices a member that keeps its connection and answers pings, but takes no packets.
-
 /// A connection that delivers nothing for this time is closed, and a new one is made.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A frame counts only when it is complete, so a large one gets a second more for each 256 KiB.
@@ -177,6 +175,7 @@ pub(crate) struct Sent {
     pub largest_bytes: u64,
 }
 
+/// Notices a member that keeps its connection and answers pings, but takes no packets.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     taken: u64,

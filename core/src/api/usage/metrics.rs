@@ -48,12 +48,11 @@ pub(crate) fn metrics_text(report: &UsageReport) -> prometheus::Result<String> {
     gauges_text(age.collect(), &BY_PREFIX, ["level", "prefix"], groups)
 }
 
-// Gauges that are new for each scrape, so that the series of a prefix end when it is gone.
-
 /// A name, its help, and the value for an item. `None`: the item has no series.
 pub(super) type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
-/// `families`, and the series of each gauge for each item, in the Prometheus text format.
+/// `families`, and the series of each gauge for each item, in the Prometheus text format. The
+/// gauges are new for each scrape, so that the series of a prefix end when it is gone.
 pub(super) fn gauges_text<'i, T: 'i>(
     mut families: Vec<MetricFamily>,
     gauges: &[Gauge<T>],

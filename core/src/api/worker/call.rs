@@ -37,8 +37,8 @@ pub struct Call {
     /// The RPC, the client's address (`connection`), the deadline, the trace, and the stages that
     /// the call has passed. The record lives until the last byte of the response is sent.
     pub record: Arc<CallRecord>,
-    /// gRPC's metadata are the headers; `:authority` is in the URI. Boxed, because a handler's
-    /// future has several copies of its call.
+    /// gRPC's metadata are the headers; `:authority` is in the URI. The field is boxed, because a
+    /// handler's future has several copies of its call.
     pub metadata: Box<Parts>,
     /// Auth was on when the call began, and the call named no valid user.
     pub is_unauthenticated: bool,
@@ -46,7 +46,7 @@ pub struct Call {
     credentials: Mutex<Credentials>,
 }
 
-/// Without the metadata, which has the token.
+/// Omits the metadata, which has the token.
 impl std::fmt::Debug for Call {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Call").field("record", &self.record).finish_non_exhaustive()
@@ -102,7 +102,7 @@ impl Call {
             Err(error) => error,
             allowed => return Ok(allowed),
         };
-        // Boxed, so that it does not make the future of every call larger.
+        // This future is boxed, so that it does not make the future of every call larger.
         Box::pin(self.worker.catch_up()).await?;
         // A running call keeps a valid identity, although its JWT may have expired.
         if error != AuthError::Denied {
@@ -126,17 +126,18 @@ impl Call {
         }
     }
 
-    /// `None`: the token is invalid.
+    /// Returns `None` if the token is invalid.
     pub fn caller(&self) -> Option<Caller> {
         self.credentials.lock().caller.clone()
     }
 
     /// Looks at the token again, which this member may have applied meanwhile.
     pub fn identify_again(&self) -> Result<(), Status> {
-        let identified = identify(&self.worker.context, &self.remote, &self.metadata.headers)?;
-        let tables = self.worker.context.replica.status.auth();
-        self.remote.note_caller(identified.0.caller.as_ref(), &tables);
-        *self.credentials.lock() = identified.0;
+        let context = &self.worker.context;
+        let (credentials, _connection) = identify(context, &self.remote, &self.metadata.headers)?;
+        let tables = context.replica.status.auth();
+        self.remote.note_caller(credentials.caller.as_ref(), &tables);
+        *self.credentials.lock() = credentials;
         Ok(())
     }
 

@@ -52,7 +52,7 @@ pub struct Worker {
     is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
-/// For whom a command is proposed.
+/// The options of a proposal.
 #[derive(Debug)]
 pub struct ProposeOptions<'c> {
     /// The command is applied only if this caller then has the right.
@@ -100,7 +100,7 @@ impl Worker {
 
     /// Returns after [`Self::end_streams`].
     pub async fn stopped(&self) {
-        drop(self.is_stopping.subscribe().wait_for(|it| *it).await);
+        drop(self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
     }
 
     /// Adds mail from the consensus thread, and wakes the worker if something there waits for it.
@@ -110,7 +110,7 @@ impl Worker {
         round: Option<u64>,
         events: NewEvents<'_>,
     ) {
-        // In this order: a watcher that starts after the check finds the events in the mailbox.
+        // The order matters: a watcher that starts after the check finds the events in the mailbox.
         let is_awaited = self.mailbox.add(outcomes, round, events);
         if is_awaited || self.follows_all_events() || self.watching.may_want(events.batches) {
             self.wake();
@@ -145,8 +145,8 @@ impl Worker {
     /// the worker's own thread may call this.
     pub fn dispatch(&self) {
         let mail = self.mailbox.take();
-        // Events first: a client that has the response to its write may ask for the progress of
-        // its watchers at once, and they must have the event by then.
+        // Events come first: a client that has the response to its write may ask for the progress
+        // of its watchers at once, and they must have the event by then.
         if mail.gap > 0 {
             self.watching.gap(mail.gap);
         }
@@ -293,7 +293,7 @@ impl Worker {
         let mut proposal = replica.proposer.proposal(ticket.counter, command);
         proposal.caller = caller;
         if let Some(call) = call {
-            proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|it| it.context());
+            proposal.trace = call.trace.filter(|trace| trace.is_sampled).map(|ids| ids.context());
             call.pass(Stage::Proposed);
         }
         let mut pending = self.submit(proposal, deadline)?;
@@ -433,7 +433,7 @@ impl Worker {
         })
     }
 
-    /// [`Self::read_index`] without a timeout.
+    /// Does the same as [`Self::read_index`], without a timeout.
     pub(super) fn join_read_round(&self) -> impl Future<Output = ()> {
         let Joined { round, is_first } = self.context.replica.reads.join(self.thread);
         if is_first {

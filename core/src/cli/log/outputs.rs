@@ -1,5 +1,5 @@
-//! Where the lines of the log go. Until the outputs are open that is standard error, so an operator
-//! sees why settings are refused.
+//! Where the lines of the log go, without the passwords of URLs. Until the outputs are open that is
+//! standard error, so an operator sees why settings are refused.
 
 use std::borrow::Cow;
 use std::io;
@@ -140,13 +140,12 @@ fn entry(level: Level, line: &[u8]) -> Vec<u8> {
     [head.as_bytes(), &(line.len() as u64).to_le_bytes(), line, b"\n"].concat()
 }
 
-// Removes the users and passwords of URLs from a log line. An earlier release, or an older member,
-// may have put such a URL into the member list, and many messages quote a member's URL.
-
 const SEPARATOR: &str = "://";
 /// Characters that the authority of a URL cannot contain.
 const ENDS: [char; 7] = ['/', '?', '#', '"', '\\', ' ', '\n'];
 
+/// Removes the users and passwords of URLs from a log line. An earlier release, or an older member,
+/// may have put such a URL into the member list, and many messages quote a member's URL.
 fn without_passwords(line: &[u8]) -> Cow<'_, [u8]> {
     let Some(text) = line.contains(&b'@').then(|| str::from_utf8(line).ok()).flatten() else {
         return Cow::Borrowed(line);

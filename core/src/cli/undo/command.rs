@@ -213,8 +213,6 @@ impl Undo {
     }
 }
 
-// Pairs the keys of two states, with one page of each in memory.
-
 /// Reads the page that begins at a key.
 pub(super) type Pages<'p> = &'p dyn Fn(Bytes) -> Result<Page, Fault>;
 
@@ -236,7 +234,8 @@ impl Cursor<'_> {
     }
 }
 
-/// Visits each key from `first` on that is in either state, as it is in both.
+/// Visits each key from `first` on that is in either of two states, as it is in both. One page of
+/// each state is in memory.
 fn pair(
     first: &Bytes,
     states: [Pages<'_>; 2],

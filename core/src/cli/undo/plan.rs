@@ -46,7 +46,7 @@ impl Plan {
         self.sorter.spill(&self.directory).map_err(|error| failed(&self.directory, &error))
     }
 
-    /// To be called after the last [`Self::add`].
+    /// This must be called after the last [`Self::add`].
     pub(super) fn finish(&mut self) -> Result<(), Fault> {
         let failed = |error| failed(&self.directory, &error);
         let sorted = std::mem::take(&mut self.sorter).finish().map_err(failed)?;

@@ -1,4 +1,5 @@
-//! Sends the writes of a plan to core, in batches.
+//! Sends the writes of a plan to core, in batches, and checks that the keys which it has put are
+//! not deleted again.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
@@ -76,8 +77,6 @@ fn unfinished(why: &str, has_no_space: bool, report: &Report) -> Fault {
         )
     })
 }
-
-// Checks that the keys which an undo has put are not deleted again.
 
 /// A Kubernetes API server may replace a restored object of these resources with its own, if it
 /// sees the object before the Service or the CRD that it belongs to.

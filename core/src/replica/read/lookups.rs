@@ -1,5 +1,5 @@
-//! The short reads of a [`Reader`] beside ranges and events: rights, the queue of a lock, and the
-//! keys that a standby and `undo` compare.
+//! The short reads of a [`Reader`] besides ranges and events: users, roles and tokens, the queue of
+//! a lock or an election, and the keys that the leader of a standby and `undo` compare.
 
 use std::ops::ControlFlow;
 
@@ -17,6 +17,10 @@ use super::reader::{Reader, Unreadable};
 use crate::store::read::key_history::{key_written_at, last_written_keys};
 use crate::store::read::undo::{self, Deletions};
 use crate::store::read::users;
+
+/// A short queue has up to 256 keys, or fewer if they are long: each counts as 1 KiB and its bytes.
+const SHORT_BYTES: usize = 256 * ROW_BYTES;
+const ROW_BYTES: usize = 1 << 10;
 
 impl Reader {
     /// Checks the rights of `caller` against the newest state.
@@ -85,13 +89,7 @@ impl Reader {
             Ok(undo::is_deleted_after(rows, key, revision)?)
         })
     }
-}
 
-/// A short queue has up to 256 keys, or fewer if they are long: each counts as 1 KiB and its bytes.
-const SHORT_BYTES: usize = 256 * ROW_BYTES;
-const ROW_BYTES: usize = 1 << 10;
-
-impl Reader {
     /// Whether `range` has so few keys that a serving thread may read them itself.
     pub fn is_short_queue(&self, range: &KeyRange) -> Result<bool, Fault> {
         let mut left = SHORT_BYTES;

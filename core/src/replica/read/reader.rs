@@ -241,18 +241,17 @@ impl Reader {
     }
 }
 
-// The counts of the next pages of lists that are under way.
-//
-// A client reads the pages of a list at one revision, and each response counts the keys from its
-// page on. At an older revision that reads all creations and deletions since, or the rest of the
-// range. But a count at a revision never changes, and each page knows that of the next one.
-
 /// With more lists, the one that has paused longest counts again.
 const LISTS_MAX: usize = 256;
 /// A list whose bounds are longer counts for each page. So all take at most about 1 MiB.
 const BOUNDS_BYTES_MAX: usize = 4 << 10;
 
-/// The number of keys that a range had before a position.
+/// The counts of the next pages of lists that are under way. Each is the number of keys that a
+/// range had before a position.
+///
+/// A client reads the pages of a list at one revision, and each response counts the keys from its
+/// page on. At an older revision that reads all creations and deletions since, or the rest of the
+/// range. But a count at a revision never changes, and each page knows that of the next one.
 #[derive(Debug, Default)]
 pub(super) struct PageCounts(Mutex<VecDeque<(Revision, KeyRange, i64)>>);
 

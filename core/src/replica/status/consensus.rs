@@ -24,7 +24,7 @@ impl MemberStatus {
         self.state().term
     }
 
-    /// 0: unknown.
+    /// Returns 0 if no leader is known.
     pub fn leader(&self) -> u64 {
         self.state().leader
     }
@@ -64,7 +64,7 @@ impl MemberStatus {
         self.consensus.voted_term.load(Ordering::SeqCst)
     }
 
-    /// To be called before the messages that waited for a sync are sent.
+    /// This must be called before the messages that waited for a sync are sent.
     pub(in crate::replica) fn set_voted_term(&self, term: u64) {
         self.consensus.voted_term.store(term, Ordering::SeqCst);
     }
@@ -74,7 +74,7 @@ impl MemberStatus {
         *self.consensus.log_end.lock()
     }
 
-    /// To be called before that entry is acknowledged.
+    /// This must be called before that entry is acknowledged.
     pub(in crate::replica) fn set_log_end(&self, term: u64, index: u64) {
         *self.consensus.log_end.lock() = (term, index);
     }
@@ -96,12 +96,12 @@ impl MemberStatus {
         if !state.has_current_members {
             return None;
         }
-        let members = state.members.to_vec();
+        let ids = state.members.iter().map(|member| member.id);
         Some(Roster {
             leader: own,
-            connected: members.iter().map(|it| it.id).filter(|id| is_connected(*id)).collect(),
-            members,
-            matched: self.followers().iter().map(|it| (it.id, it.matched)).collect(),
+            connected: ids.filter(|id| is_connected(*id)).collect(),
+            members: state.members.to_vec(),
+            matched: self.followers().iter().map(|peer| (peer.id, peer.matched)).collect(),
             commit: self.commit_index(),
         })
     }

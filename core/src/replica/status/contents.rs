@@ -78,7 +78,9 @@ impl MemberStatus {
 
     /// The name of a member; empty if it is not listed, or has not started.
     pub fn name_of(&self, id: u64) -> String {
-        self.members().iter().find(|it| it.id == id).map(|it| it.name.clone()).unwrap_or_default()
+        let members = self.members();
+        let member = members.iter().find(|member| member.id == id);
+        member.map(|member| member.name.clone()).unwrap_or_default()
     }
 
     /// Time marks, oldest first: the steady time, and the newest revision then.

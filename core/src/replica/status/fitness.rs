@@ -40,8 +40,8 @@ pub enum Withheld {
 }
 
 impl MemberStatus {
-    /// `None`: this member can serve, or no other one could. Takes no lock, because each RPC calls
-    /// it.
+    /// Returns `None` if this member can serve, or no other one could. Takes no lock, because each
+    /// RPC calls it.
     pub fn unfit(&self) -> Option<Unfit> {
         let state = self.state();
         if !state.has_other_voters {
@@ -71,7 +71,7 @@ impl MemberStatus {
         clock::monotonic_ms() - since_us / 1000 > limit_ms
     }
 
-    /// `None` if this member serves data. Takes no lock, because each RPC calls it.
+    /// Returns `None` if this member serves data. Takes no lock, because each RPC calls it.
     pub fn withholds_data(&self) -> Option<Withheld> {
         let state = self.state();
         if state.is_never_written {

@@ -137,7 +137,7 @@ pub(super) struct Time {
 pub(super) struct Process {
     pub(super) replay_done: AtomicU64,
     pub(super) replay_total: AtomicU64,
-    /// On the monotonic clock, like all fields below whose names end with `_at` or `_since`.
+    /// This field, and all below whose names end with `_at` or `_since`, use the monotonic clock.
     pub(super) admin_called_at: AtomicI64,
     pub(super) warnings: Mutex<Vec<String>>,
 }
@@ -146,7 +146,7 @@ pub(super) struct Process {
 pub(super) struct Liveness {
     pub(super) ticked_at: AtomicI64,
     pub(super) applied_at: AtomicI64,
-    /// Of the consensus thread, and of the job that applies entries.
+    /// The disk calls of the consensus thread, and of the job that applies entries.
     pub(super) consensus: DiskCall,
     pub(super) apply: DiskCall,
     /// When the background sync of the log began, in milliseconds. 0: no sync is under way.

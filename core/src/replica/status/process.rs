@@ -14,8 +14,8 @@ impl MemberStatus {
         self.update(|state| state.phase = phase);
     }
 
-    /// While the log is replayed: the entries that are applied, and all that have to be. During a
-    /// migration: the same for rows. During a restore: for bytes.
+    /// Returns how much is done, and the total. The replay of the log counts entries, a migration
+    /// counts rows, and a restore counts bytes.
     pub fn replay(&self) -> (u64, u64) {
         let done = &self.process.replay_done;
         let total = &self.process.replay_total;
@@ -65,7 +65,7 @@ impl MemberStatus {
     }
 
     pub fn withdraw_warning(&self, warning: &str) {
-        self.process.warnings.lock().retain(|it| it != warning);
+        self.process.warnings.lock().retain(|shown| shown != warning);
     }
 
     /// When the sidecar last asked for core's state on the admin socket, on the monotonic clock.

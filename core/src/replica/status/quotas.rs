@@ -17,7 +17,7 @@ use crate::log_throttle::LogThrottle;
 #[derive(Debug, Default)]
 pub struct PrefixQuotas {
     lists: ArcSwap<Lists>,
-    /// Held from the first decision of a group of entries until its changes are in the sums.
+    /// This is held from the first decision of a group of entries until its changes are summed.
     writing: Mutex<()>,
 }
 
@@ -32,11 +32,11 @@ pub struct PrefixQuota {
     /// The prefix as it is written in the settings.
     pub name: String,
     pub limit: Limit,
-    /// Shared by the quotas with this prefix: in both lists, and across reloads.
+    /// The quotas with this prefix share the sum, in both lists and across reloads.
     pub sum: Arc<Sum>,
-    /// Kept across reloads while the prefix stays in its list.
+    /// The refusals are kept across reloads while the prefix stays in its list.
     pub refusals: Arc<Refusals>,
-    /// Kept across reloads while the limit of bytes stays, too.
+    /// The allowance is kept across reloads while the limit of bytes stays, too.
     allowance: Arc<Mutex<Allowance>>,
 }
 
@@ -78,9 +78,9 @@ impl PrefixQuotas {
                     sum
                 });
                 let same = before.find(&prefix);
-                let refusals = same.map(|it| Arc::clone(&it.refusals)).unwrap_or_default();
-                let same = same.filter(|it| it.limit.bytes == limit.bytes);
-                let allowance = same.map(|it| Arc::clone(&it.allowance)).unwrap_or_default();
+                let refusals = same.map(|quota| Arc::clone(&quota.refusals)).unwrap_or_default();
+                let same = same.filter(|quota| quota.limit.bytes == limit.bytes);
+                let allowance = same.map(|quota| Arc::clone(&quota.allowance)).unwrap_or_default();
                 (prefix, PrefixQuota { name, limit, sum, refusals, allowance })
             };
             quotas.into_iter().map(quota).collect()
@@ -111,7 +111,7 @@ impl PrefixQuotas {
 }
 
 impl Lists {
-    /// The enforced quotas first. The flag tells a trial.
+    /// Returns the enforced quotas first. The flag is set for a trial.
     pub fn all(&self) -> impl Iterator<Item = (bool, &PrefixQuota)> {
         let enforced = self.enforced.values().map(|quota| (false, quota));
         enforced.chain(self.trial.values().map(|quota| (true, quota)))
@@ -145,7 +145,7 @@ impl Refusals {
 }
 
 impl Sum {
-    /// `None` until the scan has ended.
+    /// Returns `None` until the scan has ended.
     pub fn used(&self) -> Option<Amount> {
         self.with_balance(|balance| balance.used)
     }

@@ -1,4 +1,5 @@
-//! Which revisions there are, and whether the newest rows may be read at once.
+//! Which revisions there are, whether the newest rows may be read at once, the steady time of the
+//! store (docs/design/replication.md#time), and which revision could be read when.
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,5 @@
 //! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and
-//! the order of an iteration. Each other file has its
-//! methods for one subject.
+//! the order of an iteration. Each other file has its methods for one subject.
 
 mod apply;
 mod consistency;

@@ -431,10 +431,8 @@ impl Replica {
     }
 }
 
-// The state that only a leader has.
-
-/// Created at its first use after an election, and dropped at the end of the first iteration in
-/// which this member does not lead.
+/// The state that only a leader has. It is created at its first use after an election, and dropped
+/// at the end of the first iteration in which this member does not lead.
 ///
 /// Raft's role changes with any input, so within an iteration this state may belong to a term that
 /// has ended. Check `RaftStatus` where that matters.

@@ -1,4 +1,5 @@
-//! When a write has passed the stages of this member, and when its entry has reached each follower.
+//! When a write has passed the stages of this member, and how long each follower took to sync a
+//! traced entry. The leader measures the latter.
 
 use std::collections::VecDeque;
 

@@ -267,12 +267,11 @@ pub(crate) fn decide(
     Ok(decisions)
 }
 
-// Reports the reads of a job one by one, so that a job that reads many rows is not taken for a
-// disk that hangs.
-
 /// This many steps of a cursor count as one disk call.
 const STEPS_PER_CALL: u32 = 64;
 
+/// Reports the reads of a job one by one, so that a job that reads many rows is not taken for a
+/// disk that hangs.
 pub(super) struct Reported<'r> {
     pub(super) reads: &'r dyn Reads,
     pub(super) status: &'r MemberStatus,

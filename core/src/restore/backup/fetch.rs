@@ -1,4 +1,4 @@
-//! Downloads the backup before a moment, and applies the log up to that moment.
+//! Downloads the backup before a moment, and applies the stored log to its rows up to that moment.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -259,8 +259,6 @@ fn compare(store: &Store, manifest: &Manifest) -> Result<(), Fault> {
 pub(super) fn is_damage(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::Corrupt | FaultKind::DamagedRows)
 }
-
-// Applies the stored log to the rows of a backup.
 
 /// The space of compacted history is freed after this many bytes of entries, as a running member
 /// would do. Otherwise a long log would need more disk than its cluster had.

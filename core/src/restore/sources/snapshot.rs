@@ -1,4 +1,8 @@
 //! A snapshot file as the source: unpacks it, checks it, and imports it.
+//!
+//! It may be a `.gz` file, or a `.zip` file as k3s and RKE2 save it. The first pages of a snapshot
+//! state its size. That much space must be free to unpack it, and the rest of the file may not be
+//! much larger.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -78,11 +82,6 @@ pub(super) fn write(
     scratch.report(Stage::Importing, total, total);
     Ok(store)
 }
-
-// Unpacks a snapshot from a `.gz` file, or from a `.zip` file as k3s and RKE2 save it.
-//
-// The first pages of a snapshot state its size. That much space must be free, and the rest of the
-// file may not be much larger.
 
 /// The free space is checked before each part of this size is unpacked.
 const PART_BYTES: u64 = 4 << 20;

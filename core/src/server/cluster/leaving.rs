@@ -123,12 +123,11 @@ pub(crate) fn restart() -> Fault {
     Fault::system(format!("core cannot start itself again: {error}; start it"))
 }
 
-// Ends a second process with the id of a member (`api/peer/service.rs` finds it).
-//
-// Its directory lacks what the first process acknowledges. If it started again while the first one
-// is down, its vote could lose these writes. So the file `DUPLICATE` refuses every further start.
-
-/// Returns when another member has refused this process as a duplicate.
+/// Returns when another member has refused this process as a second one with the id of a member
+/// (`api/peer/service.rs` finds that out). The process then ends.
+///
+/// Its directory lacks what the first process acknowledges. If it started again while the first one
+/// is down, its vote could lose these writes. So the file `DUPLICATE` refuses every further start.
 pub(crate) async fn when_duplicate(context: &Context, directory: &Directory) -> Fault {
     context.until(|_state| context.peers.duplicate().is_some()).await;
     if let Err(fault) = directory.record(Name::Duplicate).mark() {

@@ -23,7 +23,7 @@ const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 ///
 /// As in etcd, the member waits for a leader before it serves: etcd's clients give up a watch that
 /// begins without a leader. After the request timeout the member serves anyway, for the reads that
-/// need no leader. In a cluster that has users it refuses those too (`catch_up.rs`).
+/// need no leader. In a cluster that has users it refuses those too (`catch_up_with_first_leader`).
 pub(crate) async fn prepare_to_serve(
     running: &Running,
     directory: &Arc<Directory>,
@@ -115,12 +115,12 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     worker.context.until(|state| !(state.is_joining && state.has_other_voters)).await;
 }
 
-// In a cluster that has users, a member serves no data until it has applied what its first leader
-// had committed. Before that, its users, permissions and tokens may be outdated.
-//
-// `MemberStatus::withholds_data` has the condition, and `api/router.rs` refuses the calls.
-
 /// Waits for a leader and until its commit index is applied, and then lets the member serve data.
+///
+/// In a cluster that has users, a member serves no data until it has applied what its first leader
+/// had committed. Before that, its users, permissions and tokens may be outdated.
+///
+/// `MemberStatus::withholds_data` has the condition, and `api/router.rs` refuses the calls.
 async fn catch_up_with_first_leader(worker: Arc<Worker>) {
     let status = &worker.context.replica.status;
     loop {

@@ -167,11 +167,6 @@ impl Rounds {
     }
 }
 
-// When rows are flushed to files.
-//
-// The store flushes by itself when its memory is full. But a restart applies again all entries
-// whose rows were not flushed, and small entries fill the memory slowly. So core flushes earlier.
-
 /// Entries that a restart may have to apply again. It applies about 100,000 a second.
 const REPLAY_MAX: u64 = 50_000;
 /// Bytes of the log that a restart may have to read again. Entries that change nothing fill no
@@ -181,6 +176,10 @@ const REPLAY_BYTES_MAX: u64 = 256 << 20;
 /// only after a flush.
 const LOW_DISK_REPLAY_BYTES_MAX: u64 = 2 << 20;
 
+/// Decides when rows are flushed to files.
+///
+/// The store flushes by itself when its memory is full. But a restart applies again all entries
+/// whose rows were not flushed, and small entries fill the memory slowly. So core flushes earlier.
 pub(super) struct Flushes {
     status: Arc<MemberStatus>,
     /// The index of the last entry whose rows are flushed. A restart replays the entries after it.

@@ -205,11 +205,10 @@ impl Scanner {
     }
 }
 
-// Measures the prefixes of new quotas, on the thread `usage`. A scan works for half of the time,
-// and no write waits for it.
-
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Measures the prefixes of new quotas. A scan works for half of the time, and no write waits for
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct QuotaScans {
     failed: Option<Instant>,

@@ -1,6 +1,8 @@
 //! Estimates the memory that the HTTP/2 library holds for a connection, from the frames that the
 //! client sends. The library does not report it, and keeps it before and after a call exists:
 //! unfinished headers, and responses that the client does not read.
+//!
+//! The client's bytes are read in short bursts, and the task yields between them.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -175,15 +177,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     }
 }
 
-// Reads a client's bytes in short bursts, and yields between them.
-//
-// The HTTP/2 library reads as long as bytes are there, and only then are the requests served.
-// Without yielding, a flood of requests would be in memory as a whole, and delay the other clients
-// of the thread.
-//
-// tokio's cooperative budget gives a task 128 steps before the task must yield. A burst ends when
-// they are spent.
-
 /// A read of 8 to 16 KiB takes a step for each 4 frames in it. So a burst has some hundred small
 /// requests, which take a few milliseconds, or up to 512 KiB of large ones. Large requests must
 /// leave the socket quickly, because small ones wait behind them there.
@@ -192,6 +185,13 @@ const STEPS_MIN: usize = 4;
 const STEPS_MAX: usize = 32;
 
 /// Spends the steps for a read that contained `frames` frames.
+///
+/// The HTTP/2 library reads as long as bytes are there, and only then are the requests served.
+/// Without yielding, a flood of requests would be in memory as a whole, and delay the other clients
+/// of the thread.
+///
+/// tokio's cooperative budget gives a task 128 steps before the task must yield. A burst ends when
+/// they are spent.
 pub(super) fn spend(cx: &mut Context<'_>, frames: usize) {
     // The read itself has taken one step.
     for _ in 1..(frames / FRAMES_PER_STEP).clamp(STEPS_MIN, STEPS_MAX) {

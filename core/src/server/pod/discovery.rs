@@ -1,4 +1,5 @@
-//! How a pod finds its cluster. `domain/src/cluster/siblings.rs` has the rules.
+//! How a pod finds its cluster: it asks the other pods of the StatefulSet what they are.
+//! `domain/src/cluster/siblings.rs` has the rules.
 
 use std::time::Duration;
 
@@ -109,8 +110,6 @@ pub(crate) async fn refuse_second_cluster(
     }
     status.set_waiting("");
 }
-
-// Asks the other pods of the StatefulSet what they are.
 
 /// Seven pods may vote, and a StatefulSet that is scaled too far may give two more a turn.
 const ORDINALS: u32 = 9;

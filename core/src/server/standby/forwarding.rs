@@ -73,7 +73,7 @@ async fn check(
     let has_credentials = follow.login.is_some() || follow.tls.client_cert_file.is_some();
     // Without credentials, a source that has enabled auth refuses the forwarded calls itself.
     let is_needed = has_credentials || !source.reports_auth_revision();
-    if is_needed && rights.asked_at.is_none_or(|it| it.elapsed() > RIGHTS_INTERVAL) {
+    if is_needed && rights.asked_at.is_none_or(|at| at.elapsed() > RIGHTS_INTERVAL) {
         let of_source = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await?;
         let own = context.replica.status.auth().brief();
         if !rights.are_usable(own, of_source.unwrap_or_default(), Instant::now()) {

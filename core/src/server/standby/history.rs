@@ -30,10 +30,10 @@ const LAG_TIMEOUT: Duration = Duration::from_secs(30);
 /// It lasts as long as the leadership, so that new connections cause few comparisons.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// Held by a comparison, during which the standby must not compact.
+    /// A comparison holds this lock, because the standby must not compact meanwhile.
     compacting: Mutex<()>,
     next_comparison: Cell<Option<Instant>>,
-    /// That time after a new connection.
+    /// The time of the next comparison after a new connection.
     earliest_comparison: Cell<Option<Instant>>,
     has_differed: Cell<bool>,
 }
@@ -73,14 +73,14 @@ impl History {
         let comparison = self.hashes(session).await?;
         // A compaction that runs at the source may disturb one comparison.
         let confirmed =
-            comparison.filter(|it| self.has_differed.replace(!it.is_equal) || it.is_equal);
+            comparison.filter(|new| self.has_differed.replace(!new.is_equal) || new.is_equal);
         let pause = if confirmed.is_some() { interval } else { REPEAT.min(interval) };
         let after =
             |pause: Duration| Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed()));
         self.next_comparison.set(after(pause));
         self.earliest_comparison.set(after(pause / HASTEN_FACTOR));
-        let last = session.context.replica.status.standby().and_then(|it| it.comparison);
-        if let Some(comparison) = confirmed.filter(|it| Some(*it) != last) {
+        let last = session.context.replica.status.standby().and_then(|standby| standby.comparison);
+        if let Some(comparison) = confirmed.filter(|new| Some(*new) != last) {
             if !comparison.is_equal {
                 let revision = comparison.revision;
                 tracing::error!(
@@ -118,7 +118,7 @@ impl History {
         outcome
     }
 
-    /// `None` if the two sides cannot be compared now.
+    /// Returns `None` if the two sides cannot be compared now.
     async fn hashes(&self, session: &Session<'_>) -> Result<Option<Comparison>, Failure> {
         if session.source.revision().await?.saturating_sub(session.revision()) > LAG_MAX {
             return Ok(None);

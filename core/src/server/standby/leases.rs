@@ -40,7 +40,7 @@ struct Round {
 }
 
 impl Leases {
-    /// One round. Returns the pause before the next.
+    /// Runs one round, and returns the pause before the next.
     pub(super) async fn copy(&mut self, session: &Session<'_>) -> Result<Duration, Failure> {
         Ok(INTERVAL.max(PAUSE_FACTOR * self.round(session).await?.took))
     }
@@ -73,7 +73,7 @@ impl Leases {
         if self.term != term {
             *self = Self { term, ..Self::default() };
         }
-        // Before the source's list, so that one which is missing there has ended.
+        // The standby's leases are read first, so that one which the source's list lacks has ended.
         let mut ended = keeper.by_deadline();
         let began = Instant::now();
         let listed = BTreeSet::from_iter(source.leases().await?);
@@ -82,7 +82,7 @@ impl Leases {
         propose(session, &[], &ended).await?;
         let due = self.due(&listed, |id| keeper.granted_ttl(id).is_some());
         let lookups =
-            stream::iter(&due).map(async |id| source.granted_ttl(*id).await.map(|it| (*id, it)));
+            stream::iter(&due).map(async |id| source.granted_ttl(*id).await.map(|ttl| (*id, ttl)));
         let found: Vec<_> = lookups.buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
         let differs = |(id, ttl): (i64, Option<i64>)| {
             Some((id, ttl?)).filter(|_| keeper.granted_ttl(id) != ttl)

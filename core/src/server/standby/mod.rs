@@ -1,12 +1,12 @@
-//! The thread `standby`, which copies the source into a standby. `domain/src/follow/` has the
-//! rules, and docs/design/standby.md the reasons.
+//! Copies the source into a standby. `domain/src/standby/` has the rules, and
+//! docs/design/standby.md the reasons. The thread `standby` runs only in a standby, until its
+//! take-over has finished; `supervise` in `thread.rs` starts it.
 //!
-//! Every member measures its lag (`thread.rs`), and may forward requests (`forwarding.rs`).
-//! The leader also opens a session with one member of
-//! the source (`session.rs`), in which it copies revisions (`revisions.rs`), leases
-//! and users, follows compactions, and compares hashes (`history.rs`). `take_over/` replaces the
-//! source, and `role.rs` reports each change of the role. `unwritten.rs` keeps clients away from a
-//! cluster that should have been a copy.
+//! Every member measures its lag (`thread.rs`), and may forward requests (`forwarding.rs`). The
+//! leader also opens a session with one member of the source (`session.rs`), in which it copies
+//! revisions (`revisions.rs`), leases and users, follows compactions, and compares hashes
+//! (`history.rs`). `take_over/` replaces the source. Outside the thread, `role.rs` reports the
+//! role, and `unwritten.rs` keeps clients away from a cluster that should have been a copy.
 
 mod forwarding;
 mod history;

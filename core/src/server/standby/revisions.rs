@@ -1,4 +1,4 @@
-//! Proposes each revision of the source as one entry, many at a time and in order.
+//! Receives the source's revisions, and proposes each as one entry, many at a time and in order.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -66,10 +66,10 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
         Some((next, intake))
     });
     let proposing = admitted
-        .map(async |it: Result<_, Failure>| Ok(with_leases(session, it?).await))
+        .map(async |next: Result<_, Failure>| Ok(with_leases(session, next?).await))
         .buffered(LOOKUPS_MAX)
-        .map(async |it: Result<_, Failure>| {
-            let Admitted { revision, _permit, .. } = it?;
+        .map(async |next: Result<_, Failure>| {
+            let Admitted { revision, _permit, .. } = next?;
             session.propose(Follow::Revision(revision)).await
         })
         .buffered(ENTRIES_MAX)
@@ -77,11 +77,12 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
     let settling = async {
         sleep(SETTLED).await;
         // A failure of this call says nothing about the revisions that have arrived.
-        session.reach(session.source.revision().await.map_or(first, |it| it.min(first))).await;
+        session.reach(session.source.revision().await.unwrap_or(first).min(first)).await;
         session.context.following.succeed(Task::Revisions);
         Ok(())
     };
-    tokio::try_join!(proposing, settling).and(Err(Failure::Outdated))
+    tokio::try_join!(proposing, settling)?;
+    Err(Failure::Outdated)
 }
 
 /// An alarm pauses following. No watch is open meanwhile: a lagging one would slow the source.
@@ -153,7 +154,7 @@ async fn with_leases<'w>(session: &Session<'_>, mut admitted: Admitted<'w>) -> A
         let ttl = timeout(LOOKUP_TIMEOUT, session.source.granted_ttl(*id)).await.ok()?.ok()?;
         Some((*id, ttl.unwrap_or(ENDED_TTL)))
     });
-    // Boxed, so that it does not make the future of every revision larger.
+    // The lookups are boxed, so that they do not make the future of every revision larger.
     // A fenced source does not respond to them, and the take-over copies all leases afterwards.
     if lookups.len() > 0 && !session.source.is_fenced {
         admitted.revision.leases =
@@ -162,9 +163,7 @@ async fn with_leases<'w>(session: &Session<'_>, mut admitted: Admitted<'w>) -> A
     admitted
 }
 
-// Receives the source's revisions in order, from the watches of `domain/src/standby/catch_up.rs`.
-
-/// A revision with more is condensed: about 5,000 deletes.
+/// A revision with more bytes is condensed. This is about 5,000 deletes.
 const PART_BYTES: usize = 512 << 10;
 /// The parts that wait for each watch. With more, or with more than its share of
 /// [`BUFFER_BYTES`], the watch is not read.
@@ -181,7 +180,8 @@ enum Ended {
     Failed(SourceError),
 }
 
-pub(super) struct Watches<'s> {
+/// Receives the source's revisions in order, from the watches of `domain/src/standby/catch_up.rs`.
+struct Watches<'s> {
     session: &'s Session<'s>,
     /// The revision of the next part.
     next: i64,
@@ -191,16 +191,12 @@ pub(super) struct Watches<'s> {
 }
 
 impl<'s> Watches<'s> {
-    pub(super) fn new(session: &'s Session<'s>) -> Self {
-        Self {
-            session,
-            next: session.revision() + 1,
-            queues: VecDeque::new(),
-            tasks: JoinSet::new(),
-        }
+    fn new(session: &'s Session<'s>) -> Self {
+        let next = session.revision() + 1;
+        Self { session, next, queues: VecDeque::new(), tasks: JoinSet::new() }
     }
 
-    pub(super) async fn next(&mut self) -> Result<Part, Failure> {
+    async fn next(&mut self) -> Result<Part, Failure> {
         let source = &self.session.source;
         let mut is_overdue = false;
         loop {
@@ -235,7 +231,8 @@ impl<'s> Watches<'s> {
         let live_bytes = status.logical_bytes() - status.history_bytes().0;
         let revision_bytes = usize::try_from(live_bytes / status.keys().max(1)).unwrap_or(0);
         let segments = catch_up::segments(self.next, source.revision().await?, revision_bytes);
-        let watches = try_join_all(segments.iter().map(|it| source.watch(it.first))).await?;
+        let watches =
+            try_join_all(segments.iter().map(|segment| source.watch(segment.first))).await?;
         let memory_bytes = BUFFER_BYTES / segments.len().max(1);
         self.tasks = JoinSet::new();
         for (segment, watch) in segments.into_iter().zip(watches) {
@@ -266,9 +263,8 @@ async fn receive(
         let (part, newest) = match watch.next().await.map_err(Ended::Failed)? {
             Watched::Change { revision, change } => {
                 let part = assembler.push(revision, change).map_err(|gap| {
-                    Ended::Failed(SourceError::Unavailable(format!(
-                        "the source {url} fails: {gap}"
-                    )))
+                    let why = format!("the source {url} fails: {gap}");
+                    Ended::Failed(SourceError::Unavailable(why))
                 })?;
                 (part, 0)
             }

@@ -31,7 +31,7 @@ pub(super) async fn report(context: &Context) -> Infallible {
 fn announce_standby(context: &Context) {
     let settings = context.settings();
     let status = &context.replica.status;
-    let source = status.standby().map(|it| format!("{:x}", it.source_cluster_id));
+    let source = status.standby().map(|standby| format!("{:x}", standby.source_cluster_id));
     if settings.follow.forward {
         tracing::info!(source, "this cluster is a standby, and forwards writes to its source");
     } else {
@@ -72,7 +72,7 @@ async fn while_primary(context: &Context) {
 /// `METASTORE_FOLLOW` is right in a primary if it names the site that may take over, and harmless
 /// if it names the source that this cluster has replaced. That source may be revived at any time.
 async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut Option<Finding>) {
-    let taken_from = context.replica.status.take_over().map(|it| it.source_kind);
+    let taken_from = context.replica.status.take_over().map(|newest| newest.source_kind);
     if taken_from == Some(SourceKind::Etcd) {
         tracing::info!(
             "this cluster has taken over from its source, so it follows nothing and accepts \

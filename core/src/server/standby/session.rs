@@ -1,4 +1,5 @@
-//! One connection to a member of the source, whose identity and history were verified.
+//! One connection to a member of the source, whose identity and history were verified, and what a
+//! task does after it has failed at one member.
 
 use std::time::Duration;
 
@@ -90,7 +91,8 @@ async fn wait_for_successor(context: &Context, source: &SourceClient) -> Result<
     const POLL_INTERVAL: Duration = Duration::from_millis(10);
     let own = context.identity.cluster_id;
     let until = Instant::now() + TIMEOUT;
-    while matches!(source.describe().await?, Described::Metastore(it) if it.standby_of == own) {
+    while matches!(source.describe().await?, Described::Metastore(other) if other.standby_of == own)
+    {
         if Instant::now() > until {
             return Err(SourceError::Unavailable(format!(
                 "this cluster and {} are each other's standby, so neither accepts writes; run \
@@ -112,7 +114,7 @@ pub(super) async fn connect_with(
     let status = &context.replica.status;
     let source = SourceClient::connect_with(url, &access, token).await?;
     source.check_supported()?;
-    let expected = status.standby().map(|it| it.source_cluster_id);
+    let expected = status.standby().map(|standby| standby.source_cluster_id);
     let expected = expected.or_else(|| Some(status.take_over()?.source_cluster_id)).unwrap_or(0);
     match source.cluster_id {
         id if id == expected => Ok(source),
@@ -131,7 +133,7 @@ impl<'w> Session<'w> {
         let context = &*worker.context;
         // A login at a member whose disk hangs would wait for the source's own timeout.
         let source = connect(context, url, context.following.token()).await?;
-        // So would the reads below.
+        // The reads below would wait as long.
         prompt_revision(&source).await?;
         let session = Self { worker, context, source };
         worker.linearize().await?;
@@ -151,7 +153,7 @@ impl<'w> Session<'w> {
     async fn verify_key(&self, key: Bytes) -> Result<(), Failure> {
         let source = &self.source;
         let (version, revision) = self.context.replica.reader.get(&key)?;
-        let expected = version.map(|it| key_value(key.clone(), &it));
+        let expected = version.map(|version| key_value(key.clone(), &version));
         let reason = match source.get(key.clone(), revision).await? {
             Past::Read(found) if found == expected => return Ok(()),
             // Its volume may be missing, and return.
@@ -164,8 +166,8 @@ impl<'w> Session<'w> {
             // A watch can still begin at the compacted revision.
             Past::Compacted if source.keeps_compacted_deletes() => {
                 match source.get(key, revision + 1).await? {
-                    Past::Read(Some(it))
-                        if it.mod_revision <= revision && Some(&it) != expected.as_ref() =>
+                    Past::Read(Some(found))
+                        if found.mod_revision <= revision && Some(&found) != expected.as_ref() =>
                     {
                         Stop::Diverged
                     }
@@ -207,20 +209,15 @@ impl<'w> Session<'w> {
 
 fn key_value(key: Bytes, version: &Version) -> KeyValue {
     let fields = version.fields();
-    let value = version.value();
-    let create_revision = fields.create;
-    let mod_revision = fields.modified;
     KeyValue {
         key,
-        create_revision,
-        mod_revision,
+        create_revision: fields.create,
+        mod_revision: fields.modified,
         version: fields.version,
-        value,
+        value: version.value(),
         lease: fields.lease,
     }
 }
-
-// What a task does after it has failed at one member of the source.
 
 /// The pause doubles after each round in which all members have failed.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -235,7 +232,7 @@ const TRIES_OF_ONE_URL: usize = 3;
 /// The failures since the task last worked.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
-    /// One for each member that has failed in this round.
+    /// The reason of each member that has failed in this round.
     reasons: Vec<String>,
     stop: Option<Follow>,
     rounds: u32,
@@ -244,7 +241,7 @@ pub(super) struct Retry {
 
 #[derive(Debug)]
 pub(super) struct Next {
-    /// Only after all members have failed, because one of them may have the wrong data.
+    /// This is set only after all members have failed, because one of them may have the wrong data.
     pub stop: Option<Follow>,
     pub pause: Duration,
 }

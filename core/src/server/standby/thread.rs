@@ -28,7 +28,7 @@ const TRANSFER_AFTER: Duration = Duration::from_secs(10);
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// For hashes, the reading of a snapshot, and counts of the space for deletes.
+/// The threads for hashes, the reading of a snapshot, and counts of the space for deletes.
 const POOL_THREADS: usize = 3;
 
 /// Starts the thread `standby` whenever the cluster becomes a standby. Dropping the future ends
@@ -146,9 +146,10 @@ async fn transfer_if_cut_off(context: &Context, last: &mut Option<Instant>) -> I
         let recovered = context.following.until_failing_is(Task::Lag, false);
         let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
         let voters = context.replica.status.followers();
-        let voters = voters.iter().filter(|it| it.votes && it.is_active).map(|it| it.id);
+        let voters =
+            voters.iter().filter(|voter| voter.votes && voter.is_active).map(|voter| voter.id);
         let next = voters.min_by_key(|id| id.wrapping_sub(context.identity.member_id));
-        let is_due = !recovers && last.is_none_or(|it| it.elapsed() > TRANSFER_INTERVAL);
+        let is_due = !recovers && last.is_none_or(|at| at.elapsed() > TRANSFER_INTERVAL);
         if let Some(next) = next.filter(|_| is_due) {
             tracing::warn!("this member cannot reach the source, and transfers the leadership");
             // This future is dropped when the transfer succeeds.

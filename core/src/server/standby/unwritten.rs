@@ -59,11 +59,12 @@ async fn expects_copy(context: &Context) -> bool {
         && !matches!(identify(&settings, context.identity.cluster_id).await, Named::Standby(_))
 }
 
-/// For a member without the setting. It runs until the first key, because leases may end.
+/// Runs in a member without the setting, until the first key, because leases may end.
 async fn refuse_with_others(context: Arc<Context>) {
     let another_expects_copy = || {
         let members = context.replica.status.members();
-        members.iter().filter_map(|it| context.peers.get(it.id)).any(|it| it.expects_copy())
+        let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
+        peers.any(|peer| peer.expects_copy())
     };
     let has_had_key = || context.replica.status.visible_revision() > Revision::FIRST;
     let applies = || another_expects_copy() && is_unwritten(&context);

@@ -22,13 +22,13 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a snapshot is at least this many times as long as it took.
 const PAUSE_FACTOR: u32 = 4;
 
-/// One round. Returns the pause before the next.
+/// Runs one round, and returns the pause before the next.
 pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     let status = &session.context.replica.status;
     let own = Arc::clone(&status.auth());
     let of_source = session.source.auth_status().await?;
     let has_none = own.users().next().is_none() && own.roles().next().is_none();
-    if of_source.map_or(has_none, |it| it == own.brief()) {
+    if of_source.map_or(has_none, |brief| brief == own.brief()) {
         return Ok(INTERVAL);
     }
     if of_source.is_some_and(|(_is_enabled, revision)| revision < own.switch().revision) {
@@ -74,7 +74,8 @@ pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), 
         )
     })?;
     let directory = session.context.settings().member.data_dir.join(Name::State);
-    let file = unnamed::create(&directory).map_err(|it| io_fault(&directory, "write", &it))?;
+    let file =
+        unnamed::create(&directory).map_err(|error| io_fault(&directory, "write", &error))?;
     let len = download.save(&file, &directory, &|_done| {}).await?;
     let reading = tokio::task::spawn_blocking(move || {
         let _space = space;

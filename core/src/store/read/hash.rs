@@ -4,7 +4,7 @@
 //! etcd computes the CRC-32C of the name of its bucket, `key`, and of all versions in the order of
 //! revisions: for each the position and the `KeyValue` as protobuf. Here rows come in the order of
 //! keys. So each version gets a checksum of its own, the checksums are sorted by position, and then
-//! they are combined to that of all bytes (`crc.rs`). The rows are read once, unless the disk has
+//! they are combined to that of all bytes (`combined`). The rows are read once, unless the disk has
 //! no space for the sort (`checksum_runs.rs`).
 
 use bytes::BytesMut;
@@ -181,13 +181,6 @@ fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     RowChecksum { at, crc: crc32c::crc32c_append(crc, after), len: len as u32 }
 }
 
-// Computes the CRC-32C of two concatenated byte strings from the CRC-32C of each.
-//
-// A CRC is the remainder of a division of polynomials whose coefficients are bits. Appending n
-// zero bytes multiplies the polynomial by x^(8n). The factors for each byte of n are in a table,
-// so that this takes four products at most. The crate `crc32c` has a function for the same, but
-// HashKV calls it once for each version, and there it is far too slow.
-
 /// The polynomial of CRC-32C. The lowest bit is the highest power.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// The polynomial 1.
@@ -212,8 +205,13 @@ static FACTORS: [[u32; 256]; 4] = {
     factors
 };
 
-/// The checksum of two concatenated byte strings. `a` and `b` are their checksums, and the second
+/// The CRC-32C of two concatenated byte strings. `a` and `b` are their checksums, and the second
 /// string has `b_len` bytes.
+///
+/// A CRC is the remainder of a division of polynomials whose coefficients are bits. Appending n
+/// zero bytes multiplies the polynomial by x^(8n). The factors for each byte of n are in a table,
+/// so that this takes four products at most. The crate `crc32c` has a function for the same, but
+/// HashKV calls it once for each version, and there it is far too slow.
 #[expect(clippy::indexing_slicing, reason = "there is a factor for every byte")]
 fn combined(a: u32, b: u32, b_len: u32) -> u32 {
     let mut shifted = a;

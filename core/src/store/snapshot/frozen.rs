@@ -1,4 +1,4 @@
-//! Reads the rows of a checkpoint.
+//! Reads the rows of a checkpoint, and summarizes them.
 //!
 //! A RocksDB snapshot would not do for a long read: [`crate::store::Store::reclaim`] removes rows
 //! from it, and its cursors keep memtables in memory and push other blocks out of the cache.
@@ -70,8 +70,7 @@ impl Frozen {
     }
 }
 
-// What the rows of a backup are: the numbers by which a restored store is compared with them.
-
+/// What the rows of a backup are: the numbers by which a restored store is compared with them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     pub state: StateRow,

@@ -337,9 +337,6 @@ fn end_of(span: &Span) -> String {
     format!("{} (revision {})", shown_time(span.last_ms), span.last_revision)
 }
 
-// The refusal of a time that does not identify one revision. It names each revision that the time
-// may mean, with the command that restores it.
-
 const CHOICES_MAX: usize = 6;
 
 /// Words the command for a revision. It gets the timeline if the cluster has several.
@@ -353,7 +350,9 @@ pub(super) struct Meaning {
     pub basis: Option<Basis>,
 }
 
-/// Without a `cause`, each meaning is of another history.
+/// The refusal of a time that does not identify one revision. It names each revision that the time
+/// may mean, with the command that restores it. Without a `cause`, each meaning is of another
+/// history.
 fn refusal(
     unix_ms: i64,
     cause: Option<Uncertainty>,

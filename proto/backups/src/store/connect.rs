@@ -1,4 +1,4 @@
-//! Makes the client of an object store from the variables of its cloud.
+//! Makes the client of an object store from the variables of its cloud, and its HTTP transport.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -142,14 +142,13 @@ impl HttpConnector for Connector {
     }
 }
 
-// The HTTP client below `object_store`: reads the object store's clock, repeats a request that
-// gets no response, and checks the pages of listings.
-
 /// A request without a response is sent a second time after this time, and the time that its body
 /// takes at the rate below. The first one goes on, so a slow object store still works.
 const HEDGE_AFTER: Duration = Duration::from_secs(2);
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
+/// The HTTP client below `object_store`: reads the object store's clock, repeats a request that
+/// gets no response, and checks the pages of listings.
 #[derive(Debug)]
 pub(super) struct Transport {
     pub bucket: String,

@@ -1,4 +1,4 @@
-//! A prefix in an object store, with one directory for each cluster id.
+//! A prefix in an object store, with one directory for each cluster id, and retries in an outage.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -303,14 +303,13 @@ fn cluster_id(name: &str) -> Option<u64> {
     u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:x}") == name)
 }
 
-// Waits out an outage of the object store, so that a restore keeps what it has downloaded.
-
 /// Two minutes, and time for the last request to fail.
 const OUTAGE_MAX: Duration = Duration::from_secs(150);
 /// After such a wait has failed. An object store may fail for good for some of its objects.
 const LATER_OUTAGE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(2);
 
+/// Waits out an outage of the object store, so that a restore keeps what it has downloaded.
 pub struct Retry<'a> {
     /// `None` for a directory, whose errors last.
     clocks: Option<Arc<Clocks>>,

@@ -1,5 +1,6 @@
 //! The flags of etcd 3.4 to 3.7. A flag whose name is in the table, after `METASTORE_`, sets that
-//! variable; `etcd.rs` says what becomes of the others.
+//! variable; `etcd.rs` says what becomes of the others. The keys of etcd's YAML file that are not
+//! the names of their flags are listed here, too.
 
 use super::variables::PREFIX;
 use crate::variable::Variable;
@@ -112,8 +113,6 @@ impl Flag {
         OF_BITNAMI.contains(&self.name)
     }
 }
-
-// The keys of etcd's YAML file that are not the names of their flags.
 
 pub(crate) const CLIENT_BLOCK: &str = "client-transport-security";
 pub(crate) const PEER_BLOCK: &str = "peer-transport-security";

@@ -1,5 +1,5 @@
-//! The backups of one cluster id. `step.rs` lists the object store, and calls the other parts:
-//! `log.rs` stores the log, `step.rs` starts backups, and `report.rs` informs the page.
+//! The backups of one cluster id. `step.rs` lists the object store, starts backups, and calls the
+//! other parts: `log.rs` stores the log, and `report.rs` informs the page.
 
 mod log;
 mod report;

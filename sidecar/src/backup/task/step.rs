@@ -1,4 +1,5 @@
-//! One step of the backup thread: looks at the object store and at core, and does what is due.
+//! One step of the backup thread: looks at the object store and at core, and does what is due. This
+//! includes the decision when this member makes a backup.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -344,8 +344,6 @@ impl Stop {
     }
 }
 
-// Whether the sidecar waits for core before it exits.
-
 /// Only core's preStop hook knows its limit. Kubelet ends the pod after its grace period.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 

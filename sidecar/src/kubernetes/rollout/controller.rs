@@ -1,4 +1,5 @@
-//! The loop of a rollout: reads the pods, asks the policy, and deletes one pod.
+//! The loop of a rollout, which reads the pods, asks the policy, and deletes one pod, and the HTTP
+//! endpoints that report its progress.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -248,8 +249,6 @@ fn described(wait: &Wait) -> String {
     };
     format!("the rollout waits until {until}")
 }
-
-// The HTTP endpoints of the rollout controller.
 
 /// `/readyz` passes when the rollout is complete, so tools that wait for the controller's
 /// Deployment wait for the rollout. `/` says what it waits for.

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  API server ──► objects ─┬─► policy ──► controller ──► API server (delete a pod)
-//!  sidecars ────► reports ─┘                  └────────► routes (/readyz)
+//!  sidecars ────► reports ─┘                  └────────► HTTP (/readyz)
 //! ```
 //!
 //! It keeps no state that a restart would miss. `docs/design/pods.md#rollouts` has the reasons.

@@ -1,4 +1,4 @@
-//! The task that connects the StatefulSet with core.
+//! The task that connects the StatefulSet with core, and its metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,9 +145,8 @@ fn log_change(before: &Knowledge, now: &Knowledge) {
     }
 }
 
-// Metrics of scaling. They exist only if the sidecar watches a StatefulSet.
-
-/// Clones share their values.
+/// The metrics of scaling. They exist only if the sidecar watches a StatefulSet. Clones share their
+/// values.
 #[derive(Clone)]
 pub struct ScalingMetrics {
     replicas: Gauge,

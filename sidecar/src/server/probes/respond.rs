@@ -238,9 +238,8 @@ pub(super) fn metrics(own: String, core: Bytes, accepts_gzip: bool) -> Response 
     (kind, Body::new(Pieces([own.into(), core].into()))).into_response()
 }
 
-// A body of several pieces of bytes, which other responses may share.
-
-/// The pieces that are not sent yet.
+/// A body of several pieces of bytes, which other responses may share. It holds the pieces that are
+/// not sent yet.
 pub(super) struct Pieces(pub(super) VecDeque<Bytes>);
 
 impl HttpBody for Pieces {

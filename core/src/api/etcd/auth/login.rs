@@ -1,4 +1,5 @@
-//! Authenticate: checks a password, and issues a token.
+//! Authenticate: checks a password, and issues a token. A new simple token may evict others
+//! (`domain/src/auth/eviction.rs`), which are ended here.
 
 use std::sync::{Arc, LazyLock};
 
@@ -84,8 +85,6 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
         }
     }
 }
-
-// Issues a simple token, and ends the tokens that it evicts (`domain/src/auth/eviction.rs`).
 
 /// Users are spread over 16 queues by their names, so a flood of logins delays few other users. A
 /// login waits in its queue at most for the request timeout.

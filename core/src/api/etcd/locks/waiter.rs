@@ -1,4 +1,5 @@
-//! Enters the queue of a name, and waits until the key is its first.
+//! Enters the queue of a name, and waits until the key is its first. The key of a waiter that has
+//! given up is deleted, so that it does not block those behind it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -226,14 +227,6 @@ impl Drop for Waiting<'_> {
     }
 }
 
-// Deletes the key of a waiter that has given up, so that it does not block those behind it.
-//
-// The member does that itself, so it needs no user. The client may meanwhile have asked again at
-// another member, with the same lease and so with the same key. If that call is granted the lock
-// and the key is then deleted, there are two holders. So a key is deleted while an older one
-// exists. The first key of a queue is deleted only by the call that made it, and only at once.
-// A standby leaves it, because its source may execute a request at any later time.
-
 /// A clean-up gives up after this time. The key then stays until its lease ends.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -279,6 +272,13 @@ impl Drop for Queued {
     }
 }
 
+/// Deletes the key of a waiter that has given up.
+///
+/// The member does that itself, so it needs no user. The client may meanwhile have asked again at
+/// another member, with the same lease and so with the same key. If that call is granted the lock
+/// and the key is then deleted, there are two holders. So a key is deleted while an older one
+/// exists. The first key of a queue is deleted only by the call that made it, and only at once. A
+/// standby leaves it, because its source may execute a request at any later time.
 async fn delete(
     worker: Arc<Worker>,
     mut registration: Registration,

@@ -1,5 +1,5 @@
-//! Which calls are traced, and the queue through which the thread `traces` gets what is known of
-//! them.
+//! Which calls are traced, the queue through which the thread `traces` gets what is known of them,
+//! and the counts of their spans.
 //!
 //! The client decides, with the flag of its header `traceparent`. Calls without the header are
 //! sampled at random. A slow call is traced in any case.
@@ -252,8 +252,7 @@ pub fn log(record: &CallRecord, code: Code) {
     }
 }
 
-// Counts the spans that were exported or dropped.
-
+/// Counts the spans that were exported or dropped.
 #[derive(Debug, Clone)]
 pub struct SpanCounts {
     pub(super) exported: IntCounter,

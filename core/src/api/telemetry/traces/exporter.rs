@@ -1,5 +1,8 @@
 //! Takes what is known of traced calls from the queue, and exports it in batches. While the
 //! collector does not take them, batches are dropped and counted, and fewer calls are traced.
+//!
+//! The connection to the collector is OTLP over gRPC, with TLS for `https`. The library reads
+//! `OTEL_EXPORTER_OTLP_HEADERS` itself, and connects when it exports.
 
 use std::time::Duration;
 
@@ -135,9 +138,6 @@ impl Exporter {
         exported.map_err(|error| error.to_string())
     }
 }
-
-// The connection to the collector: OTLP over gRPC, with TLS for `https`. The library reads
-// `OTEL_EXPORTER_OTLP_HEADERS` itself, and connects when it exports.
 
 /// A file with the certificates of the authorities that are trusted, instead of the system's.
 const CERTIFICATE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";

@@ -95,8 +95,7 @@ fn remove_prepared(
     directory.remove(&prepared)
 }
 
-// What is known of the entries on disk without reading them: their terms, and where they are.
-
+/// What is known of the entries on disk without reading them: their terms, and where they are.
 #[derive(Debug)]
 pub(super) struct Contents {
     pub hard_state: HardState,

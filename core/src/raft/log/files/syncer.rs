@@ -176,15 +176,14 @@ impl Thread {
     }
 }
 
-// Decides when a sync of the log may start while others are under way.
-//
-// A disk in a network takes milliseconds for a sync, and can do several at once. With one at a
-// time, a write would first wait for the sync before its own. On a fast disk that wait is short,
-// and more syncs would only cost CPU time and written pages.
-
 /// Syncs overlap on a disk that needs at least this time for one, in microseconds.
 const SLOW_US: u64 = 1000;
 
+/// Decides when a sync of the log may start while others are under way.
+///
+/// A disk in a network takes milliseconds for a sync, and can do several at once. With one at a
+/// time, a write would first wait for the sync before its own. On a fast disk that wait is short,
+/// and more syncs would only cost CPU time and written pages.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     /// The time of a sync, near the lowest of late: a busy CPU makes some look slow. 0: not known.

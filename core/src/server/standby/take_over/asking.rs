@@ -19,7 +19,7 @@ use crate::source::{Described, Unchanged, standing};
 /// The deadline of the call that asks. An attempt is undone only well after it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const OVERDUE: Duration = Duration::from_secs(5);
-/// For the same call when it only fetches the leases.
+/// The deadline of the same call when it only fetches the leases.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader's own watch gets this time for the last revisions, before another one is opened.
 const WATCH_TIMEOUT: Duration = Duration::from_millis(100);
@@ -53,9 +53,9 @@ pub(super) async fn run<'w>(
     let mut is_overdue = false;
     let mut renewal_ms = None;
     while notes.is_in(Phase::Fencing) {
-        let source = heard.as_ref().map(|it| standing(&it.description, own));
-        renewal_ms = heard.as_ref().map(|it| it.description.renewal_ms).or(renewal_ms);
-        let is_stopped = status.standby().is_some_and(|it| it.stopped.is_some());
+        let source = heard.as_ref().map(|heard| standing(&heard.description, own));
+        renewal_ms = heard.as_ref().map(|heard| heard.description.renewal_ms).or(renewal_ms);
+        let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
         let done =
             match (asking.next(&AskingFacts { source, is_stopped, is_overdue }), heard.take()) {
                 (AskingStep::Ask, Some(before)) => {
@@ -87,7 +87,7 @@ async fn ask<'w>(
         Ok(mut response) => {
             let description = response.description.take().unwrap_or_default();
             let is_done = standing(&description, own) == Standing::HandedOver;
-            checks::sentences(&description.obstacles).iter().for_each(|it| notes.fail(it));
+            checks::sentences(&description.obstacles).iter().for_each(|why| notes.fail(why));
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
             (outcome, Some(Heard { session, description, response: Some(response) }))
         }
@@ -117,7 +117,7 @@ async fn serve(heard: Heard<'_>, own: Successor, notes: Notes<'_>) -> Result<(),
         Some(response) => response,
         None => {
             let claim = claim(&session, &description, own);
-            session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|it| it.error)?
+            session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|failed| failed.error)?
         }
     };
     if revision < session.revision() {
@@ -147,7 +147,7 @@ async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut renewal_ms: Opt
         while renewal_ms.is_none() {
             notes.done("waiting up to 100 seconds for the source to report its election timeout");
             sleep(PAUSE).await;
-            renewal_ms = listen(members).await.map(|it| it.description.renewal_ms);
+            renewal_ms = listen(members).await.map(|heard| heard.description.renewal_ms);
         }
         sleep(Duration::from_millis(renewal_ms.unwrap_or_default())).await;
     };

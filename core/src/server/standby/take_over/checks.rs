@@ -19,7 +19,7 @@ use crate::source::{Described, standing, voter_url};
 
 /// etcd removes no member unless the others have been connected for 5 seconds.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(5200);
-/// For the leader to copy a recent change of users.
+/// How long the leader may take to copy a recent change of users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(15);
 
 const OLDER: &str = "the source runs an older release of metastore, which cannot hand over, so nothing \
@@ -35,12 +35,12 @@ pub(super) async fn plan<'w>(
     let worker = members.worker;
     let own = members.worker.context.identity.cluster_id;
     let mut survey = survey(members).await?;
-    match survey.session.source.check_for(own).await.map_err(|it| it.to_string())? {
+    match survey.session.source.check_for(own).await.map_err(|error| error.to_string())? {
         Described::Etcd => {}
         Described::Older => return Err(OLDER.to_owned()),
-        Described::Metastore(it) => {
-            let plan = of_metastore(&survey, &it, is_thorough).await;
-            return Ok((plan, Survey { description: Some(it), ..survey }));
+        Described::Metastore(description) => {
+            let plan = of_metastore(&survey, &description, is_thorough).await;
+            return Ok((plan, Survey { description: Some(description), ..survey }));
         }
     }
     let is_fenced = survey.source.fenced_by() == Some(own);
@@ -60,14 +60,9 @@ pub(super) async fn plan<'w>(
     let kept_id = survey.source.reporter;
     let voter_url = voter_url(own);
     let source_version = survey.session.source.version.clone();
-    let plan = pb::TakeOverPlan {
-        kept_id,
-        voter_url,
-        is_fenced,
-        obstacles,
-        source_version,
-        ..outline(&survey)
-    };
+    let base = outline(&survey);
+    let plan =
+        pb::TakeOverPlan { kept_id, voter_url, is_fenced, obstacles, source_version, ..base };
     Ok((plan, survey))
 }
 
@@ -87,16 +82,13 @@ async fn of_metastore(
         (Standing::Standby, id) if id == own.cluster_id => obstacles.push(UNFINISHED.to_owned()),
         (Standing::Standby, id) => obstacles.push(taken_over_by(id)),
     }
-    if obstacles.is_empty() && is_thorough && standing == Standing::Primary {
+    let is_primary = standing == Standing::Primary;
+    if obstacles.is_empty() && is_thorough && is_primary {
         obstacles.extend(of_data(survey).await);
     }
     pb::TakeOverPlan {
         is_metastore: true,
-        warnings: if standing == Standing::Primary {
-            sentences(&source.warnings)
-        } else {
-            Vec::new()
-        },
+        warnings: if is_primary { sentences(&source.warnings) } else { Vec::new() },
         is_fenced: standing == Standing::HandedOver,
         obstacles,
         ..outline(survey)
@@ -105,20 +97,17 @@ async fn of_metastore(
 
 /// Bounds and escapes the texts of the source.
 pub(super) fn sentences(texts: &[String]) -> Vec<String> {
-    texts.iter().take(8).map(|it| format!("{:.500}", harmless(it))).collect()
+    texts.iter().take(8).map(|text| format!("{:.500}", harmless(text))).collect()
 }
 
 /// The part of a plan that does not depend on the kind of the source.
 fn outline(survey: &Survey<'_>) -> pb::TakeOverPlan {
-    let member = |it: &etcdserverpb::Member| {
-        let etcdserverpb::Member {
-            id,
-            name,
-            peer_ur_ls: peer_urls,
-            client_ur_ls: client_urls,
-            is_learner,
-        } = it.clone();
-        pb::SourceMember { id, name, peer_urls, client_urls, is_learner }
+    let member = |member: &etcdserverpb::Member| pb::SourceMember {
+        id: member.id,
+        name: member.name.clone(),
+        peer_urls: member.peer_ur_ls.clone(),
+        client_urls: member.client_ur_ls.clone(),
+        is_learner: member.is_learner,
     };
     pb::TakeOverPlan {
         source_cluster_id: survey.session.source.cluster_id,
@@ -139,9 +128,9 @@ async fn survey<'w>(members: &mut Members<'w>) -> Result<Survey<'w>, String> {
 
 async fn of_standby(worker: &Worker, level: u32) -> Vec<String> {
     let status = &worker.context.replica.status;
-    let stopped = status.standby().and_then(|it| it.stopped);
+    let stopped = status.standby().and_then(|standby| standby.stopped);
     let mut found =
-        Vec::from_iter(stopped.map(|it| standby::stopped(it, status.visible_revision())));
+        Vec::from_iter(stopped.map(|stop| standby::stopped(stop, status.visible_revision())));
     if status.has_alarms() {
         found.push(
             "the standby has an alarm, so it does not follow; see `etcdctl alarm list`".into(),
@@ -178,7 +167,7 @@ fn of_etcd(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
 }
 
 async fn of_data(survey: &Survey<'_>) -> Option<String> {
-    compare(survey).await.unwrap_or_else(|it| Some(it.to_string()))
+    compare(survey).await.unwrap_or_else(|failure| Some(failure.to_string()))
 }
 
 /// HashKV also requires the role root, as the changes of a take-over do.
@@ -188,9 +177,8 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
     }
     let (_is_enabled, wanted) = session.source.auth_status().await?.unwrap_or_default();
-    let copied = session
-        .context
-        .until(|_state| session.context.replica.status.auth().switch().revision >= wanted);
+    let status = &session.context.replica.status;
+    let copied = session.context.until(|_state| status.auth().switch().revision >= wanted);
     let has_users = timeout(USERS_TIMEOUT, copied).await.is_ok();
     Ok((!has_users).then(|| {
         "the standby has not copied the source's newest users; run the command again, or see \

@@ -65,18 +65,18 @@ pub(super) async fn run<'w>(
     let mut led_since = Instant::now();
     while notes.is_in(Phase::Fencing) {
         let survey = fence.members.survey().await;
-        let source = survey.as_ref().map(|it| it.source.clone());
-        if source.as_ref().is_none_or(|it| it.leader == 0) {
+        let source = survey.as_ref().map(|survey| survey.source.clone());
+        if source.as_ref().is_none_or(|source| source.leader == 0) {
             led_since = Instant::now();
         }
-        let is_stopped = status.standby().is_some_and(|it| it.stopped.is_some());
+        let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
         let step =
             attempt.next(&Facts { source, is_stopped, is_overdue: led_since.elapsed() > OVERDUE });
         let performed = match &survey {
             Some(survey) => fence.perform(step, survey, &attempt).await,
             None => Err(waiting(Waiting::ForResponse, &attempt)),
         };
-        attempt.record(step, performed.as_ref().map_or_else(|it| it.0, |()| Outcome::Done));
+        attempt.record(step, performed.as_ref().map_or_else(|failed| failed.0, |()| Outcome::Done));
         if let Err(Failed(_, why)) = performed {
             notes.fail(&why);
             sleep(PAUSE).await;
@@ -129,7 +129,7 @@ impl Fence<'_, '_> {
                 "cleared this standby's alarm at the source".to_owned()
             }
             FenceStep::Undo(cause) => return Ok(self.notes.undo(cause).await?),
-            FenceStep::Wait(it) => return Err(waiting(it, attempt)),
+            FenceStep::Wait(reason) => return Err(waiting(reason, attempt)),
         };
         self.notes.done(&done);
         Ok(())

@@ -14,10 +14,10 @@ use crate::api::{Context, Worker};
 use crate::server::standby::session::{self, Session, within};
 use crate::source::{Report, SourceClient, SourceError, Token};
 
-/// For a report, and for a new connection with its login. Writes may be held meanwhile.
+/// The timeouts of a report, and of a new connection with its login. Writes may be held meanwhile.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For a URL that has failed before, while the leader responds at another one.
+/// The timeout of a URL that has failed before, while the leader responds at another one.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) struct Members<'w> {
@@ -27,7 +27,7 @@ pub(super) struct Members<'w> {
     pub failures: Vec<String>,
     /// The leader has responded in the last survey.
     has_leader: bool,
-    /// That of the login before the alarm.
+    /// The token of the login before the alarm.
     token: Option<Token>,
 }
 
@@ -42,9 +42,9 @@ struct Endpoint {
 pub(super) struct Survey<'w> {
     pub source: SourceState,
     pub members: Vec<pb::Member>,
-    /// With the member that has reported.
+    /// The session with the member that has reported.
     pub session: Session<'w>,
-    /// Set by the checks if the source is metastore.
+    /// The checks set this if the source is metastore.
     pub description: Option<Description>,
 }
 
@@ -63,28 +63,30 @@ impl<'w> Members<'w> {
         let limit = if self.has_leader { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
         // A login requires the source's quorum, so a token that is still valid comes first.
         let token = self.token.clone().or_else(|| context.following.token());
-        let reports = self.endpoints.iter_mut().map(|it| it.report(context, token.clone(), limit));
+        let endpoints = self.endpoints.iter_mut();
+        let reports = endpoints.map(|endpoint| endpoint.report(context, token.clone(), limit));
         let outcomes = join_all(reports).await;
-        self.failures =
-            outcomes.iter().filter_map(|it| Some(it.as_ref().err()?.to_string())).collect();
+        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        self.failures = errors.map(ToString::to_string).collect();
         let reports: Vec<_> = outcomes.into_iter().flatten().collect();
-        self.has_leader = reports.iter().any(|(it, _)| it.source.leader == it.source.reporter);
-        let responding: Vec<_> = reports.iter().map(|(it, _)| it.source.reporter).collect();
+        self.has_leader =
+            reports.iter().any(|(report, _)| report.source.leader == report.source.reporter);
+        let responding: Vec<_> = reports.iter().map(|(report, _)| report.source.reporter).collect();
         let rank = |(Report { source, term, .. }, _): &(Report, _)| {
-            (
-                source.fenced_by().is_some(),
-                source.leader == source.reporter,
-                *term,
-                source.leader != 0,
-            )
+            let leads = source.leader == source.reporter;
+            (source.fenced_by().is_some(), leads, *term, source.leader != 0)
         };
         let (Report { mut source, members, .. }, mut client) =
             reports.into_iter().max_by_key(rank)?;
-        source.members.iter_mut().for_each(|it| it.responds = responding.contains(&it.id));
+        for member in &mut source.members {
+            member.responds = responding.contains(&member.id);
+        }
         if source.leader == source.reporter {
             // A removal may have succeeded without a response.
-            let is_listed = |id| source.members.iter().any(|it| it.id == id);
-            self.endpoints.retain(|it| it.client.is_some() || it.member.is_none_or(is_listed));
+            let is_listed = |id| source.members.iter().any(|member| member.id == id);
+            self.endpoints.retain(|endpoint| {
+                endpoint.client.is_some() || endpoint.member.is_none_or(is_listed)
+            });
         }
         client.is_fenced = source.fenced_by().is_some();
         let session = Session { worker, context, source: client };
@@ -94,7 +96,7 @@ impl<'w> Members<'w> {
     /// Gives all connections a new token. A fenced source cannot replace one that expires.
     pub(super) async fn log_in_again(&mut self, source: &SourceClient) -> Result<(), SourceError> {
         let token = source.log_in_again().await?;
-        let clients = self.endpoints.iter().filter_map(|it| it.client.as_ref());
+        let clients = self.endpoints.iter().filter_map(|endpoint| endpoint.client.as_ref());
         clients.for_each(|client| client.set_token(token.clone()));
         self.token = Some(token);
         Ok(())
@@ -102,12 +104,12 @@ impl<'w> Members<'w> {
 
     /// Forgets the URLs of a removed member, which may hang while it exits.
     pub(super) fn forget(&mut self, member: u64) {
-        self.endpoints.retain(|it| it.member != Some(member));
+        self.endpoints.retain(|endpoint| endpoint.member != Some(member));
     }
 
     /// Forgets the URLs that do not respond, once every voter is known to have another one.
     pub(super) fn forget_silent(&mut self) {
-        self.endpoints.retain(|it| it.client.is_some());
+        self.endpoints.retain(|endpoint| endpoint.client.is_some());
     }
 }
 
@@ -133,7 +135,7 @@ impl Endpoint {
 
 /// The name and the id of a member, for a sentence. The source chooses the name.
 pub(super) fn named(members: &[pb::Member], id: u64) -> String {
-    match members.iter().find(|it| it.id == id && !it.name.is_empty()) {
+    match members.iter().find(|member| member.id == id && !member.name.is_empty()) {
         Some(member) => format!("{:.100} ({id:x})", metastore_settings::harmless(&member.name)),
         None => format!("{id:x}"),
     }

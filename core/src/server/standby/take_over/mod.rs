@@ -1,4 +1,4 @@
-//! Carries out a take-over. `domain/src/take_over/` has the rules.
+//! Carries out a take-over. `domain/src/standby/` has the rules.
 //!
 //! `task.rs` serves the operator's requests, and lets any leader continue an attempt. `checks.rs`
 //! and `warnings.rs` run before an attempt, `fence.rs` until the cluster accepts writes, and

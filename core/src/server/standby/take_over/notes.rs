@@ -17,7 +17,7 @@ pub(super) struct Notes<'w> {
 impl Notes<'_> {
     pub(super) fn is_in(self, phase: Phase) -> bool {
         let newest = self.worker.context.replica.status.take_over();
-        newest.is_some_and(|it| (it.attempt, it.phase) == (self.attempt, phase))
+        newest.is_some_and(|newest| (newest.attempt, newest.phase) == (self.attempt, phase))
     }
 
     pub(super) async fn propose(self, change: Change) -> Result<(), Failure> {

@@ -19,7 +19,7 @@ use crate::server::standby::users;
 /// Twice the longest election timeout that etcd accepts.
 pub(super) const STEP_DOWN_MAX: Duration = Duration::from_secs(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// For a call that reaches etcd's log, and can never be committed.
+/// The timeout of a call that reaches etcd's log, and can never be committed.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// Each try downloads a snapshot.
 const TRIES: usize = 3;
@@ -33,7 +33,7 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
     let has_stepped_down = timeout(STEP_DOWN_MAX, step_down(members)).await.is_ok();
     for _ in (0..TRIES).take_while(|_| has_stepped_down && notes.is_in(Phase::Settling)) {
         let failure = match members.survey().await {
-            Some(survey) => finish(&survey, notes).await.err().map(|it| it.to_string()),
+            Some(survey) => finish(&survey, notes).await.err().map(|error| error.to_string()),
             None => Some(members.failures.join("; ")),
         };
         let Some(failure) = failure else { return };
@@ -48,7 +48,7 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
 async fn step_down(members: &mut Members<'_>) {
     let own = members.worker.context.identity.cluster_id;
     loop {
-        match members.survey().await.filter(|it| it.source.fenced_by() == Some(own)) {
+        match members.survey().await.filter(|survey| survey.source.fenced_by() == Some(own)) {
             Some(survey) if survey.source.leader == 0 => return,
             // etcd syncs the commit index only with its next entry. Without one, it could lead once
             // more after a restart, and renew leases.
@@ -65,7 +65,7 @@ async fn step_down(members: &mut Members<'_>) {
 async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     let Survey { source, session, .. } = survey;
     let replica = &session.context.replica;
-    let last = replica.status.take_over().map_or(0, |it| it.revision);
+    let last = replica.status.take_over().map_or(0, |newest| newest.revision);
     if source.revision > last {
         notes.fail(&format!(
             "warning: the source has revisions after {last}, which this cluster lacks, so it was \

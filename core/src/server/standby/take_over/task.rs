@@ -127,8 +127,8 @@ async fn prepare<'w, 'l>(
     }
     let mut leases = leases.lock().await;
     if !plan.is_fenced && !plan.is_metastore {
-        leases.copy_all(&survey.session).await.map_err(|it| it.to_string())?;
-        members.log_in_again(&survey.session.source).await.map_err(|it| it.to_string())?;
+        leases.copy_all(&survey.session).await.map_err(|error| error.to_string())?;
+        members.log_in_again(&survey.session.source).await.map_err(|error| error.to_string())?;
     }
     Ok((plan, survey, leases))
 }

@@ -23,9 +23,9 @@ use crate::replica::Reader;
 use crate::server::standby::session::Session;
 use crate::source::SourceClient;
 
-/// For the source's responses to reach the members that have forwarded its last revisions.
+/// The time for the source's responses to reach the members that have forwarded its last revisions.
 const RESPONSES_TIME: Duration = Duration::from_secs(1);
-/// For this member to copy those revisions.
+/// How long this member may take to copy those revisions.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member's name, and its report or why there is none.
@@ -38,11 +38,11 @@ enum DirectWrites {
 
 pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let Survey { session, source, .. } = survey;
-    let voters = source.members.iter().filter(|it| !it.is_learner && !plan.is_metastore);
-    let request = InspectRequest { source_voters: voters.map(|it| it.id).collect() };
+    let voters = source.members.iter().filter(|member| !member.is_learner && !plan.is_metastore);
+    let request = InspectRequest { source_voters: voters.map(|voter| voter.id).collect() };
     sleep(RESPONSES_TIME).await;
     let inspected = inspect_members(session.context, &request).await;
-    let reports: Vec<_> = inspected.iter().filter_map(|it| it.1.as_ref().ok()).collect();
+    let reports: Vec<_> = inspected.iter().filter_map(|(_, report)| report.as_ref().ok()).collect();
     let found = &mut plan.other_warnings;
     // A metastore that will forward keeps serving the clients that stay.
     let strands_clients = !plan.is_metastore || !plan.warnings.is_empty();
@@ -72,27 +72,31 @@ async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Ins
         let mut peer = context.peers.client(id).ok_or(SILENT)?;
         let called =
             call_with_timeout(TRY_TIMEOUT + RESPONSE_TIMEOUT, peer.inspect(request.clone()));
-        called.await.map_err(|it| if it.code() == Code::Unimplemented { OLDER } else { SILENT })
+        called
+            .await
+            .map_err(|status| if status.code() == Code::Unimplemented { OLDER } else { SILENT })
     };
     let members = context.replica.status.members();
-    join_all(members.iter().map(async |it| (harmless(&it.name), inspect(it.id).await))).await
+    join_all(members.iter().map(async |member| (harmless(&member.name), inspect(member.id).await)))
+        .await
 }
 
 /// Members with the same finding share a sentence.
 fn of_members(inspected: &[Inspected]) -> Vec<String> {
     const FORWARD: &str = "METASTORE_FOLLOW_FORWARD is not set, although other members have it, so \
                            it refuses writes";
-    let some_forward = inspected.iter().any(|it| it.1.as_ref().is_ok_and(|it| it.forwards));
+    let some_forward =
+        inspected.iter().any(|(_, report)| report.as_ref().is_ok_and(|report| report.forwards));
     let mut findings: Vec<(String, Vec<&str>)> = Vec::new();
     for (name, report) in inspected {
         let mut own = report
             .as_ref()
-            .map_or_else(|why| vec![(*why).to_owned()], |it| sentences(&it.warnings));
-        if some_forward && report.as_ref().is_ok_and(|it| !it.forwards) {
+            .map_or_else(|why| vec![(*why).to_owned()], |report| sentences(&report.warnings));
+        if some_forward && report.as_ref().is_ok_and(|report| !report.forwards) {
             own.push(FORWARD.to_owned());
         }
         for finding in own {
-            match findings.iter_mut().find(|it| it.0 == finding) {
+            match findings.iter_mut().find(|(known, _)| *known == finding) {
                 Some((_, names)) => names.push(name),
                 None => findings.push((finding, vec![name])),
             }
@@ -110,11 +114,11 @@ async fn direct_writes(
     reports: &[&Inspection],
     last: i64,
 ) -> Option<DirectWrites> {
-    let record = |it: &&Inspection| Record {
-        after: it.forwarded_after,
-        age_ms: it.forwarded_age_ms,
-        words: it.forwarded.iter().map(|(word, bits)| (*word, *bits)).collect(),
-        unanswered: it.unanswered_keys.iter().copied().collect(),
+    let record = |report: &&Inspection| Record {
+        after: report.forwarded_after,
+        age_ms: report.forwarded_age_ms,
+        words: report.forwarded.iter().map(|(word, bits)| (*word, *bits)).collect(),
+        unanswered: report.unanswered_keys.iter().copied().collect(),
     };
     let record = reports.iter().map(record).reduce(Record::merge)?;
     if timeout(COPY_TIMEOUT, session.reach(last)).await.is_err() {
@@ -128,13 +132,13 @@ async fn direct_writes(
     reading.await.ok()?.ok()
 }
 
-/// Blocks.
+/// This function blocks.
 fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<DirectWrites, Fault> {
     let mut count = 0;
     let mut newest = None;
     for revision in record.others(last) {
         let key = reader.key_written_at(revision)?;
-        if let Some(key) = key.filter(|it| !record.unanswered.contains(&key_hash(it))) {
+        if let Some(key) = key.filter(|key| !record.unanswered.contains(&key_hash(key))) {
             (count, newest) = (count + 1, Some((revision, key)));
         }
     }
@@ -152,18 +156,20 @@ fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Dir
 
 /// Compares the source with the lowest limits of the members.
 async fn of_limits(source: &SourceClient, reports: &[&Inspection]) -> Vec<String> {
-    let lowest = |limit: fn(&Inspection) -> u64| reports.iter().map(|it| limit(it)).min();
-    let quota = lowest(|it| u64::try_from(it.quota_bytes).unwrap_or(u64::MAX)).unwrap_or(u64::MAX);
-    let [bytes, operations] = [lowest(|it| it.max_request_bytes), lowest(|it| it.max_txn_ops)]
-        .map(|it| it.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX));
+    let lowest = |limit: fn(&Inspection) -> u64| {
+        reports.iter().map(|report| limit(report)).min().unwrap_or(u64::MAX)
+    };
+    let quota = lowest(|report| u64::try_from(report.quota_bytes).unwrap_or(u64::MAX));
+    let bytes = usize::try_from(lowest(|report| report.max_request_bytes)).unwrap_or(usize::MAX);
+    let operations = usize::try_from(lowest(|report| report.max_txn_ops)).unwrap_or(usize::MAX);
     let ((is_full, of_source), has_more_bytes, has_more_operations) = tokio::join!(
         source.space(),
         source.accepts_more_bytes(bytes.saturating_add(MESSAGE_OVERHEAD)),
         source.accepts_more_operations(operations)
     );
-    let of_source = of_source.map(|it| u64::try_from(it).unwrap_or(u64::MAX));
-    let higher_quota = of_source.filter(|it| *it > quota).map(|it| {
-        let shown = if it == u64::MAX { "unlimited".to_owned() } else { words::bytes(it) };
+    let of_source = of_source.map(|limit| u64::try_from(limit).unwrap_or(u64::MAX));
+    let higher_quota = of_source.filter(|limit| *limit > quota).map(|limit| {
+        let shown = if limit == u64::MAX { "unlimited".to_owned() } else { words::bytes(limit) };
         format!(
             "the source's quota is {shown}, and this cluster's is only {}; raise \
              METASTORE_QUOTA_BACKEND_BYTES, or expand the volumes",

@@ -1,5 +1,5 @@
 //! Empty directories ask to join, and members take snapshots over. The decisions are those of the
-//! real program; this file does what `core/src/server/cluster/join.rs` and `refetch.rs` do around
+//! real program; this file does what `core/src/server/cluster/join.rs` and `resync.rs` do around
 //! them.
 
 use std::collections::BTreeMap;

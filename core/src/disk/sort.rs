@@ -60,12 +60,15 @@ impl Sorter {
         self.bodies.len() + 2 * size_of_val(self.records.as_slice())
     }
 
+    /// Creates the scratch file, unless it exists.
+    pub fn create_file(&mut self, directory: &Path) -> io::Result<Arc<File>> {
+        let file = self.file.take().map_or_else(|| unnamed::create(directory).map(Arc::new), Ok)?;
+        Ok(Arc::clone(self.file.insert(file)))
+    }
+
     /// Moves the records in memory to a file without a name. After an error, they are still there.
     pub fn spill(&mut self, directory: &Path) -> io::Result<()> {
-        let file = match &self.file {
-            Some(file) => Arc::clone(file),
-            None => Arc::clone(self.file.insert(Arc::new(unnamed::create(directory)?))),
-        };
+        let file = self.create_file(directory)?;
         let start = self.runs.last().map_or(0, |run| run.end);
         let mut writer = BufWriter::with_capacity(IO_BYTES, file);
         writer.seek(SeekFrom::Start(start))?;

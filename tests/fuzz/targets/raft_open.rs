@@ -1,5 +1,5 @@
 //! Consensus over a log and a configuration that any bytes may have come from: it opens and runs,
-//! or says what is damaged (`core/src/raft/driver.rs`, `log/cached.rs`).
+//! or says what is damaged (`core/src/raft/driver.rs`, `core/src/raft/log/cached.rs`).
 //!
 //! Input: applied index, term, vote, commit, base index and base term (8 bytes each); the
 //! configuration's length (1) and bytes; then entries: kind (1), term (8), length (1), data.

@@ -97,6 +97,10 @@ impl Process {
         self.threads().any(|thread| thread.state == 'R')
     }
 
+    pub fn has_thread(&self, name: &str) -> bool {
+        self.threads().any(|thread| thread.name == name)
+    }
+
     fn threads(&self) -> impl Iterator<Item = Thread> {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
         tasks.ok().filter(|_| !self.is_reaped).into_iter().flatten().flatten().filter_map(|task| {

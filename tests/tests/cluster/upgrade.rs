@@ -10,7 +10,7 @@ use metastore_tests::client::{CallResult, Client, assert_refused};
 use metastore_tests::cluster::{LIMIT, Members, launch_by, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, core_binary, released_binary};
-use metastore_tests::operator::make_leader;
+use metastore_tests::operator::{announce, id_of, kill_and_remove, make_leader};
 use metastore_tests::seed::seeded;
 use pb::auth_client::AuthClient;
 use pb::maintenance_client::MaintenanceClient;
@@ -155,6 +155,54 @@ async fn a_rolling_upgrade_loses_no_write_and_no_event() {
         "{written} writes, {read} reads, {events} events; the longest pause of a writer was {longest_pause:.1?}"
     );
     stop_without_errors(&mut members).await;
+}
+
+/// The first member is of one version, and the two others are of another.
+async fn errors_are_understood(first: Version, others: Version) {
+    let with_learner = list(4);
+    let list = with_learner[..3].to_vec();
+    let data = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let launch = |index: usize| {
+        let data = data.path().join(index.to_string());
+        let program = if index == 0 { first } else { others }.program();
+        launch_by(|given| Core::launch_program(&program, &data, given), &list, index, &[])
+    };
+    let mut members = Members { cores: (0..3).map(launch).collect(), list };
+    members.ready().await;
+    members.all_vote().await;
+    make_leader(&members, 1).await;
+    let client = members.client(0);
+    let id = id_of(&members.cores[0]).await;
+
+    let not_found = client.member_promote(pb::MemberPromoteRequest { id: 7 }).await;
+    assert_refused(not_found, Code::NotFound, "etcdserver: member not found");
+    let not_learner = "etcdserver: can only promote a learner member";
+    let of_voter = client.member_promote(pb::MemberPromoteRequest { id }).await;
+    assert_refused(of_voter, Code::FailedPrecondition, not_learner);
+    members.list = with_learner;
+    let learner = announce(&members, true).await;
+    let of_learner = client.member_promote(pb::MemberPromoteRequest { id: learner }).await;
+    let not_ready = format!("{not_learner} which is in sync with leader");
+    assert_refused(of_learner, Code::FailedPrecondition, &not_ready);
+
+    // The member misses its removal, and learns of it only from the refusals of its connections.
+    let leader = members.client(1);
+    kill_and_remove(&mut members.cores[0], &leader).await;
+    members.cores[0].launch_again();
+    assert_eq!(members.cores[0].process().ended().await.code(), Some(65));
+    assert!(members.cores[0].output().contains("this member was removed from the cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_errors_of_other_members_are_understood() {
+    errors_are_understood(Version::New, Version::New).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release: make test-upgrade"]
+async fn the_errors_between_two_releases_are_understood_in_both_directions() {
+    errors_are_understood(Version::New, Version::Released).await;
+    errors_are_understood(Version::Released, Version::New).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -43,6 +43,26 @@ async fn follow(core: &mut Core, urls: &str) {
     core.restart().await;
 }
 
+#[tokio::test]
+async fn only_a_standby_runs_the_thread_standby() {
+    async fn assert_thread(core: &mut Core, runs: bool) {
+        let process = core.process();
+        let holds = async || (process.has_thread("standby") == runs).then_some(());
+        eventually("the thread starts or ends", Duration::from_secs(120), holds).await;
+    }
+    let mut first = Core::start().await;
+    let mut second = standby_of(&first.url(), &[]).await;
+    assert_thread(&mut second, true).await;
+    assert!(!first.process().has_thread("standby"));
+    Ended::of(take_over(&second, cluster_id(&first.client()).await)).await.assert(0, DONE);
+    assert_thread(&mut first, true).await;
+    assert_thread(&mut second, false).await;
+
+    follow(&mut first, &second.url()).await;
+    Ended::of(take_over(&first, cluster_id(&second.client()).await)).await.assert(0, DONE);
+    assert_thread(&mut second, true).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_at_both_sites_are_linearizable_through_changes_of_the_roles() {
     let mut first = Members::start(3, &[FORWARD]).await;

@@ -18,7 +18,7 @@ const REMOVED: &str = "this member was removed from the cluster";
 const DUPLICATE: &str = "another process runs as this member";
 const VOLUME_TOO_SMALL: &str = "the volume of this member is too small";
 
-/// The beginning of each text, as earlier releases send and expect it.
+/// Each text, as earlier releases send and expect it.
 const TEXTS: [(Reason, &str); 9] = [
     (Reason::NotLeader, status::NOT_LEADER.text),
     (Reason::NoLeader, status::NO_LEADER.text),
@@ -34,7 +34,12 @@ const TEXTS: [(Reason, &str); 9] = [
 /// The reason of an error that another member has sent.
 pub fn reason(status: &Status) -> Reason {
     let Some(value) = status.metadata().get(REASON) else {
-        let known = TEXTS.iter().find(|(_, text)| status.message().starts_with(text));
+        // Only these two continue. Another error of etcd begins like `NOT_LEARNER`.
+        let is_it = |(reason, text): &&(Reason, &str)| match reason {
+            Reason::Duplicate | Reason::VolumeTooSmall => status.message().starts_with(text),
+            _ => status.message() == *text,
+        };
+        let known = TEXTS.iter().find(is_it);
         return known.map_or(Reason::Unspecified, |(reason, _)| *reason);
     };
     let number = value.to_str().ok().and_then(|text| text.parse::<i32>().ok());
@@ -177,6 +182,12 @@ mod tests {
         let mut newer = removed();
         newer.metadata_mut().insert(REASON, 99.into());
         assert_eq!(reason(&newer), Reason::Unspecified);
+    }
+
+    #[test]
+    fn a_learner_that_lags_is_not_taken_for_a_voter() {
+        let passed_on = Status::from(decode(encode(status::LEARNER_NOT_READY.into())));
+        assert_eq!(passed_on.message(), status::LEARNER_NOT_READY.text);
     }
 
     #[test]

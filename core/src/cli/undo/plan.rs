@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use metastore_core::disk::sort::{Merge, Sorter};
-use metastore_core::disk::{unnamed, volume};
+use metastore_core::disk::volume;
 use metastore_domain::undo::Write;
 use metastore_domain::{Fault, Revision};
 use metastore_messages::admin::UndoWrite;
@@ -27,8 +27,9 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(directory: &Path) -> Result<Self, Fault> {
         // A directory that cannot be used is refused before the long comparison.
-        unnamed::create(directory).map_err(|error| failed(directory, &error))?;
-        Ok(Self { directory: directory.to_owned(), ..Self::default() })
+        let mut sorter = Sorter::default();
+        sorter.create_file(directory).map_err(|error| failed(directory, &error))?;
+        Ok(Self { directory: directory.to_owned(), sorter, ..Self::default() })
     }
 
     pub(super) fn add(&mut self, order: i64, write: Write) -> Result<(), Fault> {

@@ -28,6 +28,8 @@ const TRANSFER_AFTER: Duration = Duration::from_secs(10);
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the runtime outlives the tasks. Forwarded writes may still use its connection.
+const LINGER: Duration = Duration::from_secs(30);
 /// The threads for hashes, the reading of a snapshot, and counts of the space for deletes.
 const POOL_THREADS: usize = 3;
 
@@ -49,7 +51,7 @@ pub(crate) async fn supervise(worker: Arc<Worker>, faults: mpsc::Sender<Fault>) 
     join(Box::pin(role::report(context)), threads).await;
 }
 
-/// The result completes when the thread has ended, and the thread ends when the result is dropped.
+/// The result completes when the tasks have ended, and the tasks end when the result is dropped.
 fn start(worker: Arc<Worker>) -> Result<oneshot::Receiver<Infallible>, Fault> {
     let (mut running, ended) = oneshot::channel();
     threads::spawn_serving("standby".to_owned(), POOL_THREADS, move |runtime| {
@@ -61,8 +63,9 @@ fn start(worker: Arc<Worker>) -> Result<oneshot::Receiver<Infallible>, Fault> {
                 () = running.closed() => {}
             }
         });
-        // The connection has ended with the runtime.
         worker.context.following.link.set(Connected::Soon);
+        drop(running);
+        runtime.block_on(async { sleep(LINGER).await });
         runtime.shutdown_background();
     })?;
     Ok(ended)

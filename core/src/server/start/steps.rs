@@ -314,7 +314,7 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     }
     if let Some(median) = write_probe::probe(directory.path())? {
         status.update(|state| {
-            state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX)
+            state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX);
         });
         limits::slow_disk(settings, median).iter().for_each(|it| limits::warn(status, it));
     } else {

@@ -32,7 +32,8 @@ pub(super) struct ReadAhead {
 struct Shared {
     queue: Mutex<Queue>,
     changed: Condvar,
-    /// A token bucket: the number of values that may be read ahead, at most [`QUEUE_MAX`].
+    /// A token bucket: the number of values that may be read ahead, at most [`QUEUE_MAX`]. All
+    /// readers share it, so a cached list can use the tokens of a cold one.
     tokens: AtomicUsize,
 }
 

@@ -299,7 +299,7 @@ fn of_several_clusters_one_must_be_named() {
     assert_eq!(named.only_archive().unwrap().cluster_id(), 0xb);
     let timeline = |id: &str| Repository { objects: named.objects.below(id) }.only_archive();
     assert_eq!(timeline("0000000000000001").unwrap().cluster_id(), 0xb);
-    assert_eq!(timeline("0000000000000002").unwrap_err().kind, ErrorKind::Missing);
+    assert_eq!(timeline("0000000000000002").unwrap_err().kind, ErrorKind::NoBackup);
     assert_eq!(named.highest_revision(), Ok(2));
     assert_eq!(repository.used_token("once"), Ok(Some(UsedToken::default())));
     assert_eq!(repository.used_token("other"), Ok(None));

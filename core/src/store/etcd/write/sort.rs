@@ -90,6 +90,9 @@ impl<'s> Sorter<'s> {
             return Ok(());
         }
         self.reserved = self.needed;
+        self.records
+            .create_file(self.directory)
+            .map_err(|error| fault(self.directory, "create", &error))?;
         Ok(self
             .records
             .spill(self.directory)

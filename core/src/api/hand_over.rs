@@ -103,7 +103,11 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
         hand_overs: HandOver::count_of(hand_over),
         obstacles,
         warnings: Vec::new(),
-        source_bump: status.take_over().and_then(|take_over| take_over.source_bump).unwrap_or(0),
+        source_bump: status
+            .state()
+            .take_over
+            .and_then(|take_over| take_over.source_bump)
+            .unwrap_or(0),
         renewal_ms: u64::try_from(settings.raft.election_timeout.as_millis()).unwrap_or(u64::MAX),
     }
 }
@@ -115,7 +119,7 @@ async fn obstacles(worker: &Worker) -> Vec<String> {
     let others = [
         (status.has_alarm(AlarmKind::Corrupt), "the source has the alarm CORRUPT; repair it first"),
         (
-            status.take_over_is(Phase::Settling),
+            status.state().take_over_is(Phase::Settling),
             "the source has not finished its own take-over; run the command again",
         ),
     ];

@@ -69,11 +69,11 @@ pub struct Following {
     /// The connection over which requests are forwarded.
     pub link: Link,
     /// The token of the last connection that has worked.
-    token: Mutex<Option<Token>>,
+    pub token: Mutex<Option<Token>>,
     lag: Mutex<Lag>,
     pub forwarded: Mutex<Forwarded>,
     /// The warning of a primary whose setting names another primary.
-    second_primary: Mutex<Option<String>>,
+    pub second_primary: Mutex<Option<String>>,
     failures: watch::Sender<BTreeMap<Task, String>>,
     successes: Mutex<BTreeMap<Task, u64>>,
 }
@@ -82,22 +82,6 @@ impl Following {
     pub fn note_source_revision(&self, revision: i64, status: &MemberStatus) {
         self.lag.lock().note(clock::monotonic_ms(), revision, status.visible_revision());
         self.forwarded.lock().note_source_revision(clock::monotonic_ms(), revision);
-    }
-
-    pub fn second_primary(&self) -> Option<String> {
-        self.second_primary.lock().clone()
-    }
-
-    pub fn set_second_primary(&self, warning: Option<String>) {
-        *self.second_primary.lock() = warning;
-    }
-
-    pub fn token(&self) -> Option<Token> {
-        self.token.lock().clone()
-    }
-
-    pub fn set_token(&self, token: Token) {
-        *self.token.lock() = Some(token);
     }
 
     /// Records and logs why a task fails, unless the reason is the same as before.
@@ -188,7 +172,7 @@ impl Following {
             compared_revision: standby.comparison.map_or(0, |comparison| comparison.revision),
             hashes_agree: standby.comparison.map(|comparison| comparison.is_equal),
             forwards,
-            is_taking_over: status.take_over_is(Phase::Fencing),
+            is_taking_over: status.state().take_over_is(Phase::Fencing),
         })
     }
 }
@@ -308,7 +292,8 @@ impl TakeOverCalls {
 
     pub(crate) fn state(&self, status: &MemberStatus) -> pb::TakeOverState {
         // After a hand-over, the take-over before it is of no interest.
-        let newest = status.take_over().filter(|newest| !newest.serves() || !status.is_standby());
+        let newest =
+            status.state().take_over.filter(|newest| !newest.serves() || !status.is_standby());
         let Some(take_over) = newest else { return pb::TakeOverState::default() };
         let (phase, cause) = match take_over.phase {
             Phase::Fencing => (WirePhase::Fencing, ""),

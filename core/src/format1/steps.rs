@@ -133,7 +133,7 @@ pub(super) struct Progress<'b> {
 impl<'b> Progress<'b> {
     fn begin(status: &'b MemberStatus, total: u64) -> Self {
         status.set_replay(0, total);
-        status.set_phase(Phase::Migrating);
+        status.update(|state| state.phase = Phase::Migrating);
         Self { status, total, logged_at: monotonic_ms() }
     }
 
@@ -148,7 +148,7 @@ impl<'b> Progress<'b> {
 
 impl Drop for Progress<'_> {
     fn drop(&mut self) {
-        self.status.set_phase(Phase::Starting);
+        self.status.update(|state| state.phase = Phase::Starting);
         self.status.set_replay(0, 0);
     }
 }

@@ -95,7 +95,7 @@ async fn serve(
     let Identity { cluster_id, member_id } = opened.identity;
     let (boot, name) = (opened.proposer.boot, settings.member.name.clone());
     admin.service.set_identity(Process { boot, name, cluster_id, member_id });
-    status.set_phase(Phase::Replaying);
+    status.update(|state| state.phase = Phase::Replaying);
     let running = match Running::start(settings, secrets, hooks, opened, &status, faults) {
         Ok(running) => running,
         Err(fault) => return failed(fault),
@@ -191,7 +191,7 @@ async fn until_end(
     faulted: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
     let settings = context.settings().clone();
-    context.replica.status.set_phase(Phase::Serving);
+    context.replica.status.update(|state| state.phase = Phase::Serving);
     systemd::ready();
     for url in &settings.listen.metrics_urls {
         tracing::info!(url = %url.text, "serving metrics");
@@ -208,7 +208,7 @@ async fn until_end(
     if end == End::Stopped {
         systemd::stopping();
     }
-    context.replica.status.set_phase(Phase::Draining);
+    context.replica.status.update(|state| state.phase = Phase::Draining);
     tracing::info!("core is stopping: it finishes the requests that it has");
     leaving::transfer_leadership(context).await;
     drop(acceptor);

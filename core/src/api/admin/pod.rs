@@ -33,7 +33,7 @@ pub(super) fn drain(
     request: &pb::DrainRequest,
 ) -> pb::DrainResponse {
     if status.phase() == Phase::Serving {
-        status.set_phase(Phase::Draining);
+        status.update(|state| state.phase = Phase::Draining);
     }
     let Some(context) = context.filter(|_| status.phase() == Phase::Draining) else {
         return pb::DrainResponse::default();

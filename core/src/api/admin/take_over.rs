@@ -48,11 +48,11 @@ impl pb::take_over_server::TakeOver for AdminService {
         if request.get_ref().source_cluster_id != source {
             return Err(Status::invalid_argument(format!("the source is the cluster {source:x}")));
         }
-        if !self.status.take_over_is(Phase::Fencing) {
-            let attempt = TakeOver::next_attempt(self.status.take_over());
+        if !self.status.state().take_over_is(Phase::Fencing) {
+            let attempt = TakeOver::next_attempt(self.status.state().take_over);
             let asked = context.take_over.ask(standby::Request::Begin { attempt }).await;
             // Another command may have begun it.
-            if self.status.take_over().is_none_or(|it| it.attempt < attempt) {
+            if self.status.state().take_over.is_none_or(|it| it.attempt < attempt) {
                 asked?;
             }
         }

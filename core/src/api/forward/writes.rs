@@ -160,7 +160,7 @@ async fn send(
             }
         }
     }
-    Err(match status.take_over_is(Phase::Fencing) {
+    Err(match status.state().take_over_is(Phase::Fencing) {
         true => status::unfit_to_write(HELD).into(),
         false if context.reaches_leader() => status::unfit_to_write(UNREACHABLE).into(),
         false => Unavailable::NoLeader.into(),

@@ -51,7 +51,7 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
         "reason": reason.unwrap_or_default(),
     });
     if let Some((body, warning)) =
-        body.as_object_mut().zip(worker.context.following.second_primary())
+        body.as_object_mut().zip(worker.context.following.second_primary.lock().clone())
     {
         body.insert("warnings".to_owned(), [warning].into());
     }

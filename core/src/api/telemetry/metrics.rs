@@ -346,7 +346,7 @@ impl Gauges {
         self.has_leader.set(i64::from(status.leader() != 0));
         self.is_leader.set(i64::from(status.role() == Role::Leader));
         self.is_learner.set(i64::from(status.role() == Role::Learner));
-        advance(&self.leader_changes, status.leader_changes());
+        advance(&self.leader_changes, status.state().leader_changes);
         advance(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
         advance(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
         self.committed.set(int(status.commit_index()));

@@ -288,7 +288,7 @@ impl Worker {
             self.proposals.withdraw(ticket.counter);
             return Err(self.no_space());
         }
-        let leaders = replica.status.leader_changes();
+        let leaders = replica.status.state().leader_changes;
         let timer = metrics.durations.start(Request::from(&command));
         let mut proposal = replica.proposer.proposal(ticket.counter, command);
         proposal.caller = caller;
@@ -311,7 +311,7 @@ impl Worker {
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
             Ok(None) => Unavailable::Stopping,
-            Err(_elapsed) if replica.status.leader_changes() != leaders => {
+            Err(_elapsed) if replica.status.state().leader_changes != leaders => {
                 Unavailable::LeaderFailed
             }
             Err(_elapsed) if context.has_lost_leader() => Unavailable::ConnectionLost,

@@ -29,10 +29,6 @@ impl MemberStatus {
         self.state().leader
     }
 
-    pub fn leader_changes(&self) -> u64 {
-        self.state().leader_changes
-    }
-
     pub fn commit_index(&self) -> u64 {
         self.consensus.commit_index.load(Ordering::Relaxed)
     }

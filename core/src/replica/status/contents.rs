@@ -8,7 +8,7 @@ use metastore_domain::Machine;
 use metastore_domain::alarm::{Alarm, AlarmKind};
 use metastore_domain::auth::{Auth, Tables};
 use metastore_domain::cluster::member::Member;
-use metastore_domain::role::{Phase, Standby, TakeOver};
+use metastore_domain::role::Standby;
 
 use super::MemberStatus;
 use super::numbers::Contents;
@@ -61,15 +61,6 @@ impl MemberStatus {
 
     pub fn standby(&self) -> Option<Standby> {
         self.state().standby
-    }
-
-    /// The newest attempt of a take-over.
-    pub fn take_over(&self) -> Option<TakeOver> {
-        self.state().take_over
-    }
-
-    pub fn take_over_is(&self, phase: Phase) -> bool {
-        self.state().take_over_is(phase)
     }
 
     pub fn members(&self) -> Arc<Vec<Member>> {

@@ -10,10 +10,6 @@ impl MemberStatus {
         self.state().phase
     }
 
-    pub fn set_phase(&self, phase: Phase) {
-        self.update(|state| state.phase = phase);
-    }
-
     /// Returns how much is done, and the total. The replay of the log counts entries, a migration
     /// counts rows, and a restore counts bytes.
     pub fn replay(&self) -> (u64, u64) {

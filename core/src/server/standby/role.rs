@@ -66,13 +66,13 @@ async fn while_primary(context: &Context) {
         () = warning => {}
     }
     show(context, &mut shown, None);
-    context.following.set_second_primary(None);
+    *context.following.second_primary.lock() = None;
 }
 
 /// `METASTORE_FOLLOW` is right in a primary if it names the site that may take over, and harmless
 /// if it names the source that this cluster has replaced. That source may be revived at any time.
 async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut Option<Finding>) {
-    let taken_from = context.replica.status.take_over().map(|newest| newest.source_kind);
+    let taken_from = context.replica.status.state().take_over.map(|newest| newest.source_kind);
     if taken_from == Some(SourceKind::Etcd) {
         tracing::info!(
             "this cluster has taken over from its source, so it follows nothing and accepts \
@@ -93,7 +93,7 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
             Named::Nothing(_) | Named::Standby(_) => None,
         };
         let of_primary = finding.as_ref().filter(|_| matches!(named, Named::Primary(_)));
-        context.following.set_second_primary(of_primary.map(Finding::to_string));
+        *context.following.second_primary.lock() = of_primary.map(Finding::to_string);
         show(context, shown, finding);
         sleep(IDENTIFY_INTERVAL).await;
     }

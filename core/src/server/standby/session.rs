@@ -115,7 +115,8 @@ pub(super) async fn connect_with(
     let source = SourceClient::connect_with(url, &access, token).await?;
     source.check_supported()?;
     let expected = status.standby().map(|standby| standby.source_cluster_id);
-    let expected = expected.or_else(|| Some(status.take_over()?.source_cluster_id)).unwrap_or(0);
+    let expected =
+        expected.or_else(|| Some(status.state().take_over?.source_cluster_id)).unwrap_or(0);
     match source.cluster_id {
         id if id == expected => Ok(source),
         id if id == context.identity.cluster_id => Err(SourceError::Refused(format!(
@@ -132,7 +133,8 @@ impl<'w> Session<'w> {
     pub(super) async fn open(worker: &'w Worker, url: &str) -> Result<Self, Failure> {
         let context = &*worker.context;
         // A login at a member whose disk hangs would wait for the source's own timeout.
-        let source = connect(context, url, context.following.token()).await?;
+        let token = context.following.token.lock().clone();
+        let source = connect(context, url, token).await?;
         // The reads below would wait as long.
         prompt_revision(&source).await?;
         let session = Self { worker, context, source };

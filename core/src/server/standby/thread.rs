@@ -120,7 +120,7 @@ async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failu
         let revision = prompt_revision(&source).await?;
         context.following.note_source_revision(revision, &context.replica.status);
         context.following.succeed(Task::Lag);
-        context.following.set_token(source.token());
+        *context.following.token.lock() = Some(source.token());
         sleep(LAG_INTERVAL).await;
     }
 }

@@ -50,7 +50,7 @@ impl Attempts {
             _ => restore_from,
         };
         let outcome = opening.blocking(move |it| Ok(attempt(it))).await?;
-        status.set_phase(Phase::Starting);
+        status.update(|state| state.phase = Phase::Starting);
         status.set_replay(0, 0);
         match outcome {
             Ok(Restored { source_revision, revision, keys, unix_ms, warnings, .. }) => {
@@ -117,7 +117,7 @@ fn source(opening: &Opening, location: String) -> RestoreSource {
 
 fn run(Opening { directory, status, .. }: &Opening, request: &Request) -> Result<Restored, Fault> {
     status.set_waiting("opening the source");
-    status.set_phase(Phase::Restoring);
+    status.update(|state| state.phase = Phase::Restoring);
     restore::run_in(request, directory, &|progress: Progress| {
         // The startup probe passes when this number grows.
         status.set_replay(progress.done, progress.total);

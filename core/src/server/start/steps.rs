@@ -303,7 +303,7 @@ fn perform_locally(opening: &Opening, step: &StartStep, facts: &Facts) -> Result
 fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     let Opening { settings, directory, status, .. } = opening;
     status.set_waiting("");
-    status.set_phase(Phase::Opening);
+    status.update(|state| state.phase = Phase::Opening);
     if is_damaged {
         // Whichever files the member continues with, a check says whether they are intact.
         status.update(|state| state.is_check_requested = true);

@@ -287,13 +287,13 @@ async fn delete(
 ) -> Result<(), Status> {
     let context = &worker.context;
     let status = &context.replica.status;
-    let leaders = status.leader_changes();
+    let leaders = status.state().leader_changes;
     let _permit = context.queues.cleanups.acquire().await;
     let prompt_until = Instant::now() + context.settings().raft.election_timeout;
     while !context.queues.is_stopping() && calls::read(context, &place)?.0.is_some() {
         let store = calls::store(context);
         let ahead = registration.ask(store, |mirror| mirror.queue().ahead_of(&place)).await?;
-        let is_led = status.leader() != 0 && status.leader_changes() == leaders;
+        let is_led = status.leader() != 0 && status.state().leader_changes == leaders;
         let may_resign = is_own && is_led && !status.is_standby();
         let (txn, deadline) = match ahead.is_empty() {
             false => (commands::withdraw(&place, &ahead), None),

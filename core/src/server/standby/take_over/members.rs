@@ -62,7 +62,7 @@ impl<'w> Members<'w> {
         let context = &*self.worker.context;
         let limit = if self.has_leader { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
         // A login requires the source's quorum, so a token that is still valid comes first.
-        let token = self.token.clone().or_else(|| context.following.token());
+        let token = self.token.clone().or_else(|| context.following.token.lock().clone());
         let endpoints = self.endpoints.iter_mut();
         let reports = endpoints.map(|endpoint| endpoint.report(context, token.clone(), limit));
         let outcomes = join_all(reports).await;

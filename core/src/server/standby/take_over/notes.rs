@@ -16,7 +16,7 @@ pub(super) struct Notes<'w> {
 
 impl Notes<'_> {
     pub(super) fn is_in(self, phase: Phase) -> bool {
-        let newest = self.worker.context.replica.status.take_over();
+        let newest = self.worker.context.replica.status.state().take_over;
         newest.is_some_and(|newest| (newest.attempt, newest.phase) == (self.attempt, phase))
     }
 

@@ -65,7 +65,7 @@ async fn step_down(members: &mut Members<'_>) {
 async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     let Survey { source, session, .. } = survey;
     let replica = &session.context.replica;
-    let last = replica.status.take_over().map_or(0, |newest| newest.revision);
+    let last = replica.status.state().take_over.map_or(0, |newest| newest.revision);
     if source.revision > last {
         notes.fail(&format!(
             "warning: the source has revisions after {last}, which this cluster lacks, so it was \

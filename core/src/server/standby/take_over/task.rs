@@ -54,7 +54,7 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
     let attempt = match request {
         Request::Begin { attempt } => attempt,
         Request::Check { is_thorough } => {
-            let attempt = TakeOver::next_attempt(context.replica.status.take_over());
+            let attempt = TakeOver::next_attempt(context.replica.status.state().take_over);
             let checking = Box::pin(check(&mut members, is_thorough));
             let checked = unless_overtaken(worker, attempt, &mut reply, checking).await;
             return drop(reply.send(checked));

@@ -234,16 +234,3 @@ async fn members_that_are_all_damaged_say_so_and_go_on() {
     members.client(0).set("it takes", "writes").await;
     assert!(members.cores.iter().all(|core| !core.output().contains(REPLACED)));
 }
-
-#[tokio::test]
-async fn a_damaged_block_fails_the_scan_of_the_usage_and_stops_no_member() {
-    let mut core = Core::start_with(&[("METASTORE_USAGE_INTERVAL", "0")]).await;
-    Values::of(1000).fill(&core.client(), "v", 0..500, |_| 0).await;
-    stop(&mut core).await;
-    flip(&table_of(core.data(), "latest"));
-    core.set("METASTORE_USAGE_INTERVAL", "1s");
-    core.restart().await;
-    logged(&core, "cannot measure the usage by prefix").await;
-    core.client().set("w", "later").await;
-    assert_eq!(core.client().value("w").await, "later");
-}

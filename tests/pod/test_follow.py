@@ -99,7 +99,7 @@ def test_helm_test_only_reads_at_a_standby_that_refuses_writes(error: str, calls
     done = subprocess.run(["sh", "-ceu", prelude + script], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert (tmp_path / "calls").read_text().splitlines() == [f"secret {it}" for it in calls]
     assert (done.returncode == 0) == ("passed: " in done.stdout) == ("standby" in error)
-    assert "this cluster is a read-only standby" in (CHART.parents[1] / "core/src/api/status.rs").read_text()
+    assert "this cluster is a read-only standby" in (CHART.parents[1] / "core/src/rpc/status.rs").read_text()
 
 
 REFUSED = [

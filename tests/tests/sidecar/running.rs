@@ -219,7 +219,8 @@ async fn an_unreadable_file_blocks_no_probe() {
     let lines: Vec<_> = (0..5_000).map(|n| format!("METASTORE_KEEP_REVISION_{n}=1")).collect();
     file.write(&format!("METASTORE_{}=1\n{}\n", "A".repeat(300_000), lines.join("\n")));
     sidecar.process().signal(Signal::HUP);
-    eventually("some of the errors are shown", LIMIT, async || {
+    // An unoptimised sidecar needs seconds of CPU time for this file.
+    eventually("some of the errors are shown", 6 * LIMIT, async || {
         let health = sidecar.probe("/health").await;
         assert_eq!(health.status, 200);
         health.body.contains("more errors").then_some(())

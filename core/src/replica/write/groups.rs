@@ -140,6 +140,7 @@ impl Backlog {
         self.bytes
     }
 
+    #[cfg(debug_assertions)]
     pub(crate) fn last_index(&self) -> Option<u64> {
         let decoded = self.decoded.back().map(|entry| entry.position.index);
         self.entries.back().map(|entry| entry.index).or(decoded)

@@ -255,7 +255,8 @@ fn an_undisturbed_take_over_reads_no_snapshot_and_keeps_the_leader() {
         steps.extend(world.standbys[0].pending.map(|(step, _)| step));
         world.step(0, false);
     }
-    let (revision, remove) = (1, |member| FenceStep::Remove { member });
+    let revision = 1;
+    let remove = |member| FenceStep::Remove { member };
     let fence = [
         FenceStep::RaiseAlarm,
         FenceStep::Copy { revision },

@@ -38,7 +38,8 @@ pub(super) fn drain(
     let Some(context) = context.filter(|_| status.phase() == Phase::Draining) else {
         return pb::DrainResponse::default();
     };
-    let (settings, now_ms) = (context.settings(), clock::monotonic_ms());
+    let settings = context.settings();
+    let now_ms = clock::monotonic_ms();
     let Some(pod) = &settings.pod else { return pb::DrainResponse::default() };
     let scale = status.scale.get();
     let mut drain =
@@ -135,7 +136,8 @@ pub(super) fn exchange(
 }
 
 fn pods(context: &Context) -> Vec<pb::PodMember> {
-    let (settings, now_ms) = (context.settings(), clock::monotonic_ms());
+    let settings = context.settings();
+    let now_ms = clock::monotonic_ms();
     let pod = |member: &Member| {
         let ordinal = settings.pod.as_ref()?.ordinal_at(&member.peer_urls)?;
         let is_own = member.id == context.identity.member_id;

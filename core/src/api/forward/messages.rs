@@ -164,7 +164,8 @@ async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Statu
     }
     let mut sent = 0;
     let next = move |bytes: usize| {
-        let (_space, mut part) = (&space, vec![0; bytes.min(len - sent)]);
+        let _space = &space;
+        let mut part = vec![0; bytes.min(len - sent)];
         file.read_exact_at(&mut part, sent as u64).map_err(lost)?;
         sent += part.len();
         Ok((!part.is_empty()).then(|| Bytes::from(part)))

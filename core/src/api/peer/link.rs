@@ -273,7 +273,8 @@ impl LinkLog {
     /// The member `id` has accepted the handshake. May be called again for the same connection.
     pub(super) fn connected(&mut self, status: &MemberStatus, id: u64) {
         if let Some(message) = self.end_outage() {
-            let (name, member) = (status.name_of(id), format!("{id:x}"));
+            let name = status.name_of(id);
+            let member = format!("{id:x}");
             tracing::info!(name, member, "{message}");
         }
     }
@@ -331,7 +332,8 @@ mod tests {
 
     #[test]
     fn a_restart_is_one_line_and_a_long_outage_a_warning() {
-        let (start, mut log) = (Instant::now(), LinkLog::default());
+        let start = Instant::now();
+        let mut log = LinkLog::default();
         assert_eq!(log.end_outage(), Some("connected to another member"));
         assert_eq!(log.end_outage(), None);
         for _outage in 0..2 {
@@ -352,7 +354,8 @@ mod tests {
 
     #[test]
     fn a_refusal_is_a_warning_at_once() {
-        let (refused, mut log) = (Status::permission_denied("another cluster"), LinkLog::default());
+        let refused = Status::permission_denied("another cluster");
+        let mut log = LinkLog::default();
         assert_eq!(log.severity(&refused, Instant::now()), Some(Severity::Warning));
         assert_eq!(log.severity(&refused, Instant::now()), None);
     }

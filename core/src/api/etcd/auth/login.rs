@@ -101,7 +101,8 @@ async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String
     let permit = queue.ok_or_else(status::unexpected)?.acquire();
     let permit = timeout(call.worker.context.request_timeout(), permit).await;
     let permit = permit.map_err(|_elapsed| Status::from(status::TIMED_OUT))?;
-    let (worker, record) = (Arc::clone(&call.worker), Arc::clone(&call.record));
+    let worker = Arc::clone(&call.worker);
+    let record = Arc::clone(&call.record);
     // A task of its own: the evicted tokens must end even if the client cancels the call.
     let issuing = tokio::spawn(async move {
         let _permit = permit;

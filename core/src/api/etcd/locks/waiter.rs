@@ -262,7 +262,8 @@ impl Drop for Queued {
         if self.worker.context.queues.is_stopping() || !registration.leave(&self.place) {
             return;
         }
-        let (worker, place) = (Arc::clone(&self.worker), self.place.clone());
+        let worker = Arc::clone(&self.worker);
+        let place = self.place.clone();
         let deleting = delete(worker, registration, place, self.is_own);
         tokio::spawn(async move {
             if !matches!(timeout(GIVE_UP_AFTER, deleting).await, Ok(Ok(()))) {

@@ -2,12 +2,12 @@
 # in README.md from this file. `@schema` gives the type of a value if its default does not show it, and its range.
 #
 # A key that is left empty (null) has the default of this file. A setting with the default "" has the default of the
-# program, which its description names behind the variable.
+# program, which its description gives after the name of the variable.
 
 global:
   # -- The registry of all images. Overrides `image.registry`.
   imageRegistry: ""
-  # -- Names of secrets to pull images with, in addition to `image.pullSecrets`. Objects with a `name` work, too.
+  # -- Names of image pull Secrets, in addition to `image.pullSecrets`. An entry may also be an object with a `name`.
   # @schema secrets
   imagePullSecrets: []
   # -- The storage class if `persistence.storageClass` is empty.
@@ -16,7 +16,7 @@ global:
   defaultStorageClass: ""
   compatibility:
     openshift:
-      # -- Whether the security contexts leave out `runAsUser`, `runAsGroup` and `fsGroup`, which OpenShift assigns: if the cluster is OpenShift (`auto`), always (`force`), or never (`disabled`).
+      # -- When to omit `runAsUser`, `runAsGroup` and `fsGroup` from the security contexts, so that OpenShift can assign them: if the cluster is OpenShift (`auto`), always (`force`), or never (`disabled`).
       # @schema {"enum": ["auto", "force", "disabled"]}
       adaptSecurityContext: auto
 
@@ -29,45 +29,45 @@ namespaceOverride: ""
 # -- The domain of the cluster's DNS. It is part of each member's peer URL, so it cannot change once a second member has joined.
 # @schema {"type": "string", "pattern": "^[A-Za-z0-9._-]+$"}
 clusterDomain: cluster.local
-# -- Labels of every object. They are not part of selectors and claim templates, so they may change. The pod has them, too: a change restarts it.
+# -- Labels for every object. They are not added to selectors or claim templates, so you can change them later. A change restarts the pods, because they have these labels too.
 # @schema labels
 commonLabels: {}
-# -- Annotations of every object. The pod has them, too: a change restarts it.
+# -- Annotations for every object. A change restarts the pods, because they have these annotations too.
 # @schema labels
 commonAnnotations: {}
-# -- More objects to install: each is an object, or a text that is rendered as a template.
+# -- Additional objects to install. Each entry is an object, or a string that is rendered as a template.
 # @schema anything-list
 extraDeploy: []
-# -- Keys that a parent chart has among these values for its own use, such as `service.host`. Any other unknown key is refused.
+# -- Keys that a parent chart adds to these values for its own use, such as `service.host`. The chart refuses any unknown key that is not listed here.
 # @schema names
 parentChartKeys: []
 
-# -- The number of members: 1, 3, 5 or 7. With 0 all pods stop and keep their data. A change restarts no member.
+# -- The number of members: 1, 3, 5 or 7. With 0, all pods stop and keep their data. Changing the number does not restart the other members.
 # @schema not-negative
 replicaCount: 1
 # -- Whether `replicaCount` may be 2, 4 or 6. An even number tolerates no more failures than the odd number below it.
 allowEvenReplicaCount: false
-# -- Whether a member with damaged data sets it aside and joins again, if the others have a healthy quorum. (METASTORE_AUTO_REJOIN; `true`)
+# -- Whether a member with damaged data moves that data to a subdirectory and joins the cluster again, provided that the other members have a healthy quorum. (METASTORE_AUTO_REJOIN; `true`)
 # @schema switch
 autoRejoin: ""
-# -- After a majority is lost for good: the name of the surviving pod. It becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/recovery.md#when-most-volumes-are-lost first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
+# -- The name of the surviving pod from which to recover after a majority is permanently lost. That pod becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/recovery.md#when-most-volumes-are-lost first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
 recoverFrom: ""
 
 auth:
-  # -- Turns on TLS for clients, TLS with certificates between members, and the user root with a generated password. A running release needs steps: read docs/operations/chart-security.md.
+  # -- Turns on TLS for clients and mutual TLS between members, and creates the user root with a generated password. To turn it on for a running release, follow the steps in docs/operations/chart-security.md.
   enabled: false
-  # -- Whether the chart makes keys and passwords although Helm cannot see the cluster, as in `helm template`. Each render then has new ones, so never set it for Argo CD.
+  # -- Whether the chart generates keys and passwords even if Helm cannot read the cluster, as in `helm template`. Each render then generates new ones, so never set this for Argo CD.
   generateWithoutCluster: false
   rbac:
-    # -- Whether a cluster without the user root gets it, and demands a user from every client. Turning it off later changes nothing: run `etcdctl auth disable`. Empty: true if `auth.enabled`, `rootPassword` or `existingSecret` is set.
+    # -- Whether core creates the user root, if it does not exist, and then requires every client to authenticate. Setting this to false later does not turn authentication off; run `etcdctl auth disable` for that. Empty: true if `auth.enabled`, `rootPassword` or `existingSecret` is set.
     # @schema switch
     create: ""
-    # -- Whether the release may be without users. If false, the chart refuses values that do not turn them on.
+    # -- Whether the release may run without authentication. If false, the chart refuses to install unless the other values turn authentication on.
     allowNoneAuthentication: true
-    # -- Root's first password, at most 72 bytes. A later change reaches the Secret, but not the user. Empty: generated once.
+    # -- The initial password of the user root, at most 72 bytes. Changing it later updates the Secret, but not the user's password. Empty: the chart generates one at the first install.
     # @schema password
     rootPassword: ""
-    # -- The name of a Secret with root's first password. Overrides `rootPassword`.
+    # -- The name of a Secret that contains the initial password of the user root. Overrides `rootPassword`.
     existingSecret: ""
     # -- The password's key in `existingSecret`. Empty: `etcd-root-password`.
     # @schema key-or-empty
@@ -76,94 +76,94 @@ auth:
     # @schema count 0,4..31
     bcryptCost: ""
   token:
-    # -- Whether `type` counts. If false, tokens are simple.
+    # -- Whether `type` has an effect. If false, core issues simple tokens.
     enabled: true
-    # -- The tokens of a release with users. A `simple` one is good at every member and after restarts, and needs no key.
+    # -- The type of token that a login returns: `simple` or `jwt`. A simple token is valid at every member, survives restarts, and requires no signing key.
     # @schema {"enum": ["simple", "jwt"]}
     type: simple
-    # -- How long a simple token may stay unused. (METASTORE_AUTH_TOKEN_TTL; `300`)
+    # -- How long a simple token remains valid after its last use. (METASTORE_AUTH_TOKEN_TTL; `300`)
     # @schema seconds 0,1s..
     idleTimeout: ""
     privateKey:
-      # -- The key in the Secret with the private key that signs JWTs.
+      # -- The key in `existingSecret` that contains the private key for signing JWTs.
       # @schema key
       filename: jwt-token.pem
-      # -- The name of that Secret. Empty: the chart generates a key once.
+      # -- The name of a Secret that contains the private key for signing JWTs. Empty: the chart generates a key once.
       existingSecret: ""
-    # -- How JWTs are signed.
+    # -- The algorithm with which JWTs are signed.
     # @schema {"enum": ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS256", "HS384", "HS512"]}
     signMethod: RS256
-    # -- How long a JWT is good.
+    # -- How long a JWT is valid.
     # @schema go-duration
     ttl: 10m
   client:
-    # -- Whether the client port has TLS. The certificate comes from the first that is set of `useAutoTLS`, `existingSecret` and `auth.certManager.enabled`, or else from the chart. Empty: as `auth.enabled`.
+    # -- Whether the client port uses TLS. The first of these values that is set selects the certificate: `useAutoTLS`, `existingSecret`, `auth.certManager.enabled`. If none is set, the chart generates a certificate. Empty: the value of `auth.enabled`.
     # @schema switch
     secureTransport: ""
-    # -- Whether the port also serves plain text, while clients move to TLS.
+    # -- Whether the client port also accepts connections without TLS. Use it while you move clients to TLS.
     allowPlainText: false
-    # -- Whether each member makes a self-signed certificate. It encrypts, but clients cannot check it.
+    # -- Whether each member generates a self-signed certificate. Traffic is then encrypted, but clients cannot verify the certificate.
     useAutoTLS: false
     # -- The name of a Secret with the certificate and its key. Core reads a changed Secret without a restart.
     existingSecret: ""
-    # -- The certificate's key in `existingSecret`.
+    # -- The key in `existingSecret` that contains the certificate.
     # @schema key
     certFilename: cert.pem
-    # -- The private key's key in `existingSecret`.
+    # -- The key in `existingSecret` that contains the private key.
     # @schema key
     certKeyFilename: key.pem
-    # -- The key in `existingSecret` with the CAs of clients. If it is set, clients need a certificate. Empty: `ca.crt`, with `enableAuthentication`.
+    # -- The key in `existingSecret` that contains the CAs of client certificates. If it is set, every client must present a certificate. Empty: `ca.crt` if `enableAuthentication` is true, and otherwise none.
     # @schema key-or-empty
     caFilename: ""
-    # -- The key in the certificate's Secret with a list of revoked certificates.
+    # -- The key in the certificate's Secret that contains a certificate revocation list.
     # @schema key-or-empty
     crlFilename: ""
-    # -- Whether clients need a certificate. Its CommonName is their user. `auth.enabled` does not turn this on.
+    # -- Whether clients must present a certificate. The certificate's CommonName is then the client's user name. `auth.enabled` does not turn this on.
     enableAuthentication: false
-    # -- Host names of which a client's certificate must have one. Empty: any.
+    # -- A client's certificate must be valid for one of these host names. Empty: no restriction.
     # @schema names
     allowedHostnames: []
-    # -- More host names and IP addresses for a certificate of the chart or of cert-manager. It always has the Services, every pod and localhost.
+    # -- Additional host names and IP addresses for the certificate that the chart or cert-manager issues. That certificate always includes the Services, every pod and localhost.
     # @schema names
     extraNames: []
-    # -- The issuer of cert-manager for this port: `name`, `kind` and `group`. Empty: a CA for this port alone.
+    # -- The cert-manager issuer for this port: `name`, `kind` and `group`. Empty: the chart has cert-manager create a CA that is used only for this port.
     # @schema object
     issuerRef: {}
   peer:
-    # -- Whether the peer port has TLS. The certificate comes from the first that is set of `useAutoTLS`, `existingSecret` and `auth.certManager.enabled`, or else from the chart. Empty: as `auth.enabled`.
+    # -- Whether the peer port uses TLS. The first of these values that is set selects the certificate: `useAutoTLS`, `existingSecret`, `auth.certManager.enabled`. If none is set, the chart generates a certificate. Empty: the value of `auth.enabled`.
     # @schema switch
     secureTransport: ""
-    # -- Moves running members to TLS without an outage. Upgrade with `listen`, then with `advertise`, then with an empty value, and wait for each rollout. Until the last, the port also serves plain text.
+    # -- Moves running members to TLS without an outage. Upgrade with `listen`, then with `advertise`, then with an empty value, and wait for each rollout. Until the last step, the peer port also accepts connections without TLS.
     # @schema {"enum": ["", "listen", "advertise"]}
     migration: ""
-    # -- Whether each member makes a self-signed certificate. It encrypts, but members cannot check it.
+    # -- Whether each member generates a self-signed certificate. Traffic is then encrypted, but members cannot verify each other's certificates.
     useAutoTLS: false
     # -- The name of a Secret with the certificate and its key. Core reads a changed Secret without a restart.
     existingSecret: ""
-    # -- The certificate's key in `existingSecret`.
+    # -- The key in `existingSecret` that contains the certificate.
     # @schema key
     certFilename: cert.pem
-    # -- The private key's key in `existingSecret`.
+    # -- The key in `existingSecret` that contains the private key.
     # @schema key
     certKeyFilename: key.pem
-    # -- The key in `existingSecret` with the CAs of members. If it is set, members need a certificate. Empty: `ca.crt`, with `enableAuthentication`.
+    # -- The key in `existingSecret` that contains the CAs of member certificates. If it is set, every member must present a certificate. Empty: `ca.crt` if `enableAuthentication` is true, and otherwise none.
     # @schema key-or-empty
     caFilename: ""
-    # -- The key in the certificate's Secret with a list of revoked certificates.
+    # -- The key in the certificate's Secret that contains a certificate revocation list.
     # @schema key-or-empty
     crlFilename: ""
-    # -- Whether members need a certificate. With one of the chart or of cert-manager they always do. Empty: as `auth.enabled`.
+    # -- Whether members must present a certificate to each other. If the chart or cert-manager issues the certificates, they always must. Empty: the value of `auth.enabled`.
     # @schema switch
     enableAuthentication: ""
-    # -- CommonNames of which a member's certificate must have one. Set it if the CA of `existingSecret` also signs for others. The chart adds that of its own or cert-manager's certificate.
+    # -- A member's certificate must have one of these CommonNames. Set this if the CA in `existingSecret` also signs certificates for anything other than members. If the chart or cert-manager issues the certificate, the chart adds its CommonName to the list.
     # @schema names
     allowedCommonNames: []
-    # -- Host names of which a member's certificate must have one, instead of `allowedCommonNames`.
+    # -- A member's certificate must be valid for one of these host names. Use this instead of `allowedCommonNames`.
     # @schema names
     allowedHostnames: []
-    # -- Whether core skips the comparison of a member's address with its certificate. A pod's address cannot be in a certificate, and DNS learns of a new pod late.
+    # -- Whether core accepts a member that connects from an address that its certificate does not name. This is the default because a pod's IP address is not known when the certificate is issued, and the DNS record of a new pod appears only after a delay.
     skipClientSANVerification: true
-    # -- The issuer of cert-manager for this port: `name`, `kind` and `group`. It must put `ca.crt` into the Secret. Empty: a CA for this port alone.
+    # -- The cert-manager issuer for this port: `name`, `kind` and `group`. It must put `ca.crt` into the Secret. Empty: the chart has cert-manager create a CA that is used only for this port.
     # @schema object
     issuerRef: {}
   certificates:
@@ -177,22 +177,22 @@ auth:
     # @schema count 1..1000
     autoTLSYears: ""
   certManager:
-    # -- Whether cert-manager makes and renews the certificates, instead of the chart.
+    # -- Whether cert-manager issues and renews the certificates, instead of the chart.
     enabled: false
-    # -- How long they are valid. cert-manager renews them after two thirds of it.
+    # -- How long cert-manager's certificates are valid. It renews them after two thirds of that time.
     # @schema go-duration
     duration: 2160h
-    # -- Their private keys, as in a Certificate of cert-manager.
+    # -- The options for the private keys, as in the field `privateKey` of a cert-manager Certificate.
     # @schema object
     privateKey:
       algorithm: ECDSA
       size: 256
       rotationPolicy: Always
   tls:
-    # -- The oldest version of TLS, on both ports. (METASTORE_TLS_MIN_VERSION; `TLS1.2`)
+    # -- The minimum TLS version of both ports. (METASTORE_TLS_MIN_VERSION; `TLS1.2`)
     # @schema {"enum": ["", "TLS1.2", "TLS1.3"]}
     minVersion: ""
-    # -- The newest version of TLS. Empty: the newest that core has. (METASTORE_TLS_MAX_VERSION)
+    # -- The maximum TLS version of both ports. Empty: the newest that core supports. (METASTORE_TLS_MAX_VERSION)
     # @schema {"enum": ["", "TLS1.3", "TLS1.2"]}
     maxVersion: ""
     # -- The cipher suites of TLS 1.2, with Go's names, separated by commas. (METASTORE_CIPHER_SUITES)
@@ -204,41 +204,41 @@ backup:
   # -- How often a backup is made. (METASTORE_BACKUP_INTERVAL; `1h`)
   # @schema duration 1s..
   interval: ""
-  # -- How often the log is stored, which determines what a restore may lose; 0: only backups. (METASTORE_BACKUP_LOG_INTERVAL; `10s`)
+  # -- How often new entries of the Raft log are uploaded. This bounds the writes that are lost if you must restore. With 0, only backups are stored. (METASTORE_BACKUP_LOG_INTERVAL; `10s`)
   # @schema duration 0,100ms..
   logInterval: ""
   keep:
-    # -- For how many hours one backup of each is kept. (METASTORE_BACKUP_KEEP_HOURLY; `24`)
+    # -- The number of hours for which the last backup of each hour is kept. (METASTORE_BACKUP_KEEP_HOURLY; `24`)
     # @schema count 0..10000
     hourly: ""
-    # -- For how many days one backup of each is kept. (METASTORE_BACKUP_KEEP_DAILY; `7`)
+    # -- The number of days for which the last backup of each day is kept. (METASTORE_BACKUP_KEEP_DAILY; `7`)
     # @schema count 0..10000
     daily: ""
-    # -- For how many weeks one backup of each is kept. (METASTORE_BACKUP_KEEP_WEEKLY; `4`)
+    # -- The number of weeks for which the last backup of each week is kept. (METASTORE_BACKUP_KEEP_WEEKLY; `4`)
     # @schema count 0..10000
     weekly: ""
-    # -- How long the log is kept, so that any second can be restored. (METASTORE_BACKUP_KEEP_LOG; `168h`)
+    # -- How long the uploaded log is kept. You can restore to any second within this period. (METASTORE_BACKUP_KEEP_LOG; `168h`)
     # @schema duration
     log: ""
-  # -- Public keys of age (`age1…`) for which backups are encrypted. Empty: no encryption, but nothing is stored after an encrypted backup. `[none]` turns encryption off. (METASTORE_BACKUP_RECIPIENTS)
+  # -- The `age` public keys (`age1…`) to which backups are encrypted. Empty: backups are not encrypted; but if the previous backup was encrypted, the sidecar stops storing backups instead. To turn encryption off, set `[none]`. (METASTORE_BACKUP_RECIPIENTS)
   # @schema names
   recipients: []
   decryption:
-    # -- The name of a Secret with a private key of `recipients`. Only the job of `verify` mounts it, and core while `restore.from` or `allowUndo` is set.
+    # -- The name of a Secret that contains the private key of one of the `recipients`. The `verify` job mounts it. Core mounts it only while `restore.from` or `allowUndo` is set.
     existingSecret: ""
-    # -- The private key's key in that Secret.
+    # -- The key in that Secret that contains the private key.
     # @schema key
     filename: identity.txt
-  # -- The name of a Secret whose keys are the variables with the credentials, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. This and the next values also hold for `restore.from`.
+  # -- The name of a Secret with the object store's credentials. Its keys become environment variables, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. This value, and the following ones that configure access to the object store, also apply to `restore.from`.
   existingSecret: ""
   workloadIdentity:
-    # -- The cloud whose identity of the ServiceAccount gives the credentials, instead of `existingSecret`. Name the identity in `serviceAccount.annotations`. The chart adds the pods' label and the egress rules.
+    # -- The cloud provider whose workload identity supplies the credentials, instead of `existingSecret`: `aws`, `google` or `azure`. Name the identity in `serviceAccount.annotations`. The chart adds the pod label and the egress rules that the provider requires.
     # @schema {"enum": ["", "aws", "azure", "google"]}
     provider: ""
-    # -- For `aws` and `azure` in a cluster without their webhook: the audience of a token that the chart mounts, such as `sts.amazonaws.com`. Name the identity in `extraEnvVars` here.
+    # -- The audience of a service account token that the chart mounts, such as `sts.amazonaws.com`. Set it for `aws` or `azure` if the cluster does not run the provider's identity webhook. Then name the identity in `backup.extraEnvVars`.
     audience: ""
   s3:
-    # -- The URL of a store that is like S3, such as `https://s3.example.org:9000`. Empty: Amazon's.
+    # -- The URL of an S3-compatible object store, such as `https://s3.example.org:9000`. Empty: Amazon S3.
     # @schema {"type": "string", "pattern": "^(https?://[^/ ]+(/[^ ]*)?)?$", "title": "a URL that begins with http:// or https://", "writeOnly": true}
     endpoint: ""
     # -- The bucket's region. Empty: `us-east-1`.
@@ -247,16 +247,16 @@ backup:
     # -- The storage account of an `az://` URL.
     account: ""
   ca:
-    # -- The name of a Secret with CAs of the object store, which are trusted beside the public ones.
+    # -- The name of a Secret that contains the object store's CAs. They are trusted in addition to the public CAs.
     existingSecret: ""
-    # -- The name of a ConfigMap with them, instead.
+    # -- The name of a ConfigMap that contains those CAs, as an alternative to the Secret.
     existingConfigMap: ""
-    # -- Their key in it.
+    # -- The key in that Secret or ConfigMap that contains the CAs.
     # @schema key
     filename: ca.crt
   # -- The name of a claim that is mounted at `/backup`, for a `file://` URL. Pods on several nodes need ReadWriteMany.
   existingClaim: ""
-  # -- More variables of the containers that use the object store, such as `AWS_ROLE_ARN` or `HTTPS_PROXY`.
+  # -- Additional environment variables for the containers that use the object store, such as `AWS_ROLE_ARN` or `HTTPS_PROXY`.
   # @schema variables
   extraEnvVars: []
   # -- Whether `metastore-core undo --scratch /scratch` can read the backups in a member's pod. Core then gets the credentials, the private key, and scratch space as in `verify.scratch`. The command counts toward the memory limit of core. A change restarts the pods.
@@ -264,9 +264,9 @@ backup:
   verify:
     # -- Whether a CronJob restores the newest backup and log into scratch space, and compares the hash.
     enabled: true
-    # -- When it runs, in the format of cron and the time zone of the cluster.
+    # -- When the job runs, in cron format and in the cluster's time zone.
     schedule: "17 3 * * *"
-    # -- The age of the last proof at which MetastoreBackupNotVerified fires. Two runs of `schedule` should fit in.
+    # -- The alert MetastoreBackupNotVerified fires if the last successful verification is older than this. Choose a time that covers two runs of `schedule`.
     # @schema go-duration
     maxAge: 50h
     # -- Seconds after which a run is ended as failed.
@@ -276,7 +276,7 @@ backup:
       # -- The size of the scratch space. Empty: `persistence.size`.
       # @schema quantity-or-empty
       size: ""
-      # -- The storage class of a volume that lasts for one run. Empty: the node's disk.
+      # -- The storage class of a temporary volume that is created for each run. Empty: the job uses the node's disk.
       storageClass: ""
     # -- Resources of the job.
     # @schema resources
@@ -293,17 +293,17 @@ restore:
   # -- The time (`2026-03-01T12:00:00Z`) or the revision to restore from backups. Empty: the newest. (METASTORE_RESTORE_TO)
   # @schema revision-or-time
   to: ""
-  # -- A name for this restore that no earlier one had, such as the date. It works once, and is no secret. (METASTORE_RESTORE_TOKEN)
+  # -- A name for this restore that no earlier restore has used, such as the date. Each name works only once. It is not a secret. (METASTORE_RESTORE_TOKEN)
   # @schema {"type": ["string", "integer"], "pattern": "^([A-Za-z0-9][A-Za-z0-9._-]{0,63})?$", "title": "up to 64 letters, digits, dots, dashes and underscores"}
   token: ""
-  # -- What is added to the revision, so that clients list again; the default is a minimum, and any other value is exact; 0 keeps revision and history, for a move. (METASTORE_RESTORE_BUMP_REVISION; `1000000000`)
+  # -- The amount that the restore adds to the revision, so that clients list their keys again. With the default, the restore adds at least this amount; any other value is added exactly. 0 keeps the revision and the history, for a migration. (METASTORE_RESTORE_BUMP_REVISION; `1000000000`)
   # @schema count 0..1152921504606846976
   bumpRevision: ""
   # -- The name of a claim that core mounts at `/restore` while `from` is set. Pods on several nodes need ReadWriteMany.
   existingClaim: ""
 
 follow:
-  # -- The client URLs of the etcd or metastore that this release follows as a standby, such as `[https://old.example.org:2379]`. List every voter of etcd, or one Service of metastore. If no pod has data, pod 0 copies the source. A primary ignores the URLs until it hands over. Read docs/deploy/sites.md. (METASTORE_FOLLOW)
+  # -- The client URLs of the etcd or metastore that this release follows as a standby, such as `[https://old.example.org:2379]`. List every voter of etcd, or one Service of metastore. If no pod has data, pod 0 copies the source. A release that is not a standby does not follow these URLs until it hands over to its own standby in a take-over. Read docs/deploy/sites.md. (METASTORE_FOLLOW)
   # @schema {"type": "array", "items": {"type": "string"}, "title": "a list of URLs, such as [https://old.example.org:2379], or --set 'follow.urls={URL}'", "writeOnly": true}
   urls: []
   # -- Whether a standby forwards writes to its source, and serves linearizable reads. (METASTORE_FOLLOW_FORWARD; `false`)
@@ -312,7 +312,7 @@ follow:
   # -- How often a standby compares its hash with the source's, which reads all data on both sides; 0: never. (METASTORE_FOLLOW_CHECK_INTERVAL; `10m`)
   # @schema duration
   checkInterval: ""
-  # -- After the source is lost for good: the standby's own cluster id, in quotes. Pod 0 then restores its data as a new, writable cluster, so each id works once. While it is set, no empty cluster starts. Follow the steps in docs/deploy/sites.md#promote-after-a-lost-site. (METASTORE_FOLLOW_PROMOTE)
+  # -- Promotes a standby whose source is permanently lost. Set it to the standby's own cluster id, in quotes. Pod 0 then restores its data as a new, writable cluster. That cluster has a new id, so the value works only once. While it is set, no empty cluster starts. Follow the steps in docs/deploy/sites.md#promote-after-a-lost-site. (METASTORE_FOLLOW_PROMOTE)
   # @schema {"type": "string", "pattern": "^[0-9a-fA-F]{0,16}$", "title": "the hexadecimal cluster id that `metastore-sidecar status` prints, in quotes or with --set-string"}
   promote: ""
   # -- A user of the source with the role root. This and the following values have no effect without `urls`.
@@ -325,24 +325,24 @@ follow:
   tls:
     # -- The name of a Secret with the source's CAs, a client certificate, or both. Core mounts only the keys that are named below, and reads a changed Secret without a restart.
     existingSecret: ""
-    # -- The key in `existingSecret` with the CAs that verify the source. The empty text selects the public CAs.
+    # -- The key in `existingSecret` with the CAs that verify the source. An empty string selects the public CAs.
     # @schema key-or-empty
     caFilename: ca.crt
-    # -- The client certificate's key in `existingSecret`. Empty: core presents no certificate.
+    # -- The key in `existingSecret` that contains the client certificate. Empty: core presents no certificate.
     # @schema key-or-empty
     certFilename: ""
-    # -- The private key's key in `existingSecret`.
+    # -- The key in `existingSecret` that contains the private key.
     # @schema key-or-empty
     certKeyFilename: ""
 
 rbac:
-  # -- Whether the sidecar may read its StatefulSet, with a Role for that one object. It then adds and removes members when the StatefulSet is scaled. Otherwise you do, with `etcdctl`, and there is no rollout controller.
+  # -- Whether the chart creates a Role that lets the sidecar read its own StatefulSet. The sidecar then adds and removes members when the StatefulSet is scaled. If false, you must add and remove members with `etcdctl`, and there is no rollout controller.
   create: true
 
 pdb:
-  # -- Whether a PodDisruptionBudget keeps evictions from taking the quorum. There is none with fewer than three members.
+  # -- Whether the chart creates a PodDisruptionBudget, so that evictions cannot break the quorum. It creates none for fewer than three members.
   create: true
-  # -- How many pods must stay ready, as a number or a percentage; at least a majority. Empty: `maxUnavailable` counts.
+  # -- How many pods must stay ready, as a number or a percentage; at least a majority. Empty: `maxUnavailable` applies.
   # @schema pods
   minAvailable: ""
   # -- How many pods may be unavailable, as a number or a percentage; less than half. Empty: 1.
@@ -360,64 +360,64 @@ image:
   # -- When the images are pulled.
   # @schema {"enum": ["Always", "IfNotPresent", "Never"]}
   pullPolicy: IfNotPresent
-  # -- Names of secrets to pull images with. Objects with a `name` work, too.
+  # -- Names of image pull Secrets. An entry may also be an object with a `name`.
   # @schema secrets
   pullSecrets: []
 
-# -- The least severe messages that both containers log. Takes effect without a restart. (METASTORE_LOG_LEVEL; `info`)
+# -- The minimum severity of the messages that both containers log. Takes effect without a restart. (METASTORE_LOG_LEVEL; `info`)
 # @schema {"enum": ["", "error", "warn", "info", "debug", "trace", "panic", "fatal"]}
 logLevel: ""
-# -- How a log line is written. (METASTORE_LOG_FORMAT; `text`)
+# -- The format of log lines: `text` or `json`. (METASTORE_LOG_FORMAT; `text`)
 # @schema {"enum": ["", "text", "json", "console"]}
 logFormat: ""
 # -- Gives clusters with the same URLs different ids. Set it before the first start. (METASTORE_INITIAL_CLUSTER_TOKEN; `metastore-cluster`)
 initialClusterToken: ""
-# -- Whether core creates a new cluster if the volume is empty. Set `existing` after the install: core then does not start on a volume that is lost or not mounted. (METASTORE_INITIAL_CLUSTER_STATE; `new`)
+# -- Whether core may create a new cluster if its volume is empty (`new`) or not (`existing`). Set `existing` after the install, so that lost or unmounted volumes cannot result in a new, empty cluster. (METASTORE_INITIAL_CLUSTER_STATE; `new`)
 # @schema {"enum": ["", "new", "existing"]}
 initialClusterState: ""
-# -- What `autoCompactionRetention` counts, as in etcd. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_MODE; `periodic`)
+# -- The unit of `autoCompactionRetention`, as in etcd: time (`periodic`) or revisions (`revision`). Takes effect without a restart. (METASTORE_AUTO_COMPACTION_MODE; `periodic`)
 # @schema {"enum": ["", "periodic", "revision"]}
 autoCompactionMode: ""
 # -- History that stays readable after a compaction, written as for etcd: hours, a duration, or a number of revisions. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_RETENTION)
 # @schema retention
 autoCompactionRetention: ""
 
-# -- Limits of calls, or of bytes, in a second. Each has a `method` (`/etcdserverpb.KV/Put` or `Put`) or a `class` (`read`, `write`, `watch`, `lease`, `auth`, `all`), and `qps` or `bytesPerSecond`. It may have a `burst`, which is twice the rate otherwise, and `perClient: true` if it holds for each client by itself. Takes effect without a restart. (METASTORE_RATE_LIMITS)
+# -- Limits on the calls or bytes per second. Each entry selects calls by `method` (`/etcdserverpb.KV/Put` or `Put`) or by `class` (`read`, `write`, `watch`, `lease`, `auth`, `all`), and sets `qps` or `bytesPerSecond`. The optional `burst` defaults to twice the rate. With `perClient: true`, the limit applies to each client separately. Takes effect without a restart. (METASTORE_RATE_LIMITS)
 # @schema limits
 rateLimits: []
-# -- Limits that only count what they would delay and refuse, written as `rateLimits`. Takes effect without a restart. (METASTORE_RATE_LIMITS_TRIAL)
+# -- Limits that are not enforced, in the format of `rateLimits`. Core only counts the calls that they would delay or refuse. Takes effect without a restart. (METASTORE_RATE_LIMITS_TRIAL)
 # @schema limits
 rateLimitsTrial: []
 # -- How long a call over its limit may be delayed before it is refused. Takes effect without a restart. (METASTORE_RATE_LIMIT_WAIT; `1s`)
 # @schema duration
 rateLimitWait: ""
-# -- IP addresses, networks, `user:NAME` and `cn:NAME` of clients for which no limit holds. Takes effect without a restart. (METASTORE_RATE_LIMIT_EXEMPT)
+# -- Clients that are exempt from all rate limits: IP addresses, networks, `user:NAME` or `cn:NAME`. Takes effect without a restart. (METASTORE_RATE_LIMIT_EXEMPT)
 # @schema names
 rateLimitExempt: []
 
-# -- Quotas for the live data under prefixes. Each has a `prefix`, in which `\xNN` is a byte and `\\` a backslash, and `bytes`, `keys` or both. A prefix may begin with another one, and a write must then fit both quotas. For Kubernetes' events: `[{prefix: /registry/events/, bytes: 512MiB, keys: 200000}]`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS)
+# -- Quotas for the live data under prefixes. Each entry has a `prefix`, and a limit in `bytes`, `keys` or both. In a prefix, `\xNN` is a byte and `\\` is a backslash. Prefixes may be nested; a write must then fit both quotas. For Kubernetes' events: `[{prefix: /registry/events/, bytes: 512MiB, keys: 200000}]`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS)
 # @schema quotas
 prefixQuotas: []
-# -- Quotas that only count the writes that they would refuse, written as `prefixQuotas`. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS_TRIAL)
+# -- Quotas that are not enforced, in the format of `prefixQuotas`. Core only counts the writes that they would refuse. Takes effect without a restart. (METASTORE_PREFIX_QUOTAS_TRIAL)
 # @schema quotas
 prefixQuotasTrial: []
 
 tracing:
-  # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then lets out the port of `endpoint`. Takes effect without a restart. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
+  # -- Whether core sends traces to an OpenTelemetry collector. The NetworkPolicy then allows outgoing traffic to the port of `endpoint`. Takes effect without a restart. (METASTORE_ENABLE_DISTRIBUTED_TRACING; `false`)
   # @schema switch
   enabled: ""
-  # -- The collector's port for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
+  # -- The collector's endpoint for OTLP over gRPC: `host:port`, or `https://host:port`. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_ADDRESS; `localhost:4317`)
   endpoint: ""
-  # -- How many calls are traced of those whose client does not say whether it traces them: `1%`, a fraction such as `0.01`, or a number in a million. For all calls write `100%`, because YAML reads `1.0` as 1. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
+  # -- The share of calls that are traced if the client has made no sampling decision: a percentage such as `1%`, a fraction such as `0.01`, or a whole number per million. To trace all calls, write `100%`: YAML turns `1.0` into 1, which means one call in a million. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE; `0`)
   # @schema rate
   samplingRate: ""
   # -- The name under which traces show this store. Takes effect without a restart. (METASTORE_DISTRIBUTED_TRACING_SERVICE_NAME; `metastore`)
   serviceName: ""
 
-# -- Variables of both containers. They override those of `extraEnvVarsCM` and `extraEnvVarsSecret`. A `METASTORE_` variable for which this chart has a value is refused; an `ETCD_` variable sets that value.
+# -- Environment variables for both containers. They override those in `extraEnvVarsCM` and `extraEnvVarsSecret`. If the chart has a value for a setting, it refuses that setting's `METASTORE_` variable here. It translates the setting's `ETCD_` variable into that value, unless the value is already set.
 # @schema variables
 extraEnvVars: []
-# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the value here, also one that takes effect without a restart. A change in it restarts nothing. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`, `METASTORE_STATEFUL_SET`, `METASTORE_REPLICAS`, `METASTORE_MANAGE_MEMBERS`.
+# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the chart's value for that setting, even if that value is one that can change without a restart. Changing the ConfigMap does not restart the pods. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`, `METASTORE_STATEFUL_SET`, `METASTORE_REPLICAS`, `METASTORE_MANAGE_MEMBERS`.
 extraEnvVarsCM: ""
 # -- The name of a Secret with more variables of both containers. It works as `extraEnvVarsCM`, and overrides it.
 extraEnvVarsSecret: ""
@@ -433,7 +433,7 @@ containerPorts:
   # @schema port
   sidecar: 2381
 
-# -- The Unix socket between core and the sidecar, in a volume in memory; at most 107 bytes long.
+# -- The path of the Unix socket between core and the sidecar, at most 107 bytes long. The socket is in an in-memory volume.
 # @schema path
 adminSocket: /run/metastore/admin.sock
 
@@ -452,13 +452,13 @@ core:
   # -- The address that core listens on: `0.0.0.0` or `[::]`. Both serve IPv4 and IPv6.
   # @schema {"enum": ["0.0.0.0", "[::]"]}
   listenHost: 0.0.0.0
-  # -- The URLs that core tells its clients to use, separated by commas; `https` if a proxy with TLS is in front. Empty: the pod's name in DNS, and the client Service.
+  # -- The comma-separated URLs that core advertises to clients. Use `https` if a proxy that terminates TLS is in front of core. Empty: the pod's DNS name and the client Service.
   advertiseClientUrls: ""
 
   # -- The size of the store at which core refuses writes; negative: no limit. Takes effect without a restart. (METASTORE_QUOTA_BACKEND_BYTES; `0`: 80 % of the volume)
   # @schema signed-size
   quotaBackendBytes: ""
-  # -- Memory for blocks of the store that were read. Empty: it follows the data, up to a share of the memory limit of core. That limit should be at least 256 MiB more than a value here. (METASTORE_BLOCK_CACHE_BYTES)
+  # -- The size of RocksDB's block cache. If you set it, core's memory limit should be at least 256 MiB larger. Empty: the cache grows with the data, up to a share of core's memory limit. (METASTORE_BLOCK_CACHE_BYTES)
   # @schema size
   blockCacheBytes: ""
   # -- Disk space that core reserves and frees when the disk is full, so that deletes still work; 0: none. (METASTORE_BALLAST_BYTES; `128MiB`)
@@ -478,7 +478,7 @@ core:
   enableGrpcGateway: ""
   # -- The origins of web pages that may call core, separated by commas. (METASTORE_CORS; `*`)
   cors: ""
-  # -- The names and addresses that HTTP requests without TLS may have in `Host`, separated by commas. (METASTORE_HOST_WHITELIST; `*`)
+  # -- The comma-separated names and addresses that are allowed in the `Host` header of HTTP requests without TLS. (METASTORE_HOST_WHITELIST; `*`)
   hostWhitelist: ""
   # -- Threads that serve clients; 0: chosen from the number of processors. (METASTORE_SERVING_THREADS; `0`)
   # @schema count 0..1024
@@ -501,10 +501,10 @@ core:
   # -- How often core sends the newest revision to a watch without events, if the client asked for that. (METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL; `10m`)
   # @schema signed-duration
   watchProgressNotifyInterval: ""
-  # -- Core logs a call that takes longer, with the time that each stage took. Takes effect without a restart. (METASTORE_WARNING_UNARY_REQUEST_DURATION; `300ms`)
+  # -- Core logs calls that take longer than this, with the duration of each stage. Takes effect without a restart. (METASTORE_WARNING_UNARY_REQUEST_DURATION; `300ms`)
   # @schema signed-duration
   warningUnaryRequestDuration: ""
-  # -- Core counts and logs a group of writes whose application takes longer. Takes effect without a restart. (METASTORE_WARNING_APPLY_DURATION; `100ms`)
+  # -- Core counts and logs groups of writes that take longer than this to apply. Takes effect without a restart. (METASTORE_WARNING_APPLY_DURATION; `100ms`)
   # @schema signed-duration
   warningApplyDuration: ""
   # -- The time between two scans for the heaviest key prefixes; 0: only on request. Takes effect without a restart. (METASTORE_USAGE_INTERVAL; `1m`)
@@ -521,13 +521,13 @@ core:
   # @schema {"enum": ["exec", "sidecar", "disabled"]}
   liveness: exec
   startupProbe:
-    # -- Seconds between startup probes of core; the sidecar serves them from memory.
+    # -- Seconds between startup probes of core. The sidecar answers them from memory.
     # @schema positive
     periodSeconds: 1
     # -- Seconds that a startup probe may take.
     # @schema positive
     timeoutSeconds: 3
-    # -- Failures until core is restarted while it opens its store. Empty: for ten minutes, or for a minute for each GiB of the volume if that is longer.
+    # -- The number of failed startup probes after which core is restarted. Empty: enough to give core ten minutes to open its store, or one minute for each GiB of the volume if that is longer.
     # @schema positive-or-empty
     failureThreshold: ""
   readinessProbe:
@@ -537,10 +537,10 @@ core:
     # -- Seconds that a readiness probe may take.
     # @schema positive
     timeoutSeconds: 2
-    # -- Failures until the Service sends no more clients to the pod.
+    # -- The number of failed probes after which the Service stops sending clients to the pod.
     # @schema positive
     failureThreshold: 3
-    # -- Successes until the Service sends clients to the pod again.
+    # -- The number of successful probes after which the Service sends clients to the pod again.
     # @schema positive
     successThreshold: 1
   livenessProbe:
@@ -550,7 +550,7 @@ core:
     # -- Seconds that a liveness probe may take.
     # @schema positive
     timeoutSeconds: 5
-    # -- Failures until core is restarted.
+    # -- The number of failed probes after which core is restarted.
     # @schema positive
     failureThreshold: 12
     # -- Seconds that core has to stop if the liveness probe restarts it.
@@ -559,7 +559,7 @@ core:
   # -- Seconds between the removal of the pod from its Services and SIGTERM to core, so that no client connects to a closed port; 0: none.
   # @schema {"type": "integer", "minimum": 0, "maximum": 600}
   preStopSeconds: 5
-  # -- Resources of core. The memory limit should be at least `core.blockCacheBytes` and 256 MiB. There is no CPU limit, because it would delay probes.
+  # -- Resources of core. The memory limit should be at least `core.blockCacheBytes` plus 256 MiB. There is no CPU limit, because it would delay probes.
   # @schema resources
   resources:
     requests:
@@ -567,10 +567,10 @@ core:
       memory: 512Mi
     limits:
       memory: 512Mi
-  # -- Variables of core alone. They override `extraEnvVars`.
+  # -- Environment variables for core only. They override `extraEnvVars`.
   # @schema variables
   extraEnvVars: []
-  # -- More mounts of core.
+  # -- Additional volume mounts for core.
   # @schema objects
   extraVolumeMounts: []
 
@@ -586,10 +586,10 @@ sidecar:
     # @schema digest
     digest: ""
 
-  # -- Whether the sidecar is a native one, which starts before core and stops after it. `auto`: if the cluster supports it (1.29).
+  # -- Whether the sidecar runs as a native sidecar container, which starts before core and stops after it. With `auto`, it does on Kubernetes 1.29 or later.
   # @schema {"enum": ["auto", "true", "false", true, false]}
   native: auto
-  # -- The least severe messages that the sidecar logs. Empty: `logLevel`.
+  # -- The minimum severity of the messages that the sidecar logs. Empty: `logLevel`.
   # @schema {"enum": ["", "error", "warn", "info", "debug", "trace"]}
   logLevel: ""
   # -- How often the sidecar asks core for its state. (METASTORE_OBSERVE_INTERVAL; `1s`)
@@ -601,16 +601,16 @@ sidecar:
   # -- How long core may make no progress, other than waiting for the disk, before liveness fails. Takes effect without a restart. (METASTORE_LIVENESS_WINDOW; `60s`)
   # @schema duration 1s..
   livenessWindow: ""
-  # -- Whether a member without a leader is ready: `quorum` says no, `local` says yes. Takes effect without a restart. (METASTORE_READINESS_MODE; `quorum`)
+  # -- Whether readiness requires a leader (`quorum`) or not (`local`). Takes effect without a restart. (METASTORE_READINESS_MODE; `quorum`)
   # @schema {"enum": ["", "quorum", "local"]}
   readinessMode: ""
   # -- How many consecutive responses of core must report no leader, or a failed read, before a probe fails. Takes effect without a restart. (METASTORE_PROBE_FAILURES; `3`)
   # @schema count 1..1000
   probeFailures: ""
-  # -- How many consecutive responses of core must be good again before the probe succeeds. Takes effect without a restart. (METASTORE_PROBE_SUCCESSES; `2`)
+  # -- The number of consecutive healthy responses from core after which a failed probe succeeds again. Takes effect without a restart. (METASTORE_PROBE_SUCCESSES; `2`)
   # @schema count 1..1000
   probeSuccesses: ""
-  # -- How long the sidecar keeps serving after SIGTERM while core runs; less than `terminationGracePeriodSeconds`. While `rollout.waitSeconds` is in effect, it serves until core has stopped. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
+  # -- How long the sidecar keeps serving after SIGTERM while core is running. It must be less than `terminationGracePeriodSeconds`. While `rollout.waitSeconds` is in effect, it serves until core has stopped. (METASTORE_SIDECAR_SHUTDOWN_GRACE; `25s`)
   # @schema duration
   shutdownGrace: ""
 
@@ -626,7 +626,7 @@ sidecar:
     # -- How many of the newest revisions stay readable after a compaction. Takes effect without a restart. (METASTORE_KEEP_REVISIONS; `100000`)
     # @schema count 1..9223372036854775807
     keepRevisions: ""
-    # -- How much of the newest history stays readable after a compaction, even if it has more revisions than that; 0: no time. Takes effect without a restart. (METASTORE_KEEP_DURATION; `10m`)
+    # -- The period of recent history that stays readable after a compaction, even if it contains more revisions than `keepRevisions`. 0 disables this rule. Takes effect without a restart. (METASTORE_KEEP_DURATION; `10m`)
     # @schema duration
     keepDuration: ""
     # -- How often the sidecar checks whether to compact. Takes effect without a restart. (METASTORE_CHECK_INTERVAL; `1h`)
@@ -637,7 +637,7 @@ sidecar:
     # -- Seconds between startup probes of the sidecar. Core starts after the first success.
     # @schema positive
     periodSeconds: 1
-    # -- Failures until the sidecar is restarted while it starts.
+    # -- The number of failed startup probes after which the sidecar is restarted.
     # @schema positive
     failureThreshold: 30
   livenessProbe:
@@ -647,7 +647,7 @@ sidecar:
     # -- Seconds that a liveness probe of the sidecar may take.
     # @schema positive
     timeoutSeconds: 3
-    # -- Failures until the sidecar is restarted.
+    # -- The number of failed probes after which the sidecar is restarted.
     # @schema positive
     failureThreshold: 6
   # -- Resources of the sidecar. There is no CPU limit, because it would delay probes.
@@ -658,7 +658,7 @@ sidecar:
       memory: 64Mi
     limits:
       memory: 128Mi
-  # -- Variables of the sidecar alone. They override `extraEnvVars`.
+  # -- Environment variables for the sidecar only. They override `extraEnvVars`.
   # @schema variables
   extraEnvVars: []
 
@@ -668,10 +668,10 @@ persistence:
   # -- The size of the volume, as a quantity of Kubernetes (`8Gi`, `500G`, `1e12`). To change it later, see `claimTemplateSize`.
   # @schema quantity
   size: 8Gi
-  # -- The size in the claim template of the StatefulSet, which cannot change. Set it to the size at the install if the volume was expanded since. A new claim has this size.
+  # -- The size in the StatefulSet's claim template, which Kubernetes does not allow to change. After you expand the volumes, set this to the size at the time of the install, and `size` to the new size. New claims are created with this size.
   # @schema installed-quantity
   claimTemplateSize: ""
-  # -- The storage class. `-`: a volume without one. Empty: the cluster's default.
+  # -- The storage class. `-` selects a volume without a storage class. Empty: the cluster's default.
   storageClass: ""
   # -- The access modes of the volume.
   # @schema names
@@ -687,14 +687,14 @@ persistence:
   selector: {}
   # -- The name of an existing claim to use instead of a new one. Set `size` to its size.
   existingClaim: ""
-  # -- Where the volume is mounted, not below /run. The data is in its directory `data`.
+  # -- Where the volume is mounted. The path must not be below /run. The data is in the subdirectory `data`.
   # @schema path
   mountPath: /var/lib/metastore
   # -- Whether other programs use the file system of the volume, too (hostPath, local-path, NFS). Then `size` is the part that this member may use. (METASTORE_DISK_CAPACITY_BYTES; `0`: all of it)
   sharedFilesystem: false
 
 volumePermissions:
-  # -- Whether an init container gives the volume to core's user. Use it for volumes to which kubelet does not apply `fsGroup`, such as hostPath and NFS. It runs as root, so the pod then meets the baseline Pod Security Standard, but not the restricted one.
+  # -- Whether an init container makes core's user the owner of the volume. Use it for volumes to which kubelet does not apply `fsGroup`, such as hostPath and NFS. It runs as root, so the pod then meets the baseline Pod Security Standard, but not the restricted one.
   enabled: false
   image:
     # -- The registry of that container's image.
@@ -719,7 +719,7 @@ persistentVolumeClaimRetentionPolicy:
   # -- Whether the claim is kept or deleted with the StatefulSet.
   # @schema {"enum": ["Retain", "Delete"]}
   whenDeleted: Retain
-  # -- Whether claims are kept when there are fewer members. `Delete` is refused: scaling to 0 would delete all data.
+  # -- Whether claims are kept when the StatefulSet is scaled down. `Delete` is refused: scaling to 0 would delete all data.
   # @schema {"enum": ["Retain", "Delete"]}
   whenScaled: Retain
 
@@ -732,13 +732,13 @@ service:
     # @schema port
     client: 2379
   nodePorts:
-    # -- The port on nodes, of a Service of type NodePort or LoadBalancer. Empty: the cluster chooses.
+    # -- The node port of the client Service, if its type is NodePort or LoadBalancer. Empty: Kubernetes chooses one.
     # @schema port-or-empty
     client: ""
   # -- The name of the client port in both Services. Empty: `client`.
   # @schema {"type": "string", "pattern": "^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)?$", "title": "up to 63 lowercase letters, digits and dashes"}
   clientPortNameOverride: ""
-  # -- The `appProtocol` of the client port in both Services. The port serves gRPC, HTTP/1.1 and possibly TLS, so `tcp` tells a service mesh to forward connections unchanged. The empty text omits the field.
+  # -- The `appProtocol` of the client port in both Services. The port serves gRPC, HTTP/1.1 and possibly TLS, so `tcp` tells a service mesh to forward connections unchanged. An empty string omits the field.
   appProtocol: tcp
   # -- Whether both Services have addresses of one IP family or of both. Empty: one family.
   # @schema {"enum": ["", "PreferDualStack", "RequireDualStack", "SingleStack"]}
@@ -746,7 +746,7 @@ service:
   # -- The IP families of both Services, such as `[IPv6, IPv4]`. The first cannot change later. Empty: the cluster's.
   # @schema {"type": "array", "items": {"enum": ["IPv4", "IPv6"]}}
   ipFamilies: []
-  # -- The cluster's address for the client Service. Empty: the cluster chooses.
+  # -- The cluster IP address of the client Service. Empty: Kubernetes chooses one.
   clusterIP: ""
   # -- The addresses that may use a load balancer, as CIDRs.
   # @schema names
@@ -763,7 +763,7 @@ service:
     annotations: {}
 
 networkPolicy:
-  # -- Whether a NetworkPolicy lets in only the release's pods and the clients and monitors below, and lets the pods reach only each other, DNS, the API server, the object store, the source of a standby and a collector of traces.
+  # -- Whether the chart creates a NetworkPolicy. It allows incoming traffic only from the release's pods, `clients` and `monitors`. It allows outgoing traffic only to the release's pods, DNS, the API server, the object store, a standby's source and the trace collector.
   enabled: true
   # -- The pods and addresses that may use the client port, as peers of a NetworkPolicy. By default every pod of the namespace, including that of `helm test`. A standby that follows this release is a client, too.
   # @schema objects
@@ -784,17 +784,17 @@ networkPolicy:
     # @schema objects
     to: []
   objectStore:
-    # -- The ports on which the pods may reach the object store of `backup.url` or `restore.from`. Empty: that of `backup.s3.endpoint`, or 443. Behind a Service, name the port of its pods.
+    # -- The ports on which the pods may reach the object store of `backup.url` or `restore.from`. Empty: that of `backup.s3.endpoint`, or 443. If the destination is behind a Service, give the port of its pods, not that of the Service.
     # @schema ports
     ports: []
     # -- The addresses of the object store, as peers of a NetworkPolicy. Empty: any address.
     # @schema objects
     to: []
   source:
-    # -- The ports on which the pods may reach the source of `follow.urls`. Empty: those of the URLs. Behind a Service, name the port of its pods.
+    # -- The ports on which the pods may reach the source of `follow.urls`. Empty: those of the URLs. If the destination is behind a Service, give the port of its pods, not that of the Service.
     # @schema ports
     ports: []
-    # -- The pods or addresses of the source, as peers of a NetworkPolicy. Empty: any address. The tunnel of a service mesh is allowed only to peers that are listed here.
+    # -- The pods or addresses of the source, as peers of a NetworkPolicy. Empty: any address. With a service mesh, the policy allows the mesh's tunnel to the source only if the source is listed here.
     # @schema objects
     to: []
   serviceMesh:
@@ -826,7 +826,7 @@ metrics:
     # -- Labels by which Prometheus finds the PodMonitor.
     # @schema labels
     additionalLabels: {}
-    # -- Changes to series before Prometheus stores them.
+    # -- Relabeling rules that Prometheus applies to the series before it stores them.
     # @schema objects
     metricRelabelings: []
   serviceMonitor:
@@ -841,7 +841,7 @@ metrics:
     # -- Labels by which Prometheus finds the ServiceMonitor.
     # @schema labels
     additionalLabels: {}
-    # -- Changes to series before Prometheus stores them.
+    # -- Relabeling rules that Prometheus applies to the series before it stores them.
     # @schema objects
     metricRelabelings: []
   prometheusRule:
@@ -913,7 +913,7 @@ containerSecurityContext:
   capabilities:
     drop: [ALL]
 
-# -- Seconds that the pod has to stop. It needs `core.preStopSeconds`, `core.shutdownGrace` and 5 s for the last sync. A pod that is scaled away has the rest, up to 300 s, to leave the cluster. The pod's grace period is this value plus `rollout.waitSeconds`.
+# -- Seconds that the pod has to stop. The value must cover `core.preStopSeconds`, `core.shutdownGrace`, and 5 s for the last sync. A pod that is removed by a scale-down may use the remaining time, up to 300 s, to leave the cluster. The pod's actual grace period is this value plus `rollout.waitSeconds`.
 # @schema positive-long
 terminationGracePeriodSeconds: 60
 # -- Seconds that a new pod must be ready before a rollout replaces the next one.
@@ -927,10 +927,10 @@ updateStrategy:
 rollout:
   # -- Whether a controller in a Deployment replaces outdated pods that are broken, so that a corrected template reaches them. It requires `rbac.create`, more than one member, and `updateStrategy.type: RollingUpdate`.
   enabled: true
-  # -- What replaces ready pods: the StatefulSet controller, from the highest ordinal (`kubernetes`), or the rollout controller, with the leader last (`strict`). `strict` sets the strategy `OnDelete`, with which `kubectl rollout status statefulset` fails. `auto` is `kubernetes`, except without persistence, with `rollout.waitSeconds: 0`, and in an upgrade of pods that cannot wait yet while one of them is down.
+  # -- Which controller replaces outdated pods that are ready. With `kubernetes`, the StatefulSet controller does, starting from the highest ordinal. With `strict`, the rollout controller does, and replaces the leader last. `strict` sets the update strategy `OnDelete`, with which `kubectl rollout status statefulset` fails. `auto` means `kubernetes`, but `strict` in three cases: persistence is disabled; `rollout.waitSeconds` is 0; or a member is down during an upgrade, and the running pods do not wait for the quorum, like those of earlier charts.
   # @schema {"enum": ["auto", "kubernetes", "strict"]}
   order: auto
-  # -- Seconds for which a deleted, outdated pod may keep voting until the quorum can spare it; 0: it does not wait. They are added to the pod's grace period. It requires `rbac.create`.
+  # -- When a rollout deletes an outdated pod, the pod keeps voting until the other members form a quorum without it, for at most this many seconds. With 0, it does not wait. The time is added to the pod's grace period. The wait requires `rbac.create`.
   # @schema {"type": "integer", "minimum": 0, "maximum": 86400}
   waitSeconds: 540
   # -- Resources of the rollout controller. Empty: those of the sidecar. Otherwise, the defaults for omitted fields are requests of 10m CPU and 32Mi memory, and a limit of 64Mi.
@@ -943,7 +943,7 @@ rollout:
   # @schema labels
   podAnnotations: {}
 
-# -- Labels of the pod. Here and in other labels, annotations and lists for the pod, a text that refers to `.Release`, `.Values` or `.Chart` is a template.
+# -- Labels for the members' pods. In this value, and in the other labels, annotations and lists for the pod, a string that refers to `.Release`, `.Values` or `.Chart` is rendered as a template.
 # @schema labels
 podLabels: {}
 # -- Annotations of the pod.
@@ -952,7 +952,7 @@ podAnnotations: {}
 # -- Whether pods of this release avoid each other's nodes: where possible (`soft`), always (`hard`), or not (empty).
 # @schema {"enum": ["", "soft", "hard"]}
 podAntiAffinityPreset: soft
-# -- Whether pods of this release share a node: where possible (`soft`), always (`hard`), or by chance (empty).
+# -- Whether pods of this release share a node: where possible (`soft`), always (`hard`), or with no preference (empty).
 # @schema {"enum": ["", "soft", "hard"]}
 podAffinityPreset: ""
 nodeAffinityPreset:
@@ -1009,7 +1009,7 @@ test:
     # -- The digest of that image. Overrides the tag.
     # @schema digest
     digest: ""
-  # -- The name of a Secret with `tls.crt` and `tls.key` for `helm test`, if clients need a certificate. Empty: root's certificate, or the pair in `auth.client.existingSecret`.
+  # -- The name of a Secret with `tls.crt` and `tls.key` for `helm test`, if clients must present a certificate. Empty: the certificate and key in `auth.client.existingSecret` if the client port uses that Secret, and otherwise the certificate of the user root.
   existingSecret: ""
   # -- Resources of the pod of `helm test`.
   # @schema resources

@@ -3,6 +3,7 @@
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::cluster::{LIMIT, Writer};
 use metastore_tests::eventually::eventually;
+use rustix::process::Signal;
 
 use super::stateful_set::StatefulSet;
 
@@ -134,7 +135,16 @@ async fn a_pod_that_has_seen_a_cluster_does_not_bootstrap_when_that_is_scaled_aw
 async fn a_pod_that_restarts_during_a_scale_down_votes_until_the_others_have_left() {
     let mut set = StatefulSet::install(3).await;
     set.api.replicas.send_replace(Some(1));
-    set.stop(&[0, 1, 2]).await;
-    set.scale(1).await;
+    set.signal(&[0, 1, 2], Signal::TERM);
+    set.stopped(0).await;
+
+    // It can serve without the others only if they were removed before it stopped.
+    set.signal(&[1, 2], Signal::STOP);
+    set.start(0);
     set.settled(1).await;
+
+    // A pod that has missed the news of its removal waits for it until pod 0 is back.
+    set.signal(&[1, 2], Signal::CONT);
+    set.stopped(1).await;
+    set.stopped(2).await;
 }

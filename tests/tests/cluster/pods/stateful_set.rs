@@ -139,14 +139,27 @@ impl StatefulSet {
 
     /// Stops these pods at the same time, each core before its sidecar. Returns their logs.
     pub(super) async fn stop(&mut self, ordinals: &[u32]) -> Vec<String> {
-        ordinals.iter().for_each(|at| self.core(*at).process().signal(Signal::TERM));
+        self.signal(ordinals, Signal::TERM);
         let mut logs = Vec::new();
         for ordinal in ordinals {
-            assert!(self.core(*ordinal).process().ended().await.success(), "pod {ordinal}");
-            logs.push(self.core(*ordinal).output());
-            self.kill(*ordinal);
+            logs.push(self.stopped(*ordinal).await);
         }
         logs
+    }
+
+    /// Sends a signal to the cores of these pods.
+    pub(super) fn signal(&mut self, ordinals: &[u32], signal: Signal) {
+        for ordinal in ordinals {
+            self.core(*ordinal).process().signal(signal);
+        }
+    }
+
+    /// Waits until the pod's core has exited with success, and deletes the pod. Returns its log.
+    pub(super) async fn stopped(&mut self, ordinal: u32) -> String {
+        assert!(self.core(ordinal).process().ended().await.success(), "pod {ordinal}");
+        let log = self.core(ordinal).output();
+        self.kill(ordinal);
+        log
     }
 
     /// Deletes a pod by force.

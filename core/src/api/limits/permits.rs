@@ -16,8 +16,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, fence};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -305,6 +305,9 @@ impl Permits {
 
     /// Gives permits to calls that wait: to small writes first, unless large writes hold too few.
     fn grant_to_waiting(self: &Arc<Self>) {
+        // One thread frees a permit and reads `waiting`, while another adds a call and reads
+        // `taken`. Without the fence, both may read the old value on arm64, and the call sleeps on.
+        fence(SeqCst);
         if Lane::ALL.iter().all(|lane| self.waiting(*lane) == 0) {
             return;
         }

@@ -51,8 +51,9 @@ impl MemberStatus {
         has_reported.then(|| self.leader_commit_index())
     }
 
+    /// What is read after this, such as the list of members, is at least as new.
     pub fn applied_index(&self) -> u64 {
-        self.consensus.applied_index.load(Ordering::Relaxed)
+        self.consensus.applied_index.load(Ordering::Acquire)
     }
 
     /// No vote for a later term has left this member. 0: not known yet.
@@ -170,7 +171,7 @@ impl MemberStatus {
     ) {
         let consensus = &self.consensus;
         consensus.commit_index.store(raft_status.commit, Ordering::Relaxed);
-        consensus.applied_index.store(applied.index, Ordering::Relaxed);
+        consensus.applied_index.store(applied.index, Ordering::Release);
         // A write is acknowledged after it is applied. So the store of a sole voter has all
         // acknowledged writes once it has applied those that were acknowledged before its start.
         let is_linear = raft_status.is_sole_voter && raft_status.leads_with_commit && is_caught_up;

@@ -131,7 +131,9 @@ pub struct Usage {
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Rollout {
-    /// The StatefulSet, which must have the update strategy OnDelete
+    /// The StatefulSet. With the update strategy OnDelete, this command replaces all outdated
+    /// pods. With RollingUpdate, it replaces only those that are not ready or that the other pods
+    /// cannot join, and Kubernetes replaces the rest
     #[arg(long, value_name = "NAME")]
     pub stateful_set: String,
     /// The port of the probes

@@ -48,7 +48,7 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
     let (made, uploaded) = job.run();
     let manifest = made?;
     Ok(format!(
-        "stored the backup of {} (revision {}) in {}: {}, of which {} were uploaded\n",
+        "stored the backup of {} (revision {}) in {}: {}; uploaded {} with the manifest\n",
         shown_time(manifest.name.unix_ms),
         manifest.name.revision,
         archive.location(),

@@ -16,8 +16,9 @@ Every setting is an optional environment variable. Settings that etcd also has c
 all settings.
 
 If a value is invalid, or a flag or `METASTORE_` variable is unknown, both programs exit with code 64 and list the
-first 20 errors and the number of remaining ones. Three invalid values cause only a warning: `METASTORE_METRICS`,
-a tracing setting while tracing is off, and `METASTORE_LISTEN_PEER_URLS` on a single member.
+first 20 errors and the number of remaining ones. An invalid value causes only a warning in three cases: in
+`METASTORE_METRICS`, in a tracing setting while tracing is off, and in `METASTORE_LISTEN_PEER_URLS` if the cluster has a
+single member.
 
 * `METASTORE_ENV_FILE` names a [settings file](#the-settings-file) with more variables. The process environment
   overrides the file.
@@ -55,7 +56,8 @@ The sources have the following precedence, highest first. An overridden value ca
 5. The default.
 
 As in etcd, a YAML file disables all other flags and `ETCD_` variables, and setting both a flag and its `ETCD_` variable is
-an error. If only one of the two has the `experimental` prefix, the flag wins.
+an error. The exception is a pair in which only the flag or only the variable has the `experimental` prefix: the flag
+then wins.
 
 * **Flags** use Go's syntax: `-name` or `--name`, with `=` or a space before the value. A boolean flag stands alone or takes its
   value after `=`. If a flag is repeated, the last value wins. All flags of etcd 3.4 to 3.7 are recognized, and
@@ -64,18 +66,23 @@ an error. If only one of the two has the `experimental` prefix, the flag wins.
   The lines that `etcdctl member add` prints work in the environment and in the settings file.
 * **The YAML file** uses flag names as keys, with the TLS settings in the `client-transport-security` and
   `peer-transport-security` blocks. A duration without a unit is in nanoseconds, except where the flag takes a plain number.
-  An unknown key causes a warning, and `allowed-cn` for clients is an error. The file is limited to 1 MiB, 16 levels of
-  nesting, and about 8,000 keys and values after aliases are expanded. Each program reloads it on SIGHUP.
+  An unknown key causes a warning, but `allowed-cn` in `client-transport-security` is an error. The file is limited to
+  1 MiB, 16 levels of nesting, and about 8,000 keys and values after aliases are expanded. Each program reloads it on
+  SIGHUP.
 * **Encodings and pipes.** The YAML file and the settings file are UTF-8, or UTF-16 with a byte order mark. Either may be a pipe,
-  as in `--config-file <(…)`, which must not be empty and must be closed within 10 s. A pipe is read only once: when core restarts
-  itself to repair its data, it exits with code 64 and must be started again.
-* **Pods of the Helm chart** ignore `ETCD_` variables; use [chart values](../deploy/migrate.md#translate-bitnamis-values) instead. Each such variable causes a
-  warning. It is an error if it configures TLS, a password or other members and the corresponding `METASTORE_` variable is not set.
+  as in `--config-file <(…)`. The pipe must not be empty, and its writer must close it within 10 s. A pipe can be read
+  only once. If core restarts itself to repair its data, it therefore cannot read its settings again: it exits with code
+  64, and you must start it again.
+* **Pods of the Helm chart** ignore `ETCD_` variables; use
+  [chart values](../deploy/migrate.md#translate-bitnamis-values) instead. Each `ETCD_` variable causes a warning. If the
+  variable configures TLS, a password or other members, and the corresponding `METASTORE_` variable is not set, it
+  causes an error instead.
 
 ### etcd's defaults
 
-etcd's defaults apply if a program is started with any flag, or if core is started under the name `etcd`. They also apply with
-a YAML file or an `ETCD_` variable that has an effect, unless `METASTORE_DATA_DIR` is set.
+etcd's defaults apply if a program is started with any flag, or if core is started under the name `etcd`. If
+`METASTORE_DATA_DIR` is not set, they also apply when you use a YAML file, or an `ETCD_` variable that metastore does
+not ignore.
 
 | setting | etcd's default | otherwise |
 |---|---|---|
@@ -85,37 +92,50 @@ a YAML file or an `ETCD_` variable that has an effect, unless `METASTORE_DATA_DI
 | service name in traces | `etcd` | `metastore` |
 | automatic compaction | only with a retention or a `METASTORE_KEEP_` variable | by the sidecar |
 
-Adding one flag, such as `--log-level`, therefore turns compaction off and changes the token. The log, `validate` and the status
-page warn about both until you set them explicitly; `--auto-compaction-retention 0` confirms that history is to be kept. The
-warning about the token appears only with several members or with `METASTORE_DATA_DIR`.
+Adding one flag, such as `--log-level`, therefore turns automatic compaction off and changes the initial cluster token.
+The log, `validate` and the status page warn about each change until you configure that setting explicitly. To keep all
+history without the warning, set `--auto-compaction-retention 0`. The warning about the token appears only if there are
+several members or `METASTORE_DATA_DIR` is set.
 
-The quota, the corruption check and the advertised URLs always use the defaults in the tables above, so `--listen-client-urls`
-does not require `--advertise-client-urls`. Where etcd's defaults do not apply, `ETCD_FORCE_NEW_CLUSTER` has no effect, so that a
-forgotten variable cannot split a cluster.
+The quota, the corruption check and the advertised URLs never use etcd's defaults, but always those in the tables above.
+Unlike in etcd, you can therefore set `--listen-client-urls` without `--advertise-client-urls`.
+
+Where etcd's defaults do not apply, `ETCD_FORCE_NEW_CLUSTER` has no effect, so that a forgotten variable cannot split a
+cluster.
 
 ## Settings for the first start
 
 The following are errors for a member without data. A member with data ignores them with a warning.
 
-* `METASTORE_INITIAL_CLUSTER` is malformed, does not contain this member's name, or has the same URL for two members. It is also
-  an error if the member is listed with several URLs and does not advertise as many. The first start of restored data requires
-  a valid list if the list has several entries.
+* `METASTORE_INITIAL_CLUSTER` is malformed, does not contain this member's name, or has the same URL for two members. It
+  is also an error if the member is listed with several URLs and does not advertise the same number of peer URLs. If the
+  list has several entries, these errors also prevent the first start after a restore, although that member has data.
 * A setting for etcd's discovery service is present, and no other setting lists the members.
 
 When a member bootstraps a cluster, its entry in the list must match `METASTORE_INITIAL_ADVERTISE_PEER_URLS`. URLs match if they have
 the same scheme and port, and their hosts resolve to a common address. Core waits up to 30 s for the names to resolve. A member
-that was added under a host name can also join with that name's address, and the reverse.
+that was added under a host name can also join with the IP address of that name, and a member that was added under an IP
+address can join with a name that resolves to it.
 
-If the data was restored from the data directory of an etcd member that had peers, those may still be serving. The first start
-therefore exits with code 64 unless `METASTORE_INITIAL_CLUSTER` lists at least two members, and at least half as many as etcd had.
-Only the numbers are compared, and SRV records do not count. To start with fewer, list only the members that will run, and set
-`METASTORE_FORCE_NEW_CLUSTER=true` for that start. The check also applies to a copy of the file `member/snap/db`, and to a restore of
-such restored data before its first start. It does not apply to snapshots, including those of `export`, to backups, or to pods that
-manage their members. Without etcd's log, the count of a copied `db` omits that member if it had been removed.
+If you restore the data directory of one member of an etcd cluster, the other etcd members may still be serving clients.
+Starting the restored member without them would then create a second cluster that also accepts writes. To prevent this,
+if etcd had several members, the first start exits with code 64 unless `METASTORE_INITIAL_CLUSTER` lists at least two
+members, and at least half as many as etcd had. Core compares only the number of members, not their names or URLs, and
+does not count members in SRV records. To start with fewer members, list only those that will run, and set
+`METASTORE_FORCE_NEW_CLUSTER=true` for that start.
 
-Otherwise, `METASTORE_FORCE_NEW_CLUSTER` has no effect on an empty or a restored data directory, or at that member's later starts.
-With an empty directory, core refuses to start (exit code 65) in a StatefulSet, or if other members are listed and
-it is set under this name in the process environment.
+The same check applies if you restore a copy of etcd's file `member/snap/db`. Core then counts the members that this
+file lists, so the count omits the copied member itself if it had been removed from etcd's cluster. If you use a
+restored directory as the source of another restore before it has ever been started, the check applies to the new
+directory too. It does not apply to data that was restored from a snapshot (including one written by `export`) or from a
+backup, or to pods with `METASTORE_MANAGE_MEMBERS`.
+
+Apart from overriding that check, `METASTORE_FORCE_NEW_CLUSTER` has no effect if the data directory is empty or has just
+been restored. Core still records the value as used, so it has no effect at later starts of that member either.
+
+In two cases, core refuses to start (exit code 65) if the setting is on and the data directory is empty. The first is a
+pod of a StatefulSet. The second is a member whose settings list other members, if the setting is given as
+`METASTORE_FORCE_NEW_CLUSTER` in the process environment, and not as a flag, as an `ETCD_` variable or in a file.
 "#;
 
 const FILE: &str = r#"
@@ -155,11 +175,13 @@ The following are errors if the data directory contains no store, and warnings i
 * A `METASTORE_` variable is written in lower case in the process environment.
 * The name or the data directory contains a control character.
 * In the process environment, the data directory contains quotes, a comment or a `$VARIABLE`. systemd and
-  `docker run --env-file` pass these on literally. In a name or a token they cause only a warning, unless the name selects an
-  empty `NAME.etcd` next to another `.etcd` directory that contains a store.
+  `docker run --env-file` pass these on literally. In the member's name or the cluster token, they normally cause only a
+  warning. They are an error in the name if, as a result, the data directory is an empty `NAME.etcd` while another
+  `.etcd` directory next to it contains a store.
 * The data directory begins with `~`, `$` or `%`.
 
-Core also refuses to create a store if another directory contains one that you probably mean, and reports both paths:
+Core also refuses to create a store if it finds an existing store in another directory that you probably meant to use.
+The error shows both paths:
 
 | the settings select | a store exists in | what to do |
 |---|---|---|
@@ -193,14 +215,15 @@ directory, and that the listen addresses and the directories of sockets and log 
 use, so you can run it while etcd is still serving. Neither command looks up SRV records or checks resource limits.
 
 Both commands read only the settings that they are given. On a host with [the package](../deploy/hosts.md#change-settings), they
-warn if the systemd units would use other settings, credentials or permissions, and print the command that checks those. If the
-sidecar's command is given no setting at all there, it does not check the machine. Both also warn of paths that the units' sandbox
-hides, discards or makes read-only, such as a backup directory below `/home` or `/var/tmp`. They name the units' drop-ins, but do not
-read them.
+warn if the systemd units would use other settings, credentials or permissions, and print a command that runs the check
+as the units would. If you run `metastore-sidecar validate` on such a host without any setting, it does not check the
+machine. Both commands also warn of paths that the units' sandbox hides, discards or makes read-only, such as a backup
+directory below `/home` or `/var/tmp`. They list the units' drop-in files, but do not read them.
 
 * `--explain` also prints every variable with its value and its source (`default`, `etcd's default`, `installation`,
-  `environment`, `file`, `flag` or `config file`), the meaning of each size and duration, and the effective quota if it is set to 0.
-  Values of unknown variables are omitted, and secrets are printed as `<hidden>`. Core's command then prints
+  `environment`, `file`, `flag` or `config file`), the meaning of each size and duration, and the quota that applies if
+  `METASTORE_QUOTA_BACKEND_BYTES` is 0. Values of unknown variables are omitted, and secrets are printed as `<hidden>`.
+  `metastore-core validate --explain` then also prints
   [the steps that a start would take](commands.md#what-a-start-would-do).
 * `--format json`, an option of the sidecar's command, prints one object with the keys `valid`, `errors`, `warnings` and `core`, and with `--explain` also `settings`.
   Later versions may add keys but will not remove any.
@@ -213,8 +236,8 @@ read them.
 * URLs that contain a user name or a password are refused, and printed as `http://…@host:port`. Control characters
   are printed as `\\u{1b}`.
 
-An invalid setting is always an error. A problem with the machine is an error only while core is not running. Examples are a
-directory that is not writable or contains another program's data, and a port that is in use.
+An invalid setting is always an error. A problem with the machine is an error only while core is not running. Examples
+of such problems are a directory that is not writable or contains another program's data, and a port that is in use.
 
 Core checks the limits of its own container when it starts. It warns about a low limit on open files, too little memory for
 `METASTORE_BLOCK_CACHE_BYTES`, less than one processor, and a disk that takes more than 10ms to sync a write. If the limit on open
@@ -224,8 +247,9 @@ files is below about 760, core exits with code 71.
 const OF_ETCD: &str = "
 ## Settings of etcd that metastore does not have
 
-These settings cause a warning, whether they are given as a flag, as a YAML key, or as a variable with either prefix. Those marked
-**error** would be unsafe to ignore, and prevent the start unless they are set to `false`.
+These settings cause a warning, whether they are given as a flag, as a YAML key, or as a variable with the prefix
+`ETCD_` or `METASTORE_`. Those marked **error** would be unsafe to ignore, and prevent the start unless they are set to
+`false`.
 
 | setting | reason |
 |---|---|
@@ -261,7 +285,7 @@ fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
         Fate::Moved(to, reason) => format!("set `{to}` instead: {reason}"),
         Fate::Discovery => {
             format!(
-                "**error** without data and without a list of members: {}",
+                "**error** if the member has no data and no setting lists the members: {}",
                 etcd::NO_DISCOVERY.0
             )
         }

@@ -8,13 +8,14 @@ pub(crate) const RETIRED: &[(&str, &str)] = &[
     ),
     (
         "METASTORE_DISK_LOW_FREE",
-        "core refuses writes when less than a tenth of the volume is free (at least 128MiB or 40 %, at \
-         most 1GiB); METASTORE_QUOTA_BACKEND_BYTES and METASTORE_DISK_CAPACITY_BYTES limit the store \
-         earlier",
+        "core refuses writes when less than a tenth of the volume is free (this reserve is \
+         at least 128MiB and at most 1GiB, but never more than 40 % of the volume); to limit the \
+         store earlier, set METASTORE_QUOTA_BACKEND_BYTES or METASTORE_DISK_CAPACITY_BYTES",
     ),
     (
         "METASTORE_DISK_CLEAR_FREE",
-        "core clears the alarm NOSPACE when one and a half times the space that it keeps free is free",
+        "core clears the alarm NOSPACE when the free space reaches one and a half times the \
+         threshold at which it refuses writes",
     ),
     ("METASTORE_DISK_CLEAR_AFTER", "core clears the alarm NOSPACE as soon as there is space again"),
     (

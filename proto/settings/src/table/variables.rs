@@ -90,12 +90,12 @@ variables! {
     used."
 
     admin_socket "METASTORE_ADMIN_SOCKET" Both Path = ""
-    "The Unix socket between core and the sidecar. The path is limited to 107 bytes. Default: `admin.sock` in the \
-    data directory, to which the limit does not apply."
+    "The Unix socket between core and the sidecar. A path that you set is limited to 107 bytes. Default: `admin.sock` \
+    in the data directory. The default path may be longer."
 
     disk_capacity_bytes "METASTORE_DISK_CAPACITY_BYTES" Both Bytes = "0"
-    "How much of the file system this member may use if it is shared with other programs, such as a host directory or \
-    a network share. 0 means all of it."
+    "How much of the file system this member may use for its data. Set it if other programs share the file system, as \
+    with a host directory or a network share. 0 means the whole file system."
 
     log_level "METASTORE_LOG_LEVEL" Both Choice(LogLevel::NAMES) = "info"
     "The minimum severity of logged messages. etcd's `panic` and `fatal` mean `error`."
@@ -115,9 +115,10 @@ variables! {
     files (0 means no limit), and `compress` (default false)."
 
     listen_client_urls "METASTORE_LISTEN_CLIENT_URLS" Core Urls = "http://localhost:2379"
-    "The URLs on which core serves gRPC and HTTP to clients. The host is an IP address or `localhost`, which means \
-    both 127.0.0.1 and ::1. `0.0.0.0` and `[::]` both serve IPv4 and IPv6. `https://` serves TLS, and may share its \
-    host and port with `http://`. `unix://PATH` or `unix:PATH` is a Unix socket; `unixs` adds TLS."
+    "The URLs on which core serves gRPC and HTTP to clients. The host is an IP address or `localhost`. `localhost` \
+    means both 127.0.0.1 and ::1. `0.0.0.0` and `[::]` both serve IPv4 and IPv6. An `https://` URL serves TLS, and \
+    may use the same host and port as an `http://` URL. `unix://PATH` or `unix:PATH` is a Unix socket; `unixs` adds \
+    TLS."
 
     listen_client_http_urls "METASTORE_LISTEN_CLIENT_HTTP_URLS" Core Urls = ""
     "The URLs on which core serves only HTTP: the JSON gateway, metrics and health checks. If it is set, \
@@ -133,7 +134,8 @@ variables! {
 
     listen_peer_urls "METASTORE_LISTEN_PEER_URLS" Core Urls = ""
     "The URLs on which core serves other members. The host is an IP address or `localhost`. Default: this member's \
-    peer URLs, with every address in place of a host name. Core listens only if there are other members."
+    peer URLs; if such a URL contains a host name, core listens on all addresses at that port. Core listens only if \
+    there are other members."
 
     initial_advertise_peer_urls "METASTORE_INITIAL_ADVERTISE_PEER_URLS" Core Urls = ""
     "The URLs at which other members reach this one. Default: this member's entry in METASTORE_INITIAL_CLUSTER, or \
@@ -148,8 +150,8 @@ variables! {
     same token."
 
     initial_cluster_state "METASTORE_INITIAL_CLUSTER_STATE" Core Choice(ClusterState::NAMES) = "new"
-    "What core does if the data directory is empty. With `new`, it joins the listed members if they have a cluster, \
-    and otherwise bootstraps one with them. With `existing`, it never bootstraps a cluster."
+    "What core does if the data directory is empty. With `new`, core joins the cluster of the listed members if that \
+    cluster already exists, and otherwise bootstraps it with them. With `existing`, it never bootstraps a cluster."
 
     discovery_srv "METASTORE_DISCOVERY_SRV" Core Text = ""
     "A DNS domain whose SRV records `_etcd-server-ssl._tcp` and `_etcd-server._tcp` list the members, instead of \
@@ -160,9 +162,10 @@ variables! {
 
     force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
     "Makes this member the only member of its cluster, keeping its data, after a majority is permanently lost. Read \
-    docs/operations/recovery.md#when-a-majority-is-lost first. `true` takes effect once for each data \
-    directory; a further recovery requires the number that the log gives, beginning with 2. It also lets data that \
-    was restored from one member of etcd start without the others."
+    docs/operations/recovery.md#when-a-majority-is-lost first. Core records the value in the data directory and acts \
+    on it only once, so that a forgotten setting cannot remove members later. `true` counts as 1. To recover the same \
+    directory again, set the variable to 2, then 3, and so on; the log shows the next number. The setting also allows \
+    a member that was restored from the data directory of an etcd member to start without the rest of that cluster."
 
     cert_file "METASTORE_CERT_FILE" Core Path = ""
     "The PEM certificate for `https://` client URLs, followed by its intermediate CAs. Core reloads all TLS files \
@@ -183,8 +186,8 @@ variables! {
 
     client_cert_auth "METASTORE_CLIENT_CERT_AUTH" Core Bool = "false"
     "Whether clients must present a certificate, whose CommonName is their user name. Without \
-    METASTORE_TRUSTED_CA_FILE, the system's CAs verify it; with METASTORE_AUTO_TLS and no CA, the setting has no \
-    effect."
+    METASTORE_TRUSTED_CA_FILE, core verifies the certificate against the system's CAs. The setting has no effect if \
+    METASTORE_AUTO_TLS is set and METASTORE_TRUSTED_CA_FILE is not."
 
     client_crl_file "METASTORE_CLIENT_CRL_FILE" Core Path = ""
     "Revoked client certificates: one revocation list in DER, or several in PEM. Core also closes open connections \
@@ -217,8 +220,9 @@ variables! {
     accepted unless METASTORE_PEER_CLIENT_CERT_AUTH is set."
 
     peer_client_cert_auth "METASTORE_PEER_CLIENT_CERT_AUTH" Core Bool = "false"
-    "Whether callers of an `https://` peer URL must present a certificate even without \
-    METASTORE_PEER_TRUSTED_CA_FILE. The system's CAs then verify it. It has no effect with METASTORE_PEER_AUTO_TLS."
+    "Whether callers of an `https://` peer URL must present a certificate even without METASTORE_PEER_TRUSTED_CA_FILE. \
+    Core then verifies the certificate against the system's CAs. The setting has no effect with \
+    METASTORE_PEER_AUTO_TLS."
 
     peer_crl_file "METASTORE_PEER_CRL_FILE" Core Path = ""
     "Revoked member certificates: one revocation list in DER, or several in PEM. Core also closes open connections \
@@ -242,19 +246,20 @@ variables! {
     "How long a generated certificate is valid. Core renews it 14 days before it expires."
 
     cipher_suites "METASTORE_CIPHER_SUITES" Core Text = ""
-    "The TLS 1.2 cipher suites of both ports, as a comma-separated list of Go's names. Default: all supported suites, \
-    which are ECDHE with AES-GCM or ChaCha20."
+    "The TLS 1.2 cipher suites of the client and peer ports, as a comma-separated list of the names that Go uses. \
+    Default: all supported suites, which are ECDHE with AES-GCM or ChaCha20."
 
     tls_min_version "METASTORE_TLS_MIN_VERSION" Core Text = "TLS1.2"
-    "The minimum TLS version of both ports: `TLS1.2` or `TLS1.3`."
+    "The minimum TLS version of the client and peer ports: `TLS1.2` or `TLS1.3`."
 
     tls_max_version "METASTORE_TLS_MAX_VERSION" Core Text = ""
-    "The maximum TLS version of both ports: `TLS1.2` or `TLS1.3`. Default: the newest supported version."
+    "The maximum TLS version of the client and peer ports: `TLS1.2` or `TLS1.3`. Default: the newest supported \
+    version."
 
     stateful_set "METASTORE_STATEFUL_SET" Both Text = ""
-    "The Kubernetes StatefulSet that this pod belongs to. Its pods are the members, in place of \
-    METASTORE_INITIAL_CLUSTER. METASTORE_NAME must be the pod's name, and the host of the peer URL must begin with \
-    it. Leave it empty outside a StatefulSet."
+    "The Kubernetes StatefulSet that this pod belongs to. The pods of the StatefulSet are the members of the cluster, \
+    so this setting replaces METASTORE_INITIAL_CLUSTER. METASTORE_NAME must be the pod's name, and the host of the \
+    peer URL must begin with that name. Leave the setting empty outside a StatefulSet."
 
     replicas "METASTORE_REPLICAS" Both Count("pods") = "1"
     "The number of pods that bootstrap the cluster, if the sidecar does not read the StatefulSet."
@@ -269,16 +274,16 @@ variables! {
     "The directory that contains the `token`, `ca.crt` and `namespace` files of the pod's service account."
 
     leave_timeout "METASTORE_LEAVE_TIMEOUT" Both Duration = "40s"
-    "How long a stopping pod, after its clients have disconnected, may take to determine whether a scale-down removes \
-    it, and to leave the cluster."
+    "How long a stopping pod may take to find out whether a scale-down is removing it and, if so, to leave the \
+    cluster. The time starts after its clients have disconnected."
 
     auto_rejoin "METASTORE_AUTO_REJOIN" Core Bool = "true"
     "Whether a StatefulSet pod with damaged data sets that data aside and rejoins, provided that the other members \
     have a leader."
 
     recover_from "METASTORE_RECOVER_FROM" Core Text = ""
-    "The name of the pod that becomes the only member after a majority is lost. Each value takes effect \
-    once: a second recovery from the same pod requires `POD:2`. Read \
+    "The name of the pod that becomes the only member after a majority is lost. Each value takes effect only once. To \
+    recover from the same pod a second time, add a number to its name: `POD:2`. Read \
     docs/operations/recovery.md#when-most-volumes-are-lost first, and remove the variable afterwards."
 
     restore_from "METASTORE_RESTORE_FROM" Core Text = ""
@@ -289,16 +294,17 @@ variables! {
     "The time (RFC 3339) or revision to which the pod restores from backups. Default: the latest."
 
     restore_token "METASTORE_RESTORE_TOKEN" Core Text = ""
-    "A name for the restore. Each name can be used once, and is recorded at METASTORE_BACKUP_URL, or otherwise next \
-    to the source."
+    "A name for the restore. Each name can be used only once, so that a forgotten METASTORE_RESTORE_FROM does not \
+    restore old data again. Pod 0 records the name at METASTORE_BACKUP_URL or, if that is not set, next to the source \
+    of the restore."
 
     restore_bump_revision "METASTORE_RESTORE_BUMP_REVISION" Core Count("revisions") = "1000000000"
     "The amount that the restore adds to the revision; all history is then marked as compacted. With the default, \
     the restore chooses an amount that also exceeds the revisions of earlier restores. 0 keeps the revision and the history, for a migration."
 
     follow "METASTORE_FOLLOW" Core Urls = ""
-    "The client URLs of the etcd or metastore that a standby follows. If no member has data, one copies the \
-    source. See docs/operations/standby.md."
+    "The client URLs of the etcd or metastore that a standby follows. If no member has data, one member first copies \
+    the data of that cluster, which is called the source. See docs/operations/standby.md."
 
     follow_trusted_ca_file "METASTORE_FOLLOW_TRUSTED_CA_FILE" Core Path = ""
     "The PEM file of the CAs that verify the source. Default: the system's CAs."
@@ -310,23 +316,25 @@ variables! {
     "The private key of METASTORE_FOLLOW_CERT_FILE."
 
     follow_user "METASTORE_FOLLOW_USER" Core Text = ""
-    "A user of the source with the role root."
+    "The user as which the standby logs in to the source. The user must have the role root."
 
     follow_password "METASTORE_FOLLOW_PASSWORD" Core Secret = ""
     "The password of METASTORE_FOLLOW_USER."
 
     follow_password_file "METASTORE_FOLLOW_PASSWORD_FILE" Core Path = ""
-    "A file that contains that password. Core reads it at each login."
+    "A file that contains the password of METASTORE_FOLLOW_USER. Core reads it at each login."
 
     follow_forward "METASTORE_FOLLOW_FORWARD" Core Bool = "false"
     "Whether a standby forwards writes and lease calls to its source, and serves linearizable reads."
 
     follow_check_interval "METASTORE_FOLLOW_CHECK_INTERVAL" Core Duration = "10m"
-    "How often a standby compares its hash with the source's, which reads all data on both sides. 0 means never."
+    "How often a standby compares the hash of its data with that of the source. Each comparison reads all data on both \
+    sides. 0 means never."
 
     follow_promote "METASTORE_FOLLOW_PROMOTE" Core Text = ""
-    "The hexadecimal cluster id of a standby whose source is lost. If pod 0 starts with that cluster's data, it \
-    promotes it. Read docs/deploy/sites.md#promote-after-a-lost-site first."
+    "Promotes a standby whose source is lost. Set it to the standby's cluster id, in hexadecimal. When pod 0 starts, \
+    it promotes the standby if its data has that cluster id. Read docs/deploy/sites.md#promote-after-a-lost-site \
+    first."
 
     heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
     "How often a leader sends heartbeats to the other members."
@@ -339,8 +347,9 @@ variables! {
     "The number of raft log entries that are kept after they are applied. 0 means 5000."
 
     raft_log_compression "METASTORE_RAFT_LOG_COMPRESSION" Core Choice(RaftLogCompression::NAMES) = "auto"
-    "Whether large entries are compressed in the raft log. `auto` means `none` in a cluster that was created by a \
-    release that cannot read such a log (storage format 2 or earlier), and otherwise `lz4`."
+    "Whether large entries are compressed in the raft log. `auto` means `lz4`, unless the cluster was created by a \
+    release with storage format 2 or earlier. Those releases cannot read a compressed log, so `auto` then means \
+    `none`."
 
     corrupt_check_time "METASTORE_CORRUPT_CHECK_TIME" Core Duration = "24h"
     "How often each member verifies its files and the leader compares the data of all members. 0 disables the check."
@@ -351,7 +360,7 @@ variables! {
 
     block_cache_bytes "METASTORE_BLOCK_CACHE_BYTES" Core Bytes = ""
     "The size of RocksDB's block cache. By default it grows with the data, from 32MiB up to a share of the memory \
-    limit (64MiB of 512MiB, 960MiB of 4GiB)."
+    limit. For example, it grows to 64MiB with a limit of 512MiB, and to 960MiB with a limit of 4GiB."
 
     ballast_bytes "METASTORE_BALLAST_BYTES" Core Bytes = "128MiB"
     "The size of the ballast: files that core removes when the disk is full, so that deletes still work. 0 disables \
@@ -390,16 +399,17 @@ variables! {
     "How long requests may take to finish after SIGTERM."
 
     prefix_quotas "METASTORE_PREFIX_QUOTAS" Core Quotas = ""
-    "The most live bytes or keys under each prefix: `/registry/events/=512MiB/200000keys,/jobs/=1000keys`. Core \
-    refuses writes that would exceed a limit. See docs/operations/quotas.md."
+    "Limits on the size or number of the live keys under a prefix, for example \
+    `/registry/events/=512MiB/200000keys,/jobs/=1000keys`. Core refuses writes that would exceed a limit. See \
+    docs/operations/quotas.md."
 
     prefix_quotas_trial "METASTORE_PREFIX_QUOTAS_TRIAL" Core Quotas = ""
     "Quotas that are not enforced. Core only counts the writes that they would refuse."
 
     rate_limits "METASTORE_RATE_LIMITS" Core Rates = ""
     "The number of calls, or bytes of requests and responses, that core accepts per second: \
-    `Put=5000/10000,client:write=500,client:read=64MiB`. The second number is the burst, which defaults to twice the \
-    rate. `client:` applies a limit to each client separately. See docs/operations/limits.md."
+    `Put=5000/10000,client:write=500,client:read=64MiB`. The number after the slash is the burst, which defaults to \
+    twice the rate. `client:` applies a limit to each client separately. See docs/operations/limits.md."
 
     rate_limits_trial "METASTORE_RATE_LIMITS_TRIAL" Core Rates = ""
     "Limits that are not enforced. Core only counts the calls that they would delay or refuse."
@@ -409,8 +419,9 @@ variables! {
     immediately. New watches wait without a time limit."
 
     rate_limit_exempt "METASTORE_RATE_LIMIT_EXEMPT" Core Clients = ""
-    "Clients that are exempt from all rate limits: `user:NAME` (by token or by CommonName), `cn:NAME` \
-    (calls without a token under that certificate), and all calls from an address or a network."
+    "Clients that are exempt from all rate limits. `user:NAME` exempts a user, whether a token or the CommonName of a \
+    certificate identifies that user. `cn:NAME` exempts calls that carry no token and use a certificate with that \
+    CommonName. An address or a network exempts all calls that come from it."
 
     auth_token "METASTORE_AUTH_TOKEN" Core Text = "simple"
     "The type of auth tokens: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`. The supported \
@@ -421,8 +432,8 @@ variables! {
     "How long a simple token remains valid after its last use. 0 means 300 seconds."
 
     bcrypt_cost "METASTORE_BCRYPT_COST" Core Count("doublings") = "10"
-    "The bcrypt cost for new passwords, from 4 to 31. Each step doubles the time of a login. Other values are treated \
-    as 10."
+    "The bcrypt cost for new passwords, from 4 to 31. Each step doubles the time of a login. Values outside that range \
+    are treated as 10."
 
     root_password "METASTORE_ROOT_PASSWORD" Core Secret = ""
     "The password of the root user, at most 72 bytes. If that user does not exist, core creates it and enables auth \
@@ -438,12 +449,12 @@ variables! {
     "Core counts and logs groups of writes that take longer than this to apply."
 
     usage_interval "METASTORE_USAGE_INTERVAL" Core Duration = "1m"
-    "The time between two scans for the heaviest key prefixes. With 0, only `metastore-sidecar usage` scans and \
-    shows them, without write rates."
+    "The time between two scans for the heaviest key prefixes. 0 disables these background scans. `metastore-sidecar \
+    usage` then still requests a scan and shows the prefixes, but without write rates."
 
     usage_public_depth "METASTORE_USAGE_PUBLIC_DEPTH" Core Text = "auto"
-    "How many levels of key prefixes the metrics and the status page name, from 0 to 6. `auto` means 2, or 0 if \
-    users or client certificates are required."
+    "How many levels of key prefixes are shown in the metrics and on the status page, from 0 to 6. `auto` means 2, or \
+    0 if clients must log in or present a certificate."
 
     enable_distributed_tracing "METASTORE_ENABLE_DISTRIBUTED_TRACING" Core Bool = "false"
     "Whether core sends traces to an OpenTelemetry collector. `OTEL_RESOURCE_ATTRIBUTES`, \
@@ -470,8 +481,8 @@ variables! {
     "How often the sidecar takes a backup. The minimum is 1s."
 
     backup_log_interval "METASTORE_BACKUP_LOG_INTERVAL" Sidecar Duration = "10s"
-    "How often new log entries are uploaded. This bounds the writes that are lost if the whole cluster is lost. 0 \
-    disables the upload, so that only backups can be restored."
+    "How often new log entries are uploaded. If the whole cluster is lost, the writes since the last upload are lost \
+    with it. 0 disables the upload, so that only backups can be restored."
 
     backup_keep_hourly "METASTORE_BACKUP_KEEP_HOURLY" Sidecar Count("hours") = "24"
     "The number of hours for which the last backup of each hour is kept. The newest backup is always kept."
@@ -487,15 +498,18 @@ variables! {
     precedes it."
 
     backup_recipients "METASTORE_BACKUP_RECIPIENTS" Sidecar Text = ""
-    "The comma-separated `age` public keys to which backups and the log are encrypted. Default: no encryption, \
-    but nothing is stored after an encrypted backup. `none` turns encryption off."
+    "The comma-separated `age` public keys to which backups and the log are encrypted. If it is not set, they are not \
+    encrypted. However, if the cluster's backups are already encrypted, a sidecar without this setting uploads \
+    nothing and logs a warning. To turn encryption off in that case, set it to `none`."
 
     backup_identity_file "METASTORE_BACKUP_IDENTITY_FILE" Core Path = ""
     "A file of `age` private keys. Only a restore, `export`, `inspect` and `verify` read it."
 
     sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
     "The address on which the sidecar serves health checks, metrics and its status page. `:2381` and `0.0.0.0:2381` \
-    mean every address, and `localhost:2381` means 127.0.0.1. Core does not reserve the default port."
+    mean every address, and `localhost:2381` means 127.0.0.1. If the variable is not set and one of core's listen \
+    URLs overlaps the default address, core still starts, but the sidecar exits with an error. Set another port for \
+    the sidecar in that case."
 
     auto_compact "METASTORE_AUTO_COMPACT" Sidecar Bool = "true"
     "Whether the sidecar compacts history."
@@ -513,22 +527,25 @@ variables! {
     auto_compaction_retention "METASTORE_AUTO_COMPACTION_RETENTION" Both Text = ""
     "The history that remains readable after a compaction, in etcd's format: hours, a duration, or a number of \
     revisions. It replaces the defaults of `METASTORE_KEEP_REVISIONS` and `METASTORE_KEEP_DURATION`; if one of those \
-    is also set, the setting that keeps more history applies. With a retention, a core without a sidecar compacts by \
-    itself, using all compaction variables. Empty or 0 means no retention."
+    is also set, the setting that keeps more history applies. If a retention is set and no sidecar is running, core \
+    compacts the history itself, and follows the same compaction variables as the sidecar would. Empty or 0 means no \
+    retention."
 
     check_interval "METASTORE_CHECK_INTERVAL" Sidecar Duration = "1h"
-    "How often the sidecar checks whether to compact, plus a random delay of up to a tenth. With \
-    `METASTORE_AUTO_COMPACTION_RETENTION`, the default is the retention time if that is shorter, or 5m for \
-    revisions."
+    "How often the sidecar checks whether to compact. It adds a random delay of up to a tenth of the interval. If \
+    `METASTORE_AUTO_COMPACTION_RETENTION` is a time shorter than 1h, the default is that time. If the retention is a \
+    number of revisions, the default is 5m."
 
     observe_interval "METASTORE_OBSERVE_INTERVAL" Sidecar Duration = "1s"
     "How often the sidecar polls core's state."
 
     observation_max_age "METASTORE_OBSERVATION_MAX_AGE" Sidecar Duration = "2500ms"
-    "The maximum age of core's last response before readiness fails. It must be at least twice the observe interval."
+    "The readiness probe fails if core's last response is older than this. The value must be at least twice \
+    METASTORE_OBSERVE_INTERVAL."
 
     liveness_window "METASTORE_LIVENESS_WINDOW" Sidecar Duration = "60s"
-    "How long core may make no progress before liveness fails. Waiting for the disk does not count."
+    "How long core may make no progress before the liveness probe fails. Time that core spends waiting for the disk \
+    does not count."
 
     readiness_mode "METASTORE_READINESS_MODE" Sidecar Choice(ReadinessMode::NAMES) = "quorum"
     "Whether readiness requires a leader (`quorum`) or not (`local`)."
@@ -545,8 +562,9 @@ variables! {
 
     sidecar_shutdown_grace "METASTORE_SIDECAR_SHUTDOWN_GRACE" Sidecar Duration = "25s"
     "How long the sidecar keeps serving after SIGTERM while core is running. It must be shorter than the pod's grace \
-    period. With METASTORE_MANAGE_MEMBERS, METASTORE_LEAVE_TIMEOUT is added, and with POD_REVISION there is no limit. \
-    Outside Kubernetes the sidecar exits immediately unless this is set."
+    period. With METASTORE_MANAGE_MEMBERS, the sidecar adds METASTORE_LEAVE_TIMEOUT to this time. If the chart has \
+    also set POD_REVISION, the sidecar adds another 30 days, because core may have to wait until the cluster has a \
+    quorum without this pod. Outside Kubernetes the sidecar exits immediately unless this is set."
 }
 
 #[cfg(test)]

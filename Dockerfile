@@ -2,8 +2,10 @@
 # targets core-prebuilt and sidecar-prebuilt only copy them:
 #
 #   docker build --target core .
-#   .ci/dist/notices a-directory-with-metastore-core
 #   docker build --target core-prebuilt -f Dockerfile a-directory-with-metastore-core
+#
+# They also copy LICENSE and THIRD-PARTY-NOTICES if the directory contains them. Before you publish such an image,
+# run `.ci/dist/notices DIRECTORY`, as .ci/release does.
 #
 # Core alone serves port 2379 and keeps its data in a volume:
 #
@@ -119,8 +121,13 @@ COPY --from=etcd-tools /usr/local/bin/etcdctl /usr/local/bin/etcdutl /usr/local/
 EXPOSE 2379 2380
 CMD ["/usr/local/bin/etcd"]
 
+# The notices of a prebuilt image are optional. A pattern may match nothing only if another source of the same COPY
+# exists: a program in this stage, and the empty /tmp in those that copy from it.
+FROM runtime AS prebuilt
+COPY metastore-cor[e] metastore-sideca[r] LICENS[E] THIRD-PARTY-NOTICE[S] /
+
 FROM etcd-image AS etcd-prebuilt
-COPY LICENSE THIRD-PARTY-NOTICES /usr/share/doc/metastore/
+COPY --from=prebuilt /tmp /LICENS[E] /THIRD-PARTY-NOTICE[S] /usr/share/doc/metastore/
 COPY --chmod=755 metastore-core /usr/local/bin/metastore-core
 # A second copy: there is no shell to make a link.
 COPY --chmod=755 metastore-core /usr/local/bin/etcd
@@ -131,12 +138,12 @@ COPY --from=builder /out/metastore-core /usr/local/bin/metastore-core
 COPY --from=builder /links/ /usr/local/bin/
 
 FROM core-image AS core-prebuilt
-COPY LICENSE THIRD-PARTY-NOTICES /usr/share/doc/metastore/
+COPY --from=prebuilt /tmp /LICENS[E] /THIRD-PARTY-NOTICE[S] /usr/share/doc/metastore/
 COPY --chmod=755 metastore-core /usr/local/bin/metastore-core
 COPY --chmod=755 metastore-core /usr/local/bin/etcd
 
 FROM sidecar-image AS sidecar-prebuilt
-COPY LICENSE THIRD-PARTY-NOTICES /usr/share/doc/metastore/
+COPY --from=prebuilt /tmp /LICENS[E] /THIRD-PARTY-NOTICE[S] /usr/share/doc/metastore/
 COPY --chmod=755 metastore-sidecar /usr/local/bin/metastore-sidecar
 
 FROM sidecar-image AS sidecar

@@ -25,7 +25,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
-.PHONY: test-hosts test-kubeadm chaos
+.PHONY: test-hosts test-kubeadm test-platforms chaos
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -65,8 +65,9 @@ test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) 
 test-chart: build ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
 	@. .ci/env; export $(call binaries,optimised/debug); tests/pod/chart
 
-test-run: ## Follow README.md: `make run` with one member and three, a write, Ctrl-C.
+test-run: ## Follow README.md (`make run` with one member and three, a write, Ctrl-C), and the tutorial.
 	@echo "step: make run"; tests/first_run.py
+	@echo "step: the tutorial"; tests/tutorial.py
 
 test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
 	@tests/newcomer
@@ -87,6 +88,10 @@ test-builds: ## Test the builds that users run: the Dockerfile's images, and `ca
 	@tests/dist/run --image
 	@# A target directory of its own, because cargo builds in another checkout.
 	@. .ci/release-env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/dist/run --cargo-install quick
+
+test-platforms: build ## Build the packages of both architectures, and run them under qemu-user: an old glibc and processor, and arm64.
+	@for arch in amd64 arm64; do ARCH=$$arch .ci/dist/build; done
+	@. .ci/env; tests/dist/run --platforms "$(or $(DIST),target/dist)"
 
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
 	@tests/pod/run --cluster
@@ -236,20 +241,25 @@ abuse: build ## Abuse a member of 512 MiB on a volume of 1 GB for SECONDS (1800)
 fuzz: ## Fuzz every decoder for SECONDS (60) each; the corpus grows in the cache, a crash says how to replay it.
 	@SECONDS_EACH=$(or $(SECONDS),60) tests/fuzz/run
 
-bench: ## Measure the server, beside etcd (needs Go) or beside the core that BEFORE names.
-	@. .ci/release-env; \
-	export $(call binaries,release); \
-	cargo build --release --bins --locked; \
+bench: ## Measure the programs of `make dist`, beside etcd (needs Go) or beside the core that BEFORE names.
+	@programs=$$(.ci/dist/compile --bin metastore-load); \
+	export METASTORE_CORE_BIN="$$programs/metastore-core" METASTORE_SIDECAR_BIN="$$programs/metastore-sidecar"; \
 	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(WITH_ETCD),--with-etcd) \
 	  $(if $(ONLY),--only "$(ONLY)") $(if $(WORK),--work "$(WORK)") $(if $(PLOT),--plot "$(PLOT)")
 
-image: ## Build the images of core, of the sidecar, and of core in etcd's place, with docker, podman or buildah.
+image: ## Build the images of core, of the sidecar, and of core in etcd's place, with docker, podman or buildah; ARCH=arm64 cross-compiles.
 	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \
 	for tool in docker podman buildah none; do "$$tool" info >/dev/null 2>&1 && break; done; \
 	[[ $$tool != none ]] || { echo "make image: no docker, podman or buildah works here" >&2; exit 1; }; \
+	. .ci/dist/toolchain; context=. suffix=; \
+	if [[ $$arch != "$$native_arch" ]]; then \
+	  context=$$(mktemp -d) suffix=-prebuilt; trap 'rm -rf "$$context"' EXIT; \
+	  .ci/dist/image-context "$$context"; \
+	fi; \
 	.ci/image-names | while read -r target name; do \
-	  "$$tool" build --target "$$target" --tag "$$name" --build-arg VERSION="$$version" \
-	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" . </dev/null; \
+	  "$$tool" build --platform "linux/$$arch" --target "$$target$$suffix" --tag "$$name" --build-arg VERSION="$$version" \
+	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" \
+	    --file Dockerfile "$$context" </dev/null; \
 	done
 
 # The same test that `make test` runs, without its dependencies: the answer takes a second.

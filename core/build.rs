@@ -82,11 +82,9 @@ fn link_libstdcxx_statically() -> Result<()> {
 }
 
 fn compilers_archive() -> Option<PathBuf> {
-    // In a cross build, this compiler's library is for another machine.
-    if env::var_os("HOST") != env::var_os("TARGET") {
-        return None;
-    }
-    let compiler = env::var_os("CXX").unwrap_or_else(|| "c++".into());
+    // In a cross build, the library of the default compiler is for another machine.
+    let is_native = env::var_os("HOST") == env::var_os("TARGET");
+    let compiler = env::var_os("CXX").or_else(|| is_native.then(|| "c++".into()))?;
     let output =
         Command::new(compiler).arg(format!("-print-file-name={LIBSTDCXX}")).output().ok()?;
     let path = PathBuf::from(String::from_utf8(output.stdout).ok()?.trim());

@@ -7,12 +7,15 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  # An advisory can appear without any change of ours.
+  schedule:
+    - cron: "17 5 * * 1"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
@@ -24,7 +27,21 @@ env:
   GIT_CONFIG_VALUE_0: "*"
 
 jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    container:
+      image: rust:1.95-bookworm
+      volumes: [/cache]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: make advisories
+
   test:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
@@ -51,7 +68,7 @@ jobs:
 
   images:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test, advisories]
     # Each architecture builds its own images: compiling RocksDB under emulation would take hours.
     strategy:
       matrix:
@@ -101,20 +118,21 @@ jobs:
 
   packages:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test, advisories]
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
-      # Its glibc decides on which hosts the programs run.
       image: rust:1.95-bookworm
       volumes: [/cache]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      # For the compilers, whose glibc decides on which hosts the programs run.
+      - uses: mamba-org/setup-micromamba@v2
       - run: make dist
       - run: tests/dist/run --packages target/dist
         env:

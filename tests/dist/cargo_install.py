@@ -10,10 +10,8 @@ from serving import NAMES, ROOT, Store, run
 def check(profile: str, work: Path) -> None:
     assert "ROCKSDB_LIB_DIR" in os.environ, "run `. .ci/release-env` first, or cargo compiles RocksDB again"
     commit = run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
-    # As in .cargo/config.toml, which `cargo install --git` does not read.
-    flags = {"CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUSTFLAGS": "-Ctarget-cpu=x86-64-v2"}
     command = ["cargo", "install", "--locked", "--git", ROOT.as_uri(), "--rev", commit, "--profile", profile]
-    subprocess.run([*command, "--root", work / "cargo", *NAMES], env=os.environ | flags, cwd=work, check=True)
+    subprocess.run([*command, "--root", work / "cargo", *NAMES], cwd=work, check=True)
 
     programs = [work / "cargo/bin" / name for name in NAMES]
     assert sorted((work / "cargo/bin").iterdir()) == programs

@@ -13,6 +13,7 @@ from serving import NAMES, ROOT, Store, run, skip
 
 # The tools of dpkg and of systemd are here.
 PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin"
+ARCH, OTHER_ARCH = ("arm64", "amd64") if os.uname().machine == "aarch64" else ("amd64", "arm64")
 
 
 def pack(programs: Path, dist: Path) -> None:
@@ -36,22 +37,27 @@ def check_the_packing(work: Path) -> None:
             os.utime(programs / name, (1, 1))
     assert sums[0] == sums[1], f"the same programs give other packages: {sums}"
 
+    def check_refused(reason: str, *variables: str) -> None:
+        words = ["make", "-C", str(ROOT), "dist", f"PROGRAMS={programs}", f"DIST={work / 'refused'}", *variables]
+        refused = subprocess.run(words, capture_output=True, text=True)
+        assert refused.returncode != 0 and reason in refused.stderr, refused
+        assert not (work / "refused").exists()
+
+    check_refused("use ARCH=amd64 or ARCH=arm64", "ARCH=riscv64")
+    check_refused(f"is not a program for {OTHER_ARCH}", f"ARCH={OTHER_ARCH}")
     # This program needs libraries for compression.
     shutil.copy("/usr/bin/dpkg-deb", programs / NAMES[0])
-    words = ["make", "-C", str(ROOT), "dist", f"PROGRAMS={programs}", f"DIST={work / 'refused'}"]
-    refused = subprocess.run(words, capture_output=True, text=True)
-    assert refused.returncode != 0 and "libz.so.1" in refused.stderr, refused
-    assert not (work / "refused").exists()
-    print("make dist: the same programs give the same bytes, and one that needs another library is refused")
+    check_refused("libz.so.1")
+    print("make dist: the same programs give the same bytes; another library or architecture is refused")
 
 
 def check(dist: Path, work: Path) -> None:
     run(ROOT / ".ci/need", "systemd-analyze", "systemd-sysusers")
-    checked = run("sha256sum", "--check", one(dist, "*.sha256"), directory=dist)
+    checked = run("sha256sum", "--check", one(dist, f"*-{ARCH}.sha256"), directory=dist)
     assert checked.count(": OK") == 2, checked
-    check_the_archive(one(dist, "*.tar.gz"), work / "archive")
+    check_the_archive(one(dist, f"*-{ARCH}.tar.gz"), work / "archive")
     if os.geteuid() == 0:
-        check_the_deb(one(dist, "*.deb"), work / "deb")
+        check_the_deb(one(dist, f"*_{ARCH}.deb"), work / "deb")
     else:
         skip("deb", "dpkg needs root to give the data directory to its user")
 
@@ -80,8 +86,6 @@ def check_the_files(prefix: Path, zsh: str, licence: str) -> None:
     notices.check((documents / "THIRD-PARTY-NOTICES").read_text(), [prefix / "bin" / it for it in NAMES])
     for name in NAMES:
         assert "libstdc++" not in run("ldd", prefix / "bin" / name)
-        imported = run("nm", "--dynamic", "--undefined-only", prefix / "bin" / name)
-        assert "arc4random" not in imported, f"{name} needs glibc 2.36: see core/src/cli/old_glibc.rs"
         bash = prefix / "share/bash-completion/completions" / name
         assert name in run("bash", "-c", f'. "$0" && complete -p {name}', bash)
         assert (prefix / "share/zsh" / zsh / f"_{name}").read_text().startswith(f"#compdef {name}")

@@ -7,7 +7,7 @@ from pathlib import Path
 from serving import ROOT, run
 
 REGISTRY = "registry.example.org/team"
-BUILDAH = '#!/bin/sh\necho "$*" >>"$0.log"\n[ "$1" != info ] || echo amd64\n'
+BUILDAH = '#!/bin/sh\necho "$*" >>"$0.log"\n'
 # What kubeadm requires of a tag: a semantic version, here with a pre-release part.
 IDENTIFIER = r"(0|[1-9]\d*|\d*[A-Za-z-][\w-]*)"
 FOR_KUBEADM = re.compile(rf"etcd:3\.\d+\.\d+-metastore(\.{IDENTIFIER})+")

@@ -17,7 +17,6 @@ mod admin_call;
 mod allocator;
 mod copying;
 mod log;
-mod old_glibc;
 mod output;
 mod progress;
 mod scratch;

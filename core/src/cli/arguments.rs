@@ -81,7 +81,7 @@ pub(crate) enum Command {
     Undo(Undo),
     /// Create the data directory of a new cluster's first member
     Restore(Restore),
-    /// Make a running standby replace the etcd or metastore that it follows
+    /// Make a running standby replace the cluster that it follows
     TakeOver(TakeOver),
     /// Write a stopped store or a backup as a snapshot for etcd
     Export(Export),

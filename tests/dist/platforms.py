@@ -19,8 +19,8 @@ sys.path.insert(0, str(ROOT / "tests"))
 from lib.core import Core, free_port  # noqa: E402
 
 CHECK_PORTABLE = ROOT / ".ci/dist/check-portable"
-# Has C++ exceptions and threads, which need libgcc_s and the symbols that glibc 2.34 has moved.
-PROBE = "#include <thread>\nint main() { std::thread([] { try { throw 1; } catch (int) {} }).join(); }\n"
+# Threads need symbols that glibc 2.34 has given a new version.
+PROBE = "fn main() { std::thread::spawn(|| ()).join().unwrap() }\n"
 KEYS = 300
 
 
@@ -72,12 +72,12 @@ def check_the_build(programs: Path, work: Path) -> None:
     exported = {"RUSTFLAGS": flags, "CARGO_ENCODED_RUSTFLAGS": flags, "TARGET_CXXFLAGS": "-march=x86-64-v2"}
     assert "x86-64-v2" not in with_toolchain(platform.machine(), "env", environment=exported)
 
-    (work / "probe.cc").write_text(PROBE)
-    options = [work / "probe.cc", "-pthread", "-Wl,-Bstatic", "-lstdc++", "-Wl,-Bdynamic", "-o"]
-    with_toolchain(platform.machine(), '"$0/.ci/dist/link" "$@"', *options, work / "portable")
+    (work / "probe.rs").write_text(PROBE)
+    linker = f"CARGO_TARGET_{platform.machine().upper()}_UNKNOWN_LINUX_GNU_LINKER"
+    for name, variable in [("portable", linker), ("rpath", "CC")]:
+        with_toolchain(platform.machine(), f'rustc -C "linker=${variable}" "$@"', work / "probe.rs", "-o", work / name)
     run(CHECK_PORTABLE, work / "portable")
     run(work / "portable")
-    with_toolchain(platform.machine(), '"$CC" "$@"', *options, work / "rpath")
     for program, reason in [(work / "rpath", "a directory of this machine"), (programs / NAMES[0], "needs GLIBC_2.")]:
         refused = subprocess.run([CHECK_PORTABLE, work / "portable", program], capture_output=True, text=True)
         assert refused.returncode != 0 and f"{program} " in refused.stderr and reason in refused.stderr, refused
@@ -143,20 +143,21 @@ def check_restore(source: Path, target: Path, work: Path, what: str) -> None:
     url = f"file://{work}/backups"
     store = Store(work / "source", work / "data")
     store.settings.write_text(f"{store.settings.read_text()}METASTORE_BACKUP_URL={url}\n")
+    # The programs refuse the variables of the build and of the tests.
+    sidecar = ["env", "-i", f"METASTORE_ENV_FILE={store.settings}", source / "metastore-sidecar"]
     with store.running([[str(source / name)] for name in NAMES]):
         client = Client(store.client)
         client.write("in-the-files")
-        run(source / "metastore-sidecar", "backup", environment={"METASTORE_ENV_FILE": str(store.settings)})
+        run(*sidecar, "backup")
         revision = client.write("in-the-log")
         expected = client.contents(revision)
 
         def is_stored() -> bool:
-            listed = run(source / "metastore-sidecar", "backups", environment={"METASTORE_BACKUP_URL": url})
-            return f" to {revision})" in listed
+            return f" to {revision})" in run(*sidecar, "backups")
 
         until(is_stored, lambda: f"the log up to revision {revision} is not stored")
 
-    run(target / "metastore-core", "restore", url, "--bump-revision=0", f"--data-dir={work}/restored/data")
+    run("env", "-i", target / "metastore-core", "restore", url, "--bump-revision=0", f"--data-dir={work}/restored/data")
     with Core(target / "metastore-core", work / "restored") as core:
         assert Client(core.url).contents(revision) == expected, f"{what}: the data differs"
     print(f"{what}: {len(expected[1])} keys, and the hash {expected[0]} at revision {revision}", flush=True)

@@ -1,6 +1,6 @@
 """The programs on other platforms, under qemu-user: the oldest glibc, the oldest x86-64 processors, and arm64.
 
-The emulator runs the other architecture's instructions, but with this machine's kernel and memory ordering.
+The emulator runs the other architecture's instructions, but with this machine's kernel, pages and memory ordering.
 """
 
 import contextlib
@@ -95,7 +95,6 @@ def check(dist: Path, work: Path) -> None:
     # An ARMv8.0 processor has none of the later instructions for atomics.
     oldest = [*emulator("arm64"), "-cpu", "cortex-a53"]
     check_serving(arm64, oldest, work / "cortex-a53", "arm64 with glibc 2.28 on cortex-a53")
-    check_serving(arm64, [*oldest, "-p", "65536"], work / "pages", "arm64 with pages of 64 KiB")
 
     arm64 = emulated(arm64, oldest, work / "emulated")
     check_restore(amd64, arm64, work / "restore-on-arm64", "arm64 restores a backup of amd64")

@@ -27,13 +27,13 @@ import sys
 import tempfile
 import termios
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 from lib.commands import command
 from lib.core import free_port
 from lib.machine import ROOT
-from lib.pages import Block, Page
+from lib.pages import Block, Page, replaced
 from lib.waiting import DEADLINE_SECONDS, until
 
 PAGE = "tutorial.md"
@@ -147,7 +147,9 @@ class Reader:
             leader: "store-3",
         }
 
-    def follow(self, prose: str, block: Block) -> None:
+    def follow(self, block: Block) -> None:
+        assert block.language in ("sh", "text"), "a block is neither sh nor text"
+        prose = " ".join(block.prose.split())
         is_repeated = "Repeat the command until" in prose
         if block.language == "sh":
             self.check_silence()
@@ -221,11 +223,6 @@ class Reader:
         until(lambda: re.search(rf"{self.leader} +leader,", command(*curl)), f"{self.leader} is the leader")
 
 
-def replaced(text: str, replacements: Mapping[str, str]) -> str:
-    pattern = "|".join(map(re.escape, sorted(replacements, key=len, reverse=True)))
-    return re.sub(pattern, lambda match: replacements[match[0]], text)
-
-
 def comparable(output: str) -> list[str]:
     """The lines of `output`, without what differs between two runs."""
     output = re.sub(r"\n {4,}", " ", output.strip())
@@ -240,15 +237,6 @@ def comparable(output: str) -> list[str]:
     is_member = re.compile(r"  store-\d |127\.0\.0\.1:\d+ is ").match
     members = iter(sorted(filter(is_member, lines)))
     return [next(members) if is_member(line) else line for line in lines]
-
-
-def steps() -> Iterator[tuple[str, Block]]:
-    """Each block, with the text between the previous block and it."""
-    text = (Path(os.environ.get("PAGES") or ROOT / "docs") / PAGE).read_text()
-    *before, _after = re.split(r"^```.*?^```$", text, flags=re.DOTALL | re.MULTILINE)
-    for prose, block in zip(before, Page(PAGE).all_blocks(), strict=True):
-        assert block.language in ("sh", "text"), f'a block under "{block.heading}" is neither sh nor text'
-        yield " ".join(prose.split()), block
 
 
 def free_first_port() -> int:
@@ -327,9 +315,9 @@ def main() -> None:
             cleanup.enter_context(contextlib.closing(Terminal(arguments.shell, clone, variables))) for _ in range(3)
         ]
         reader = Reader(terminals, clone, first_port, arguments.leader, etcdctl)
-        for prose, block in steps():
+        for block in Page(PAGE).all_blocks():
             try:
-                reader.follow(prose, block)
+                reader.follow(block)
             except AssertionError as error:
                 sys.exit(f'docs/{PAGE}, "{block.heading}": {error}')
         reader.check_silence()

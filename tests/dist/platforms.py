@@ -13,7 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from serving import NAMES, ROOT, Store, run, skip, until
+from serving import NAMES, ROOT, VERSION, Store, run, skip, until
 
 sys.path.insert(0, str(ROOT / "tests"))
 from lib.core import Core, free_port  # noqa: E402
@@ -21,7 +21,7 @@ from lib.core import Core, free_port  # noqa: E402
 CHECK_PORTABLE = ROOT / ".ci/dist/check-portable"
 # Threads need symbols that glibc 2.34 has given a new version.
 PROBE = "fn main() { std::thread::spawn(|| ()).join().unwrap() }\n"
-KEYS = 300
+PUTS = 300
 
 
 def with_toolchain(arch: str, script: str, *words: object, environment: dict[str, str] | None = None) -> str:
@@ -104,10 +104,9 @@ def check(dist: Path, work: Path) -> None:
 
 
 def unpack(dist: Path, arch: str, work: Path) -> Path:
-    version = run(ROOT / ".ci/image-names").split()[1].partition(":")[2]
-    base = f"metastore-{version}-linux-{arch}"
+    base = f"metastore-{VERSION}-linux-{arch}"
     run("sha256sum", "--check", f"{base}.sha256", directory=dist)
-    assert run("dpkg-deb", "--field", dist / f"metastore_{version}_{arch}.deb", "Architecture") == f"{arch}\n"
+    assert run("dpkg-deb", "--field", dist / f"metastore_{VERSION}_{arch}.deb", "Architecture") == f"{arch}\n"
     run("tar", "-xf", dist / f"{base}.tar.gz", "-C", work)
     return work / base / "bin"
 
@@ -122,9 +121,9 @@ class Client:
     def write(self, prefix: str) -> int:
         """Writes values that compress and others, with a lease, and deletes some. Returns the last revision."""
         lease = f"--lease={self('lease', 'grant', 3600)['ID']:x}"
-        for number in range(KEYS):
+        for number in range(PUTS):
             value = os.urandom(number * 50).hex() if number % 2 else "pod" * number * 50
-            self("put", f"{prefix}/{number % (KEYS // 2)}", f"={value}", *([lease] if number % 5 == 0 else []))
+            self("put", f"{prefix}/{number % (PUTS // 2)}", f"={value}", *([lease] if number % 5 == 0 else []))
         return self("del", "--prefix", f"{prefix}/1")["header"]["revision"]
 
     def status(self) -> dict:
@@ -163,7 +162,7 @@ def check_restore(source: Path, target: Path, work: Path, what: str) -> None:
 
 
 def check_cluster(programs: list[Path], work: Path) -> None:
-    """Each member leads once while clients write. Then the second loses its data, and gets a snapshot."""
+    """Each member leads once while clients write. Then the second loses its data, and joins again."""
     names = [f"member-{number}" for number in range(len(programs))]
     peers = ",".join(f"{name}=http://127.0.0.1:{free_port()}" for name in names)
     members = [

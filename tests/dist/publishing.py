@@ -4,7 +4,7 @@ import os
 import re
 from pathlib import Path
 
-from serving import ROOT, run
+from serving import ROOT, VERSION, run
 
 REGISTRY = "registry.example.org/team"
 BUILDAH = '#!/bin/sh\necho "$*" >>"$0.log"\n'
@@ -23,12 +23,11 @@ def check(work: Path) -> None:
     calls = (work / "buildah.log").read_text()
 
     built = {name: target for target, name in re.findall(rf"--target (\S+) .* --tag {REGISTRY}/(\S+)-amd64 ", calls)}
-    version = re.findall(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[0]
     (for_kubeadm,) = filter(FOR_KUBEADM.fullmatch, built)
     assert built == {
-        f"metastore-core:{version}": "core",
-        f"metastore-sidecar:{version}": "sidecar",
-        f"metastore-core:{version}-etcd": "etcd",
+        f"metastore-core:{VERSION}": "core",
+        f"metastore-sidecar:{VERSION}": "sidecar",
+        f"metastore-core:{VERSION}-etcd": "etcd",
         for_kubeadm: "etcd",
     }, built
     assert re.findall(rf"^push .*docker://{REGISTRY}/(\S+)-amd64$", calls, re.MULTILINE) == list(built), calls

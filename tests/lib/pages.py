@@ -21,6 +21,8 @@ class Block:
     heading: str
     language: str
     text: str
+    # The page between the previous block and this one.
+    prose: str
 
 
 class Page:
@@ -29,14 +31,17 @@ class Page:
         self.name = name
 
     def all_blocks(self) -> list[Block]:
-        file = Path(os.environ.get("PAGES") or ROOT / "docs") / self.name
+        page = (Path(os.environ.get("PAGES") or ROOT / "docs") / self.name).read_text()
         heading = ""
+        prose_start = 0
         found = []
-        for title, language, text in _HEADING_OR_BLOCK.findall(file.read_text()):
+        for match in _HEADING_OR_BLOCK.finditer(page):
+            title, language, text = match.groups()
             if title:
                 heading = title
             else:
-                found.append(Block(heading, language, textwrap.dedent(text)))
+                found.append(Block(heading, language, textwrap.dedent(text), page[prose_start : match.start()]))
+                prose_start = match.end()
         return found
 
     def blocks(self, heading: str, language: str = "sh") -> list[str]:
@@ -53,8 +58,13 @@ class Page:
 
 
 def filled(block: str, placeholders: Mapping[str, object]) -> str:
-    """Replaces each placeholder, which must occur. The longest match wins, and no replacement is replaced again."""
+    """Replaces each placeholder, which must occur."""
     for placeholder in placeholders:
         assert placeholder in block, f"the placeholder {placeholder} is not in this block:\n{block}"
-    pattern = "|".join(map(re.escape, sorted(placeholders, key=len, reverse=True)))
-    return re.sub(pattern, lambda it: str(placeholders[it[0]]), block) if placeholders else block
+    return replaced(block, placeholders)
+
+
+def replaced(text: str, replacements: Mapping[str, object]) -> str:
+    """The longest match wins, and no replacement is replaced again."""
+    pattern = "|".join(map(re.escape, sorted(replacements, key=len, reverse=True)))
+    return re.sub(pattern, lambda it: str(replacements[it[0]]), text) if replacements else text

@@ -16,6 +16,7 @@ mod admin_call;
 #[cfg(target_env = "gnu")]
 mod allocator;
 mod copying;
+mod huge_pages;
 mod log;
 mod output;
 mod progress;

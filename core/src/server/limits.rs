@@ -7,7 +7,7 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_settings::{Finding, Settings};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::thread::disable_transparent_huge_pages;
+use rustix::thread::transparent_huge_pages_are_disabled;
 
 use crate::replica::MemberStatus;
 use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_FILES};
@@ -45,12 +45,11 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits of this process. Before that it raises its limit of open files as far as it may,
-    /// and turns off huge pages, with which each used byte may take 2 MiB.
+    /// The limits of this process. Before that it raises its limit of open files as far as it may.
     pub(super) fn take(settings: &Settings) -> Result<Self, Fault> {
         check_cache(settings)?;
-        if let Err(error) = disable_transparent_huge_pages(true) {
-            tracing::warn!(%error, "huge pages stay on, so core may need much more memory");
+        if transparent_huge_pages_are_disabled() != Ok(true) {
+            tracing::warn!("huge pages stay on, so core may need much more memory");
         }
         Ok(Self { open_files: raise_open_files(), ..of_own_cgroup() })
     }

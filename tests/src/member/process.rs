@@ -180,7 +180,7 @@ impl Process {
     }
 
     /// A number of `/proc`.
-    fn figure(&self, file: &str, name: &str) -> Option<u64> {
+    pub fn figure(&self, file: &str, name: &str) -> Option<u64> {
         let text = std::fs::read_to_string(format!("/proc/{}/{file}", self.pid())).ok()?;
         let line = text.lines().find(|line| line.starts_with(name))?;
         line.split_whitespace().nth(1)?.parse().ok()

@@ -142,3 +142,15 @@ async fn help_version_and_completions_are_printed() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_command_other_than_the_server_has_no_huge_pages() {
+    let site = Site::new();
+    let command = site.launch(&core_binary(), "prestop 600");
+    eventually("the command waits", START_LIMIT, async || {
+        command.output().contains("core does not run").then_some(())
+    })
+    .await;
+    assert_eq!(command.figure("status", "THP_enabled:"), Some(0));
+    assert_eq!(command.figure("smaps_rollup", "AnonHugePages:"), Some(0));
+}

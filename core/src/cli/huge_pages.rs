@@ -1,0 +1,14 @@
+//! Disables transparent huge pages for every command. With them, one used byte can take 2 MiB, or
+//! 512 MiB on arm64 with pages of 64 KiB.
+
+/// The loader calls this before Rust's runtime starts, which allocates memory before `main`.
+#[used]
+#[expect(unsafe_code, reason = "there is no safe way to run a function before main")]
+// SAFETY: the section contains pointers to C functions, and this one only makes a system call.
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = disable;
+
+extern "C" fn disable() {
+    // There is no log yet. The server warns later if huge pages are still enabled.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}

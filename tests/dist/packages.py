@@ -144,7 +144,8 @@ def owner_and_mode(path: Path) -> tuple[int, int, int]:
 def check_the_deb(deb: Path, work: Path) -> None:
     host = Debian(work)
     data, settings = host.root / "var/lib/metastore", host.root / "etc/default/metastore"
-    assert re.match(r"libc6 \(>= 2\.\d+\)", run("dpkg-deb", "--field", deb, "Depends"))
+    # Debian 10 has only libgcc1.
+    assert re.match(r"libc6 \(>= 2\.\d+\), libgcc-s1 \| libgcc1,", run("dpkg-deb", "--field", deb, "Depends"))
     assert host.dpkg("--install", deb) == ["daemon-reload"], "an install starts nothing"
     user, group = host.user()
     assert owner_and_mode(data) == (user, group, 0o750) and owner_and_mode(settings) == (0, group, 0o640)

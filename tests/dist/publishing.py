@@ -4,6 +4,7 @@ import os
 import re
 from pathlib import Path
 
+from packages import ARCH
 from serving import ROOT, VERSION, run
 
 REGISTRY = "registry.example.org/team"
@@ -17,12 +18,12 @@ def check(work: Path) -> None:
     work.mkdir()
     (work / "buildah").write_text(BUILDAH)
     (work / "buildah").chmod(0o755)
-    variables = {"PATH": f"{work}:{os.environ['PATH']}", "REGISTRY": REGISTRY}
+    variables = {"PATH": f"{work}:{os.environ['PATH']}", "REGISTRY": REGISTRY, "ARCH": ARCH}
     for step in ("images", "index"):
         run(ROOT / ".ci/release", step, environment=variables)
     calls = (work / "buildah.log").read_text()
 
-    built = {name: target for target, name in re.findall(rf"--target (\S+) .* --tag {REGISTRY}/(\S+)-amd64 ", calls)}
+    built = {name: target for target, name in re.findall(rf"--target (\S+) .* --tag {REGISTRY}/(\S+)-{ARCH} ", calls)}
     (for_kubeadm,) = filter(FOR_KUBEADM.fullmatch, built)
     assert built == {
         f"metastore-core:{VERSION}": "core",
@@ -30,6 +31,6 @@ def check(work: Path) -> None:
         f"metastore-core:{VERSION}-etcd": "etcd",
         for_kubeadm: "etcd",
     }, built
-    assert re.findall(rf"^push .*docker://{REGISTRY}/(\S+)-amd64$", calls, re.MULTILINE) == list(built), calls
+    assert re.findall(rf"^push .*docker://{REGISTRY}/(\S+)-{ARCH}$", calls, re.MULTILINE) == list(built), calls
     assert re.findall(rf"^manifest push .*docker://{REGISTRY}/(\S+)$", calls, re.MULTILINE) == list(built), calls
     assert for_kubeadm in (ROOT / "docs/deploy/install.md").read_text(), f"install.md does not name {for_kubeadm}"

@@ -44,7 +44,8 @@ impl NoResponse {
     pub(crate) fn sentence(self, socket: &Path) -> String {
         match self {
             Self::NotRunning => format!(
-                "no core listens on {}; run this beside core, with its environment",
+                "no core listens on {}; run this where core runs, with its variables or its \
+                 METASTORE_ENV_FILE",
                 socket.display()
             ),
             Self::Unknown(why) => why,

@@ -11,5 +11,5 @@ static BEFORE_MAIN: extern "C" fn() = disable;
 
 extern "C" fn disable() {
     // There is no log yet. The server warns later if huge pages are still enabled.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    rustix::thread::disable_transparent_huge_pages(true).ok();
 }

@@ -38,13 +38,6 @@ async fn status(client: &Client) -> pb::StatusResponse {
     client.status(pb::StatusRequest {}).await.unwrap()
 }
 
-/// A leader may transfer its leadership, because a busy machine can make its disk seem hung.
-async fn assert_no_election(members: &Members, leader: usize, term: u64) {
-    let newest_term = status(&members.client(leader)).await.raft_term;
-    let has_stepped_aside = members.cores[leader].output().contains("leadership is transferred");
-    assert!(newest_term == term || has_stepped_aside, "term {newest_term} after {term}");
-}
-
 /// etcd's client reports a lease as lost if it gets no renewal for the lease's TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_renewed_while_transactions_compare_large_ranges() {
@@ -67,16 +60,18 @@ async fn leases_are_renewed_while_transactions_compare_large_ranges() {
         }
     };
     let applied = async {
-        // Calls time out, as in etcd, and on a busy machine all of them do.
-        for error in heavy.join_all().await.into_iter().flatten() {
+        let errors = heavy.join_all().await;
+        assert!(errors.iter().any(Option::is_none), "no transaction has succeeded: {errors:?}");
+        // Some time out, as in etcd.
+        for error in errors.into_iter().flatten() {
             assert!(error.message().starts_with(TIMED_OUT), "{error:?}");
         }
         let is_applied = async || client.put(put("y", "")).await.ok();
-        eventually("all transactions are applied", 6 * LIMIT, is_applied).await;
+        eventually("all transactions are applied", 3 * LIMIT, is_applied).await;
         assert_eq!(client.range(key("x")).await.unwrap().count, 1, "a comparison has succeeded");
     };
     tokio::select! { () = renewing => {}, () = applied => {} }
-    assert_no_election(&members, leader, term).await;
+    assert_eq!(status(&client).await.raft_term, term);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -103,7 +98,10 @@ async fn the_leader_and_a_renewed_lease_outlive_a_long_delete_with_large_writes_
         assert!(!errors.iter().any(|it| it.message().starts_with(TIMED_OUT)), "{errors:?}");
     };
     outlives(&client, async { _ = tokio::join!(deleting, writing) }).await;
-    assert_no_election(&members, leader, term).await;
+    // A leader may transfer its leadership, because the large writes can make its disk seem hung.
+    let has_stepped_aside = members.cores[leader].output().contains("leadership is transferred");
+    let newest_term = status(&client).await.raft_term;
+    assert!(newest_term == term || has_stepped_aside, "term {newest_term} after {term}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

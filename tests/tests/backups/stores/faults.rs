@@ -162,10 +162,11 @@ async fn an_idle_store_uploads_only_heartbeats_and_a_restart_keeps_the_schedule(
     assert_eq!(json["clusters"][0]["restorable"][0]["to_revision"], 2, "{json}");
 }
 
+/// Up to 9 MiB remain at SIGTERM, and the sidecar has 4 seconds to store them.
 #[tokio::test]
-async fn the_log_is_stored_at_8_mib_before_its_interval_is_over() {
+async fn the_log_is_stored_at_8_mib_and_at_sigterm_before_its_interval_is_over() {
     let (_mock, remote, core) = start(&[("METASTORE_BACKUP_LOG_INTERVAL", "1h")]).await;
-    let _sidecar = remote.sidecar(&core, &[]).await;
+    let mut sidecar = remote.sidecar(&core, &[]).await;
     remote.has(1).await;
     // The first segment may be early. Whatever it takes, it has seven values or leaves a full one.
     for number in 0..16 {
@@ -173,9 +174,11 @@ async fn the_log_is_stored_at_8_mib_before_its_interval_is_over() {
     }
     // Seven values fit into a segment.
     remote.has(8).await;
+    core.client().set("last", "write").await;
+    assert!(sidecar.process().stop().await.success());
+    assert_eq!(remote.restore(&[]).await.core.client().value("last").await, "write");
 }
 
-/// The sidecar has 4 seconds for the rest of the log, so the rest is small here.
 #[tokio::test]
 async fn the_log_is_stored_at_sigterm_before_its_interval_is_over() {
     let (_mock, remote, core) = start(&[("METASTORE_BACKUP_LOG_INTERVAL", "1h")]).await;

@@ -247,15 +247,15 @@ async fn a_stream_is_handled_when_it_ends() {
 /// The client cancels the stream at the deadline that it has told the server.
 #[tokio::test]
 async fn a_call_that_ends_at_its_deadline_is_handled_as_such() {
-    const TIMEOUT: Duration = Duration::from_millis(300);
+    const CALL_TIMEOUT: Duration = Duration::from_secs(2);
     let store = Store::start().await;
     let labels = "grpc_code=\"DeadlineExceeded\",grpc_method=\"Watch\"";
     let before = counted(&store, "grpc_server_handled_total", labels).await;
     let mut request = Request::new(tokio_stream::iter([watch_create(watch("a"))]));
-    request.set_timeout(TIMEOUT);
+    request.set_timeout(CALL_TIMEOUT);
     let mut client = WatchClient::new(store.client.channel());
     let mut stream = client.watch(request).await.unwrap().into_inner();
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + CALL_TIMEOUT;
     while let Ok(Ok(Some(_response))) = timeout_at(deadline, stream.message()).await {}
     drop(stream);
     eventually("the call is handled", TIMEOUT, async || {

@@ -156,13 +156,13 @@ async fn a_key_hangs_on_the_lease_of_its_last_put() {
 async fn a_lease_expires_with_its_keys() {
     let store = Store::start().await;
     let client = &store.client;
+    let granted = tokio::time::Instant::now();
     let (short, kept) = (client.granted(2).await, client.granted(2).await);
     for (name, lease) in [("a", short), ("b", short), ("kept", kept)] {
         attach(client, name, lease).await;
     }
     let before = client.revision().await;
     let mut stream = Watching::one(client, watch_everything()).await;
-    let granted = tokio::time::Instant::now();
     eventually("the short lease expires", Duration::from_secs(10), async || {
         assert_eq!(client.keep_alive(&[kept]).await.unwrap()[0].ttl, 2);
         (time_to_live(client, short).await.ttl == -1).then_some(())

@@ -63,6 +63,14 @@ async fn writers_at_all_members_stay_within_the_allowance() {
     }
     let clients = [0, 1, 2].map(|member| members.client(member));
     Values::of(VALUE_BYTES).fill(&clients[0], "/t", 0..900, |_| 0).await;
+    // Writes that members admit below the limit may overshoot it, which raises the ceiling. So
+    // every member must see a full prefix before the writers begin.
+    let [_, bytes] = listed(&clients[0], "/t/").await;
+    let missing = usize::try_from(LIMIT - bytes).unwrap();
+    clients[0].set(numbered("/t", 899), vec![1; VALUE_BYTES + missing]).await;
+    for client in &clients {
+        assert!(listed(client, "/t/").await[1] >= LIMIT);
+    }
     let keys: Vec<_> = (0..60).map(|number| numbered("/t", number)).collect();
     for step in [2000, 100] {
         let writers = keys.iter().zip(clients.iter().cycle());

@@ -1,6 +1,5 @@
 # The make targets; tests/README.md describes them. Each recipe that compiles sources .ci/env: it names
-# the target directory, checks the C++ tools and provides the RocksDB archive. `step: …` lines are for the times
-# that .ci/run prints.
+# the target directory, checks the C++ tools and provides the RocksDB archive.
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -33,7 +32,7 @@ help: ## Print this list.
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster, OPTIMISED=1 a faster core.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
 
-build: ## Compile the programs, the tests, and an optimised core for the long tests.
+build: ## Compile the programs, the tests, and an optimised core and sidecar for the long tests.
 	@. .ci/env; . tests/build.sh; build_all
 
 # `build` with our archive of RocksDB, for an image or a package, which has no shared library of it.
@@ -53,10 +52,11 @@ test-all: ## Run `make test` and `make test-rest`, and count the skipped tests.
 test-pod: build-static ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
-	echo "step: the tools of the chart and of the dashboard"; \
-	tests/pod/tools >/dev/null; \
-	tests/dashboard/tools >/dev/null || [[ $$? == 3 ]]; \
-	.ci/beside 'tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 4' 'nice tests/pod/chart --sample' 'tests/dashboard/run $(programs)'
+	status=0; \
+	tests/pod/chart --sample || status=1; \
+	tests/dashboard/run $(programs) || status=1; \
+	tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 3 || status=1; \
+	exit $$status
 
 test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
 	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
@@ -101,7 +101,7 @@ test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members
 
 verify: lint test-all ## Run `make lint` and `make test-all`; change no source.
 
-check: tidy style ## Check layers, format and clippy's lints: the quick gate before a commit.
+check: tidy style ## Check layers, format and clippy's lints: the quick check before a commit.
 
 style:
 	@.ci/need cargo rustfmt clippy

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by tests/run: finds the suites, and compiles all of them or one (docs/design/build.md).
+# Sourced by tests/run and by both tiers: finds the suites, and compiles all of them or one (docs/design/build.md).
 #
 # `build_tests`, `build_all` and `build_suite` name the programs in METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN.
 
@@ -7,9 +7,21 @@
 need_speed=(abuse cluster deletes simulation)
 # These suites, and all unit tests, start neither core nor the sidecar.
 in_process=(backup_simulation simulation tidy workspace)
+# Cargo's options for the suites without a real clock.
+simulations=(--test simulation --test backup_simulation)
+# What .ci/need must find, so that no test is skipped.
+# shellcheck disable=SC2034 # The tiers use it.
+test_requirements=(cargo c++ libclang make curl git flock mkfs.ext4 losetup mount ip mmdebstrap nsenter setpriv unshare nft
+  busybox strace openssl go node npm python3 python3-venv chromium)
 
 # is_one_of WORD WORD…
 is_one_of() { [[ " ${*:2} " == *" $1 "* ]]; }
+
+check_seed() {
+  [[ ! ${SEED-} =~ ^(0|[1-9][0-9]{0,17})?$ ]] || return 0
+  echo "SEED must be a number of at most 18 digits without leading zeros, not '$SEED'" >&2
+  return 64
+}
 
 # Prints `SUITE PATH` for each suite. The unit tests of a package are the suite with the package's name.
 find_suites() {
@@ -48,22 +60,26 @@ use_programs() { export METASTORE_CORE_BIN=$1/metastore-core METASTORE_SIDECAR_B
 
 build_tests() {
   echo "step: compile the programs and the tests"
-  cargo build --workspace --locked --bins --tests
+  cargo build --workspace --locked --bins --tests || return
   use_programs "$CARGO_TARGET_DIR/debug"
 }
 
-# Also what the long tests need. The simulation links core, so it is optimised as well.
+# Also what the long tests need. The simulations link the programs, so they are optimised as well.
 build_all() {
   build_tests
-  echo "step: compile an optimised core"
-  .ci/optimised cargo build --workspace --locked --bin metastore-core --bin metastore-sidecar --test simulation
+  echo "step: compile the optimised programs"
+  .ci/optimised cargo build --workspace --locked --bin metastore-core --bin metastore-sidecar "${simulations[@]}"
   use_programs "$CARGO_TARGET_DIR/optimised/debug"
 }
 
-# The programs of other projects that the Rust tests start. Exit code 3 means that there is no Go, so they are skipped.
+# build_go_tools [TOOL…]: the programs of other projects that the Rust tests start, by default all, and our Go client.
+# Otherwise a test would compile them while others run. Without Go, those tests are skipped.
 build_go_tools() {
   local tool
-  for tool in etcd bbolt collector; do tests/tools/build "$tool" >/dev/null || (($? == 3)) || return; done
+  command -v go >/dev/null || return 0
+  (($#)) || set -- etcd bbolt collector
+  for tool; do tests/tools/build "$tool" >/dev/null || return; done
+  CGO_ENABLED=0 go -C tests/clients/go build -mod=readonly -trimpath -o /dev/null .
 }
 
 # build_suite SUITE: it leaves cargo's options for the suite in `selection`, and the command that precedes cargo in `wrapper`.

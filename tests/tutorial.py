@@ -294,6 +294,7 @@ def kill_processes(scratch: Path) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    random.seed(os.environ.get("SEED"))
     parser.add_argument("--leader", choices=MEMBERS, default=random.choice(MEMBERS), help="by default a random one")
     parser.add_argument("--shell", choices=SHELLS, default="bash")
     parser.add_argument("--etcdctl", type=Path, help="by default that of tests/tools/build")

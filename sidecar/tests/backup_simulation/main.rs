@@ -32,7 +32,7 @@ const SEEDS: u64 = 200;
 const FAILURES_MAX: usize = 12;
 
 fn variable(name: &str) -> Option<u64> {
-    Some(std::env::var(name).ok()?.parse().unwrap())
+    Some(std::env::var(name).ok().filter(|text| !text.is_empty())?.parse().unwrap())
 }
 
 #[test]
@@ -43,9 +43,10 @@ fn the_first_seeds_pass() {
 #[test]
 fn each_listed_moment_restores_to_the_recorded_history() {
     let count = variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS);
+    let first = FIRST_SEEDS.end + variable("SEED").unwrap_or(0);
     match variable("METASTORE_SIM_SEED") {
         Some(seed) => check(seed..seed + 1, true),
-        None => check(FIRST_SEEDS.end..FIRST_SEEDS.end + count, false),
+        None => check(first..first + count, false),
     }
 }
 

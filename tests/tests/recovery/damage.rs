@@ -10,6 +10,7 @@ use metastore_messages::mvccpb::KeyValue;
 use metastore_tests::client::requests::{everything, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::member::{Core, copy_directory};
+use metastore_tests::seed::seeded;
 use rand::RngCore;
 use tempfile::TempDir;
 
@@ -40,8 +41,9 @@ impl Template {
         core.ready().await;
         let client = core.client();
         let mut value = vec![0; VALUE_BYTES];
+        let mut rng = seeded();
         for number in 0..VALUES {
-            rand::rng().fill_bytes(&mut value);
+            rng.fill_bytes(&mut value);
             client.put(put(numbered("k", number), &value)).await.unwrap();
         }
         let content = read_all(&client).await.unwrap();

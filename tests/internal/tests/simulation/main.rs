@@ -41,7 +41,7 @@ use checkers::history::Tally;
 use cluster::changes::Changes;
 use disk::Point;
 use metastore_tests::checkers::finding;
-use metastore_tests::seed::given_seed;
+use metastore_tests::seed::{given_seed, variable};
 use run::{Failure, Plan, Report, run, run_all, run_cluster, run_standby};
 
 /// The seeds of the quick tier. The other tests begin after them.
@@ -50,15 +50,11 @@ const SEEDS: u64 = 500;
 /// Seeds that run once with traces and once without.
 const TRACED_SEEDS: u64 = 20;
 
-fn variable(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
-}
-
-/// A part of the seeds that follow the first ones.
+/// A part of the seeds that follow the first ones. `SEED` skips as many.
 fn later_seeds(divisor: u64) -> Range<u64> {
     let count = variable("METASTORE_SIM_SEEDS").unwrap_or(SEEDS) / divisor;
-    FIRST_SEEDS.end..FIRST_SEEDS.end + count
+    let first = FIRST_SEEDS.end + variable("SEED").unwrap_or(0);
+    first..first + count
 }
 
 /// Runs these seeds, or the one seed that is to be replayed.

@@ -5,4 +5,5 @@ mod checkouts;
 mod command;
 mod packages;
 mod rocksdb;
+mod steps;
 mod tiers;

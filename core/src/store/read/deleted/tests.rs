@@ -200,7 +200,8 @@ fn a_range_delete_passes_its_keys_once_and_hides_none_that_the_same_write_adds()
 #[test]
 fn every_snapshot_has_its_keys_whatever_is_tracked_or_written_later() {
     const KEYS: u32 = 1500;
-    let seed = rand::random();
+    let given = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
+    let seed = given.unwrap_or_else(rand::random);
     let mut random = StdRng::seed_from_u64(seed);
     let mut fixture = Fixture::new();
     let store = fixture.store.clone();

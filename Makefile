@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
-.PHONY: test-hosts test-kubeadm test-platforms chaos
+.PHONY: test-hosts test-kubeadm test-platforms chaos test-long
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -42,6 +42,9 @@ build-static:
 
 test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
 	@tests/run "$${ONLY-}"
+
+test-long: ## Run the second tier, which is all that .ci/run leaves out; PART=faults, clients, pod or packages runs one part (needs root).
+	@tests/long "$${PART-}"
 
 test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's clients and the page (some need root, Go or Node.js).
 	@tests/run "$${ONLY:---rest}"

@@ -7,9 +7,10 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
-  # An advisory can appear without any change of ours.
+  # Every night: the second tier, and the advisories, which can appear without any change of ours.
   schedule:
-    - cron: "17 5 * * 1"
+    - cron: "17 5 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -41,7 +42,13 @@ jobs:
       - run: make advisories
 
   test:
-    if: github.event_name != 'schedule'
+    # The gate always runs. A tag, the nightly run and a manual run add the second tier, each part on its own machine.
+    strategy:
+      fail-fast: false
+      matrix:
+        part: >-
+          ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
+          && '["gate", "faults", "clients", "pod", "packages"]' || '["gate"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
@@ -64,7 +71,13 @@ jobs:
           node-version: 22
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/delegate-cgroups
-      - run: make ci
+      - if: matrix.part == 'gate'
+        run: make ci
+      - if: matrix.part != 'gate'
+        run: make test-long
+        env:
+          PART: ${{ matrix.part }}
+          CARGO_INCREMENTAL: "0"
 
   images:
     if: github.ref_type == 'tag'

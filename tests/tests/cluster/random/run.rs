@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use metastore_tests::cluster::LIMIT;
-use metastore_tests::seed::{given_seed, seeded_with};
+use metastore_tests::seed::{given_seed, seeded, seeded_with};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -15,8 +15,8 @@ use super::report::Report;
 use super::setup::{MANY_LEASES, Setup, Users};
 use super::sites::{Held, Sites};
 
-/// In `make chaos`, a majority has this time to serve, and a watch to advance or end. CI shares the
-/// machine with other tests, so it allows the time of a hang.
+/// In `make chaos`, a majority has this time to serve, and a watch to advance or end. The other
+/// tests do not require an idle machine, so they allow the time of a hang.
 const STRICT_LIMIT: Duration = Duration::from_secs(10);
 /// In `make chaos`, the next seed begins after this time.
 const SEED_SPAN: Duration = Duration::from_secs(150);
@@ -119,11 +119,10 @@ async fn run(setup: Setup, limit: Duration, span: Duration, rng: StdRng, report:
     sites.report.writes += totals.written;
 }
 
-/// CI: the seed is fixed, and chooses only the faults.
-async fn run_fixed(setup: Setup, usual_s: u64, seed: u64) {
+/// The setup is fixed, so the seed chooses only the faults.
+async fn run_fixed(setup: Setup, usual_s: u64) {
     let mut report = Report::default();
-    let rng = seeded_with(given_seed().unwrap_or(seed));
-    run(setup, LIMIT, span(usual_s), rng, &mut report).await;
+    run(setup, LIMIT, span(usual_s), seeded(), &mut report).await;
     eprintln!("{report}");
 }
 
@@ -143,19 +142,19 @@ const EVERYTHING: Setup = Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn one_member_outlives_random_faults() {
-    run_fixed(Setup { members: 1, standby_members: 0, ..EVERYTHING }, 10, 1).await;
+    run_fixed(Setup { members: 1, standby_members: 0, ..EVERYTHING }, 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn three_members_and_a_standby_outlive_random_faults() {
-    run_fixed(EVERYTHING, 60, 3).await;
+    run_fixed(EVERYTHING, 60).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn five_members_outlive_random_faults() {
     let users = Users::WithPasswords;
     let setup = Setup { members: 5, standby_members: 0, has_tls: false, users, ..EVERYTHING };
-    run_fixed(setup, 40, 5).await;
+    run_fixed(setup, 40).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

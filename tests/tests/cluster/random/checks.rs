@@ -38,8 +38,9 @@ impl Sites<'_> {
         let began = Instant::now();
         loop {
             self.supervise().await;
-            // Between the steps of a take-over, both sites may refuse writes.
-            if self.take_over.is_some() {
+            // Between the steps of a take-over, both sites may refuse writes. Under overload, no
+            // deadline holds.
+            if self.take_over.is_some() || self.is_active(Fault::Overload) {
                 return;
             }
             let wrong = self.wrong_probes().await;
@@ -86,7 +87,7 @@ impl Sites<'_> {
 
     /// The members that do not serve or are not ready, each with a description.
     async fn without_progress(&self, healthy: &[usize]) -> BTreeMap<usize, String> {
-        let is_full = self.active.iter().any(|active| active.fault == Fault::FillDisk);
+        let is_full = self.is_active(Fault::FillDisk);
         let check = async |index: &usize| {
             let pod = &self.pods[*index];
             if !self.load().serves(*index, self.limit * 3 / 10, is_full).await {

@@ -37,6 +37,8 @@ pub(super) enum Fault {
     SlowDisk,
     /// No sync of a site returns.
     StallAllDisks,
+    /// Other threads take most of the CPU time of the machine, and so of both sites.
+    Overload,
     /// The time of day of some members jumps by up to ten days.
     ClockJump,
     ObjectStoreOutage,
@@ -78,7 +80,7 @@ pub(super) enum Extent {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 29] = [
+    pub(super) const ALL: [Self; 30] = [
         Self::Kill,
         Self::KillAll,
         Self::Stop,
@@ -98,6 +100,7 @@ impl Fault {
         Self::HangDisk,
         Self::SlowDisk,
         Self::StallAllDisks,
+        Self::Overload,
         Self::ClockJump,
         Self::ObjectStoreOutage,
         Self::WrongSetting,
@@ -131,9 +134,12 @@ impl Fault {
             Self::ClockJump => &[Part::Clock],
             Self::CutSites => &[Part::Wan],
             Self::ObjectStoreOutage => &[Part::ObjectStore],
-            Self::Crash | Self::Pause | Self::MoveLeader | Self::Compaction | Self::ChangeSites => {
-                &[]
-            }
+            Self::Crash
+            | Self::Pause
+            | Self::Overload
+            | Self::MoveLeader
+            | Self::Compaction
+            | Self::ChangeSites => &[],
         }
     }
 
@@ -144,6 +150,7 @@ impl Fault {
             | Self::PowerCutAll
             | Self::CutSites
             | Self::StallAllDisks
+            | Self::Overload
             | Self::ObjectStoreOutage
             | Self::MoveLeader
             | Self::ChangeSites => Extent::All,

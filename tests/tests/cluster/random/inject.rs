@@ -14,6 +14,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;
 
 use super::faults::{Extent, Fault};
+use super::overload::Overload;
 use super::pod::{Pod, assert_no_panic};
 use super::setup::{Settings, variables};
 use super::sites::{Active, Held, Sites};
@@ -30,6 +31,7 @@ impl Sites<'_> {
         let has_what_it_needs = match fault {
             Fault::CutSites | Fault::ChangeSites => self.setup.standby_members > 0,
             Fault::ObjectStoreOutage => self.setup.has_backups,
+            Fault::Overload => self.setup.may_overload,
             Fault::Upgrade => has_released,
             _ if fault.needs_peers() || fault.isolates() => self.pods.len() > 1,
             _ => has_volumes || !fault.needs_volume(),
@@ -48,7 +50,7 @@ impl Sites<'_> {
         let is_busy = match fault {
             Fault::ChangeSites => self.take_over.is_some(),
             Fault::Compaction => self.load().compactable().is_none(),
-            Fault::CutSites => self.active.iter().any(|it| it.fault == fault),
+            Fault::CutSites | Fault::Overload => self.is_active(fault),
             _ => fault.loses_disk() && self.has_lost_disk[site],
         };
         let fits = |index: &usize| {
@@ -115,6 +117,7 @@ impl Sites<'_> {
             Fault::HangDisk => {
                 return Some(Held::Frozen(self.pods[first].machine.volume.as_ref()?.freeze()));
             }
+            Fault::Overload => return Some(self.overload()),
             Fault::ReplaceMember => return Some(self.replace(first)),
             Fault::Clone => return Some(self.start_clone(first).await),
             Fault::RollingRestart | Fault::Upgrade => self.restart(fault, pods).await,
@@ -240,6 +243,17 @@ impl Sites<'_> {
             let pause = Duration::from_millis(self.rng.random_range(0..1000));
             self.wait(pause).await;
         }
+    }
+
+    fn overload(&mut self) -> Held {
+        let threads_per_cpu = *[4, 16, 64].choose(&mut self.rng).unwrap();
+        self.note(format!("{threads_per_cpu} threads compete for each CPU"));
+        // The overload already slows down the start of its own threads.
+        for index in 0..self.pods.len() {
+            self.load().allow_late_writes(index, true);
+            self.load().allow_silent_watches(index, true);
+        }
+        Held::Overload(Overload::start(threads_per_cpu))
     }
 
     fn replace(&mut self, index: usize) -> Held {

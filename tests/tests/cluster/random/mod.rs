@@ -8,6 +8,7 @@
 //! | `sites.rs` | the primary, its standby and their network; restarts what has crashed |
 //! | `faults.rs` | the faults, and what each of them affects |
 //! | `inject.rs` | begins and ends a fault |
+//! | `overload.rs` | takes the machine's CPU time |
 //! | `operator.rs` | the calls that change members, the leader and the history |
 //! | `checks.rs` | progress, probes, hashes and restores; `metastore_tests::load` checks the rest |
 //! | `report.rs` | the timeline of a failure, and the totals |
@@ -16,6 +17,7 @@ mod checks;
 mod faults;
 mod inject;
 mod operator;
+mod overload;
 mod pod;
 mod report;
 mod run;

@@ -11,6 +11,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;
 
 use super::faults::Fault;
+use super::overload::OVERLOAD_MAX;
 use super::report::Report;
 use super::setup::{MANY_LEASES, Setup, Users};
 use super::sites::{Held, Sites};
@@ -73,6 +74,7 @@ impl Sites<'_> {
             let least = match schedule.begin_next(self).await {
                 Fault::LongCut => LONG_CUT,
                 Fault::CutSites if self.rng.random() => LONG_CUT,
+                Fault::Overload => self.rng.random_range(LONG_CUT / 4..LONG_CUT),
                 _ => Duration::ZERO,
             };
             self.wait_and_check(least).await;
@@ -92,15 +94,29 @@ impl Sites<'_> {
             |position: &usize| !matches!(self.active[*position].held, Held::Replacement(_));
         let positions: Vec<_> = (0..self.active.len()).filter(can_end).collect();
         let Some(&position) = positions.choose(&mut self.rng) else { return false };
-        self.end(position).await;
+        self.end_and_check(position).await;
         true
+    }
+
+    /// An overload suspends the checks of progress, so one always follows it.
+    async fn end_and_check(&mut self, position: usize) {
+        let fault = self.active[position].fault;
+        self.end(position).await;
+        if fault == Fault::Overload {
+            self.check_progress().await;
+        }
     }
 
     /// Without the check, the next step can hit an election or a start.
     async fn wait_and_check(&mut self, least: Duration) {
         let time = least + Duration::from_millis(self.rng.random_range(0..1200));
         self.wait(time).await;
-        if !least.is_zero() || self.rng.random_bool(0.5) {
+        let expired = self.active.iter().position(|active| {
+            active.fault == Fault::Overload && active.since.elapsed() >= OVERLOAD_MAX
+        });
+        if let Some(position) = expired {
+            self.end_and_check(position).await;
+        } else if !least.is_zero() || self.rng.random_bool(0.5) {
             self.check_progress().await;
         }
     }
@@ -138,6 +154,7 @@ const EVERYTHING: Setup = Setup {
     has_small_limits: true,
     leases: MANY_LEASES,
     has_impatient_clients: true,
+    may_overload: false,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

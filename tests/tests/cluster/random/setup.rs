@@ -48,6 +48,8 @@ pub(super) struct Setup {
     pub leases: usize,
     /// They cancel hundreds of calls at once, or die.
     pub has_impatient_clients: bool,
+    /// Overload would also hit any other test that runs on the machine.
+    pub may_overload: bool,
 }
 
 impl Setup {
@@ -74,6 +76,7 @@ impl Setup {
             // A defect that such clients find at once would hide all others.
             leases: *[FEW_LEASES, many_leases].choose(rng).unwrap(),
             has_impatient_clients: rng.random_bool(0.5),
+            may_overload: true,
         }
     }
 

@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::faults::{Fault, Part};
 use super::operator::Operator;
+use super::overload::Overload;
 use super::pod::{Machine, Pod};
 use super::report::Report;
 use super::setup::{Credentials, DISTANCE, Settings, Setup, USER, Users};
@@ -48,6 +49,7 @@ pub(super) struct Active {
 pub(super) enum Held {
     Nothing,
     Frozen(#[expect(dead_code, reason = "dropping it thaws the volume")] Frozen),
+    Overload(#[expect(dead_code, reason = "dropping it ends the threads")] Overload),
     Network(Network),
     /// The copy, and its directory.
     Clone(Box<(Core, TempDir)>),
@@ -262,6 +264,10 @@ impl<'r> Sites<'r> {
         self.report.note(self.load.as_ref().map_or(0, Load::now_ms), event);
     }
 
+    pub(super) fn is_active(&self, fault: Fault) -> bool {
+        self.active.iter().any(|active| active.fault == fault)
+    }
+
     /// The fault that affects this part of a pod.
     pub(super) fn fault_of(&self, index: usize, part: Part) -> Option<&Active> {
         self.active.iter().find(|it| it.pods.contains(&index) && it.fault.parts().contains(&part))
@@ -286,8 +292,9 @@ impl<'r> Sites<'r> {
     pub(super) fn set_exceptions(&self) {
         for index in 0..self.pods.len() {
             let site = self.site_of(index);
-            let is_paused =
-                self.fault_of(index, Part::Process).is_some_and(|it| it.fault == Fault::Freeze);
+            // A process that gets no CPU time is paused, too.
+            let is_paused = self.is_active(Fault::Overload)
+                || self.fault_of(index, Part::Process).is_some_and(|it| it.fault == Fault::Freeze);
             let may_forward = site != self.primary || self.take_over.is_some();
             self.load().allow_late_writes(index, is_paused || may_forward);
             let hangs = |it: &Active| it.fault.hangs_disk() && self.site_of(it.pods[0]) == site;

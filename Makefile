@@ -14,7 +14,7 @@ programs = "$$METASTORE_CORE_BIN" "$$METASTORE_SIDECAR_BIN"
 apart = tests/clients/rust tests/fuzz
 
 # The released commits that have clusters, oldest first. Their programs are built once, into the cache.
-releases = c39ef61 d865b6d 2624985 5a593b7
+releases = c39ef61 d865b6d 2624985 5a593b7 bbfde19
 released = $(lastword $(releases))
 cache = $(abspath $(or $(METASTORE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/metastore))
 # The core that BEFORE names, or else that of the last release, and those of all releases.

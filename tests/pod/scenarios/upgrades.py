@@ -21,7 +21,8 @@ SINGLE_POD_RELEASE = "c39ef61"
 ROLLING_UPDATE_RELEASE = "d865b6d"
 # Its update strategy is `OnDelete`, and it is the last release whose pods cannot wait for the quorum.
 ON_DELETE_RELEASE = "2624985"
-LAST_RELEASE = "5a593b7"
+RELEASE_0_2 = "5a593b7"
+LAST_RELEASE = "bbfde19"
 
 # Scenarios run in threads, and the images of all releases are imported under one name before they are tagged.
 LOADING = threading.Lock()
@@ -77,6 +78,11 @@ def upgrade_and_roll_back(at: Release, commit: str) -> None:
 @scenario(rendered=True)
 def upgrade_from_on_delete(at: Release) -> None:
     upgrade_and_roll_back(at, ON_DELETE_RELEASE)
+
+
+@scenario(rendered=True)
+def upgrade_from_0_2(at: Release) -> None:
+    upgrade_and_roll_back(at, RELEASE_0_2)
 
 
 @scenario(rendered=True)

@@ -52,6 +52,8 @@ const COMMANDS: &[&str] = &[
     "sidecar usage --help",
     "sidecar usage --json",
     "sidecar usage --depth 2 --wait 0",
+    "sidecar usage k --limit 1 --json",
+    "sidecar usage k --wait 0",
     "sidecar backup --help",
     "sidecar backups --help",
     "sidecar rollout --help",
@@ -62,6 +64,10 @@ const COMMANDS: &[&str] = &[
     "sidecar status --format=json",
     "sidecar status --format yaml",
     "sidecar --no-such-flag",
+    // This deletes the key, so that the list has an entry.
+    "core undo key --to-revision 1 --delete --apply --wait 0",
+    "core undo key --list --json",
+    "core undo key --list --apply",
     // The last one: core is not ready afterwards.
     "core prestop 0",
 ];
@@ -76,6 +82,9 @@ const BACKUP_COMMANDS: &[&str] = &[
     "core inspect backups --json",
     "core inspect absent.db",
     "core undo key --from backups --json",
+    "core undo key --from etcd.db --to-revision 1",
+    "core undo key --from etcd.db --list",
+    "core undo key --from backups --list --json",
     "core restore etcd.db --data-dir restored",
     "core restore etcd.db --data-dir restored --bump-revision 0",
     "core restore absent.db --data-dir other",

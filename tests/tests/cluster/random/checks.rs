@@ -27,9 +27,6 @@ use super::sites::Sites;
 const RESTORED_AGE_MAX: i64 = 5000;
 /// Retention takes much less time in these tests.
 const RETENTION_MAX: Duration = Duration::from_secs(15);
-/// A member of the last release waits for one request timeout before it fetches a snapshot, and for
-/// another before it installs it.
-const SNAPSHOT_DELAY_OF_LAST_RELEASE: Duration = Duration::from_secs(2 * 7);
 
 impl Sites<'_> {
     /// While the faults stay, a connected majority of the primary with working disks must serve new
@@ -67,10 +64,6 @@ impl Sites<'_> {
 
     /// The time within which the `late` ones of the `healthy` members must serve.
     fn limit_for(&self, healthy: &[usize], late: &BTreeMap<usize, String>) -> Duration {
-        // The majority may need a member of the last release, so its delay holds for all members.
-        if healthy.iter().any(|index| self.pods[*index].is_released) {
-            return self.limit + SNAPSHOT_DELAY_OF_LAST_RELEASE;
-        }
         let majority_serves = 2 * (healthy.len() - late.len()) > self.pods_of(self.primary).len();
         // A member installs a snapshot by restarting, so it may have to start twice.
         if majority_serves && late.keys().all(|index| self.pods[*index].has_needed_snapshot()) {

@@ -197,9 +197,4 @@ impl Fault {
     pub(super) fn isolates(self) -> bool {
         matches!(self, Self::Deafen | Self::Mute | Self::Cut | Self::LongCut)
     }
-
-    /// The changelog lists what the last release does wrong under these faults.
-    pub(super) fn defeats_last_release(self) -> bool {
-        matches!(self, Self::StallAllDisks | Self::WrongSetting | Self::Clone | Self::ChangeSites)
-    }
 }

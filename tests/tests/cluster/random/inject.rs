@@ -26,17 +26,15 @@ const PEER_URL: &str = "METASTORE_INITIAL_ADVERTISE_PEER_URLS";
 impl Sites<'_> {
     /// Whether the setup and the programs allow this fault at all.
     pub(super) fn allows(&self, fault: Fault) -> bool {
-        let has_released = self.pods.iter().any(|pod| pod.is_released);
         let has_volumes = self.pods.iter().all(|pod| pod.machine.volume.is_some());
-        let has_what_it_needs = match fault {
+        match fault {
             Fault::CutSites | Fault::ChangeSites => self.setup.standby_members > 0,
             Fault::ObjectStoreOutage => self.setup.has_backups,
             Fault::Overload => self.setup.may_overload,
-            Fault::Upgrade => has_released,
+            Fault::Upgrade => self.pods.iter().any(|pod| pod.is_released),
             _ if fault.needs_peers() || fault.isolates() => self.pods.len() > 1,
             _ => has_volumes || !fault.needs_volume(),
-        };
-        has_what_it_needs && !(has_released && fault.defeats_last_release())
+        }
     }
 
     /// The pods that the fault hits. None, if the active faults leave no room for it.

@@ -1,6 +1,7 @@
 //! One member with its sidecar, and the disk, the clock and the failpoints that belong to it.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -205,9 +206,9 @@ impl Pod {
 
     pub(super) fn arm(&mut self, point: Failpoint, action: Action) {
         // A second action would hide whether the first one has fired.
-        if !self.armed.contains_key(&point) && !self.is_released {
+        if let Entry::Vacant(entry) = self.armed.entry(point) {
+            entry.insert(action);
             point.arm(self.failpoints(), action).unwrap();
-            self.armed.insert(point, action);
         }
     }
 

@@ -61,8 +61,6 @@ impl Setup {
         let released = rng.random_range(1..=members) * usize::from(rng.random_bool(0.25));
         let has_release = std::env::var_os("METASTORE_TESTS_BEFORE").is_some();
         let released_members = if has_release { released } else { 0 };
-        // A follower of the last release renews one lease in each round trip.
-        let many_leases = if released_members > 0 { FEW_LEASES } else { MANY_LEASES };
         Self {
             members,
             standby_members: *[0, 1, 3].choose(rng).unwrap(),
@@ -74,7 +72,7 @@ impl Setup {
             has_distant_members: rng.random_bool(0.5),
             has_small_limits: rng.random_bool(0.75),
             // A defect that such clients find at once would hide all others.
-            leases: *[FEW_LEASES, many_leases].choose(rng).unwrap(),
+            leases: *[FEW_LEASES, MANY_LEASES].choose(rng).unwrap(),
             has_impatient_clients: rng.random_bool(0.5),
             may_overload: true,
         }

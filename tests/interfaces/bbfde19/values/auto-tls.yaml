@@ -1,0 +1,4 @@
+auth:
+  client: {secureTransport: true, useAutoTLS: true}
+  peer: {secureTransport: true, useAutoTLS: true}
+  certificates: {autoTLSYears: 2}

@@ -1,0 +1,3 @@
+prefixQuotas:
+- {prefix: /tenant-1/, bytes: 1GiB}
+- {prefix: /tenant-1/events/, bytes: 256MiB}

@@ -1,0 +1,3 @@
+global:
+  compatibility:
+    openshift: {adaptSecurityContext: force}

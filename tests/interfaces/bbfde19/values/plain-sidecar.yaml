@@ -1,0 +1,2 @@
+sidecar: {native: false}
+core: {liveness: sidecar, preStopSeconds: 0}

@@ -1,0 +1,7 @@
+metrics:
+  serviceMonitor:
+    enabled: true
+    interval: 15s
+    metricRelabelings:
+    - {action: labeldrop, regex: instance}
+  prometheusRule: {enabled: true}

@@ -238,6 +238,30 @@ async fn a_user_that_is_changed_under_the_alarm_is_copied_although_that_outdates
     auth.role_add(role()).await.unwrap();
 }
 
+/// Otherwise the new primary would accept writes without a user.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_that_has_the_users_but_has_not_enabled_auth_does_not_take_over() {
+    let Some(site) = Site::new() else { return };
+    let source = SourceCluster::start(&site, 1, "").await;
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
+    let etcd = &source.clients[0];
+    enable_auth(etcd).await;
+    as_root(etcd).await.auth_disable(pb::AuthDisableRequest {}).await.unwrap();
+    let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];
+    let standby = standby_of(&site, &proxies.urls, &credentials).await;
+
+    let copying = proxies.hold(When::Before, "Snapshot", 0);
+    AuthClient::new(etcd.channel()).auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    let copying = copying.await;
+    let refused = Ended::of(take_over(&standby, &site, id)).await;
+    refused.assert(69, "has not copied the source's newest users");
+    copying.release();
+    Ended::of(take_over(&standby, &site, id)).await.assert(0, DONE);
+    let anonymous = standby.client().put(put("key", "")).await;
+    assert_refused(anonymous, Code::InvalidArgument, "etcdserver: user name is empty");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_an_operator_adds_meanwhile_are_removed_too() {
     let Some(site) = Site::new() else { return };

@@ -176,9 +176,13 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
     if !History::default().is_equal(session).await? {
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
     }
-    let (_is_enabled, wanted) = session.source.auth_status().await?.unwrap_or_default();
+    let (is_enabled, revision) = session.source.auth_status().await?.unwrap_or_default();
     let status = &session.context.replica.status;
-    let copied = session.context.until(|_state| status.auth().switch().revision >= wanted);
+    let copied = session.context.until(|_state| {
+        // Enabling auth is the only change that does not raise the auth revision.
+        let (is_enabled_here, own_revision) = status.auth().brief();
+        (own_revision, is_enabled_here) >= (revision, is_enabled)
+    });
     let has_users = timeout(USERS_TIMEOUT, copied).await.is_ok();
     Ok((!has_users).then(|| {
         "the standby has not copied the source's newest users; run the command again, or see \

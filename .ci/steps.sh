@@ -10,9 +10,9 @@ step_results=()
 failures_in() {
   sed 's/\x1b\[[0-9;]*m//g' "$1" | awk '
     /^ *(FAIL|TIMEOUT|ABORT|SIG[A-Z]+)[A-Z0-9 +-]* \[/ { if (!seen[$(NF - 1) $NF]++) print; panics = 3; left = 0; next }
-    /panicked at|overflowed its stack|^ *Error: / && panics-- > 0 { left = 10 }
+    /panicked at|overflowed its stack|memory allocation of|terminate called|^ *Error: / && panics-- > 0 { left = 10 }
     /^ *(note: run with|stack backtrace:|--- end of|(PASS|SLOW|Summary) \[)/ { left = 0 }
-    NF && left-- > 0' | grep -a . || tail -n 60 "$1"
+    NF && left-- > 0' | grep -a . || tail -n 100 "$1"
 }
 
 # step NAME COMMAND…

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::catch_unwind;
 
-/// The seeds of the quick tier. The other test begins after them.
+/// The seeds of `make test`. The other test begins after them.
 const FIRST_SEEDS: Range<u64> = 0..6;
 const SEEDS: u64 = 200;
 const FAILURES_MAX: usize = 12;

@@ -44,7 +44,7 @@ use metastore_tests::checkers::finding;
 use metastore_tests::seed::{given_seed, variable};
 use run::{Failure, Plan, Report, run, run_all, run_cluster, run_standby};
 
-/// The seeds of the quick tier. The other tests begin after them.
+/// The seeds of `make test`. The other tests begin after them.
 const FIRST_SEEDS: Range<u64> = 0..6;
 const SEEDS: u64 = 500;
 /// Seeds that run once with traces and once without.

@@ -10,6 +10,7 @@ const NEXTEST: &str = "        PASS [   0.011s] (1/3) metastore-tests::compat kv
   stderr ───
     thread 'kv::wrong' (7) panicked at tests/tests/compat/kv.rs:9:5:
     assertion `left == right` failed
+
       left: 1
      right: 2
     note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace
@@ -36,7 +37,7 @@ fn the_gate_stops_at_a_failure_and_ends_with_the_tests_and_their_assertions() {
     assert_eq!(code, 1);
     assert!(!summary.contains("second"), "{summary}");
     let lines: Vec<_> = NEXTEST.lines().collect();
-    let expected = [1, 3, 4, 5, 6, 10].map(|number| lines[number]).join("\n");
+    let expected = [1, 3, 4, 6, 7, 11].map(|number| lines[number]).join("\n");
     assert!(summary.ends_with(&format!(".log.\n{expected}\n")), "{summary}");
 }
 

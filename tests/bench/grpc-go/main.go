@@ -2,6 +2,10 @@
 //
 // It has the operations large and large-list of metastore-load, with the same rates and the same report, and requires
 // the objects of large-fill. Unlike metastore-load it is a single API server, and it decodes every response.
+//
+// The operation resume makes many clients resume a watch at the same time, and writes its own values:
+//
+//	grpc-go resume --endpoint 127.0.0.1:2379 --clients 300 --values 2000 --value-bytes 10000 --delay 1ms
 package main
 
 import (
@@ -42,7 +46,7 @@ func main() {
 
 func operate(arguments []string) (report, error) {
 	if len(arguments) == 0 {
-		return nil, errors.New("usage: grpc-go large|large-list [--name value]...")
+		return nil, errors.New("usage: grpc-go large|large-list|resume [--name value]...")
 	}
 	flags := flag.NewFlagSet(arguments[0], flag.ExitOnError)
 	endpoint := flags.String("endpoint", "127.0.0.1:2379", "the server")
@@ -54,6 +58,7 @@ func operate(arguments []string) (report, error) {
 	interval := flags.Float64("interval", 60, "seconds between compactions, and between lists")
 	deadline := flags.Float64("deadline", 120, "seconds for all")
 	caFile := flags.String("cacert", "", "the certificate of the servers' CA; it turns TLS on")
+	resuming := crowdFlags(flags)
 	if err := flags.Parse(arguments[1:]); err != nil {
 		return nil, err
 	}
@@ -72,6 +77,8 @@ func operate(arguments []string) (report, error) {
 		return runLoad(ctx, o)
 	case "large-list":
 		return listAlone(ctx, o)
+	case "resume":
+		return resuming.resume(ctx, o)
 	}
 	return nil, fmt.Errorf("unknown operation %q", arguments[0])
 }

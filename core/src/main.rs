@@ -2,6 +2,8 @@
 
 mod cli;
 
+mod global_allocator;
+
 use std::process::ExitCode;
 
 use metastore_settings::environment;
@@ -10,7 +12,7 @@ use crate::cli::arguments::{self, Command, Invocation};
 use crate::cli::{prestop, probe, root_password, serve, validate};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: global_allocator::BySize = global_allocator::BySize;
 
 fn main() -> ExitCode {
     let Invocation { flags, command } = match arguments::parse(std::env::args_os()) {

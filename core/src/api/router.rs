@@ -51,7 +51,7 @@ fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>)
         return start(worker, remote, rpc, head, body);
     }
     let (response, memory): (ResponseFuture, _) =
-        match CallMemory::of_request(&remote.memory, &mut head) {
+        match CallMemory::of_request(&worker.context, &remote, &mut head) {
             Err(refused) if is_grpc => (refuse(refused.into()), None),
             Err(refused) => (Box::pin(ready(plain::dated(plain::refusal(refused)))), None),
             Ok(memory) if is_grpc => {
@@ -87,17 +87,18 @@ fn start(
     body.charge_to(&call.record.connection);
     let counted = Counted::start(&call);
     let is_gzip = gzip::is_requested(&call.metadata.headers);
-    let memory = match CallMemory::of_call(&mut call, matches!(is_gzip, Ok(true))) {
+    let memory = match CallMemory::of_call(&mut call) {
         Ok(memory) => memory,
         Err(refused) => {
             call.worker.context.telemetry.abuse.log(call.record.connection.address, refused.text);
             if call.remote().memory.is_limited() {
                 body.abandon();
             }
-            return Started { response: refuse(refused.into()), call: Some(counted), memory: None };
+            let response = refuse(status::no_memory(&call.record.connection.client, refused));
+            return Started { response, call: Some(counted), memory: None };
         }
     };
-    memory.iter().for_each(|memory| body.count_in(memory));
+    body.count_in(&memory);
     let context = &call.worker.context;
     if matches!(is_gzip, Ok(true)) {
         body.accept_gzip(context.max_message_bytes());
@@ -118,7 +119,7 @@ fn start(
     } else {
         dispatch(call, body)
     };
-    Started { response, call: Some(counted), memory }
+    Started { response, call: Some(counted), memory: Some(memory) }
 }
 
 /// Whether a call that requires a leader is refused.

@@ -1,5 +1,6 @@
 //! The errors for clients: those of `rpc/status.rs`, and those for the failures of this member.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metastore_domain::Fault;
@@ -7,7 +8,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use crate::api::auth::passwords::PasswordError;
-use crate::api::limits::TooMany;
+use crate::api::limits::{Client, TooMany};
 use crate::replica::{Unavailable, Unreadable, Withheld};
 pub use crate::rpc::status::*;
 
@@ -64,6 +65,15 @@ pub fn overloaded() -> Status {
     too_many(TooMany { again_after: Duration::from_secs(1) })
 }
 
+/// The error for a call of this client that gets no memory.
+pub fn no_memory(client: &Client, refusal: StaticStatus) -> Status {
+    if refusal != TOO_MANY_REQUESTS {
+        return refusal.into();
+    }
+    client.refused.fetch_add(1, Ordering::Relaxed);
+    overloaded()
+}
+
 /// The error for a read that failed. The member stops because of it.
 pub fn fault(fault: &Fault) -> Status {
     tracing::error!("a read of the store failed: {fault}");
@@ -74,16 +84,21 @@ pub fn unreadable(unreadable: &Unreadable) -> Status {
     match unreadable {
         Unreadable::Rejected(rejection) => rejected(*rejection),
         Unreadable::Fault(broken) => fault(broken),
+        Unreadable::NoMemory => overloaded(),
         Unreadable::Unsortable => Status::resource_exhausted(format!(
             "metastore: {unreadable}; set a limit, or sort by key"
         )),
     }
 }
 
-/// The error for a failure to read the response of a write that was applied. "Compacted" would tell
-/// the client that the write was refused.
+/// The error for a failure to read the response of a write that was applied. "Compacted" or "too
+/// many requests" would tell the client that the write was refused.
 pub fn after_write(status: Status) -> Status {
-    if status.code() == COMPACTED.code { RESPONSE_COMPACTED.into() } else { status }
+    match status.code() {
+        code if code == COMPACTED.code => RESPONSE_COMPACTED.into(),
+        Code::ResourceExhausted => RESPONSE_WITHOUT_MEMORY.into(),
+        _ => status,
+    }
 }
 
 /// The replica returned the outcome of another kind of command: a bug.

@@ -88,10 +88,21 @@ pub const TOO_MANY_STREAMS: StaticStatus = fixed(
     "metastore: the open calls of this client hold too much memory; close some streams, or send less \
      metadata",
 );
-pub const TOO_MUCH_UNFINISHED: StaticStatus = fixed(
+pub const REQUEST_STALLED: StaticStatus = fixed(
     Code::ResourceExhausted,
-    "metastore: requests that have not fully arrived take more than 64 MiB, and this is the oldest; \
-     send it again",
+    "metastore: the request arrives too slowly, and other requests need its memory; send it again",
+);
+pub const TOO_MANY_WATCHERS: StaticStatus = fixed(
+    Code::ResourceExhausted,
+    "metastore: there is no memory for another watch; cancel some watches, or use another member",
+);
+pub const TOO_MANY_CONNECTIONS: StaticStatus = fixed(
+    Code::Unavailable,
+    "metastore: this member has reached its limit of connections; use another member",
+);
+pub const RESPONSE_WITHOUT_MEMORY: StaticStatus = fixed(
+    Code::Unavailable,
+    "metastore: the request was applied, but there is no memory for its response",
 );
 pub const PERMISSION_NOT_GIVEN: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: permission not given");

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_messages::failpoints::Limit;
 use metastore_settings::{Finding, Settings};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::transparent_huge_pages_are_disabled;
@@ -29,6 +30,13 @@ const MORE_FILES: &str =
     "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
 /// Without a memory limit, core sizes itself as if it had a quarter of the machine.
 const MACHINE_SHARE: u64 = 4;
+/// The program, the Raft log's buffers and the allocators' spare memory take a fifth of what
+/// RocksDB leaves, and at least 80 MiB.
+const OWN_SHARE: u64 = 5;
+const OWN_BYTES_MIN: u64 = 80 << 20;
+/// The least budget for clients with a memory limit that is too low, and without any limit.
+const CLIENT_BYTES_MIN: u64 = 64 << 20;
+const CLIENT_BYTES_UNLIMITED_MIN: u64 = 320 << 20;
 /// One processor, in thousandths.
 const ONE_CPU: u64 = 1000;
 /// If the median of synced writes is longer, the disk is too slow (etcd's advice for its log).
@@ -67,6 +75,15 @@ impl Limits {
         };
         // The memtables must not grow into the memory that was given to the cache.
         Budget::of_process(memory.saturating_sub(cache), processors).with_cache(cache)
+    }
+
+    /// The memory that clients may make core hold.
+    fn client_memory(&self, settings: &Settings, machine_bytes: u64) -> u64 {
+        let store = self.budget(settings, machine_bytes, 1);
+        let store_bytes = store.cache_bytes_max.saturating_add(store.memtable_bytes_max);
+        let left = self.memory(machine_bytes).saturating_sub(store_bytes);
+        let least = self.memory_bytes.map_or(CLIENT_BYTES_UNLIMITED_MIN, |_| CLIENT_BYTES_MIN);
+        left.saturating_sub(OWN_BYTES_MIN.max(left / OWN_SHARE)).max(least)
     }
 
     /// A warning for each limit that is too low.
@@ -128,6 +145,11 @@ pub(super) fn queue_memory(settings: &Settings) -> u64 {
     of_own_cgroup().memory(machine_bytes()).saturating_sub(cache)
 }
 
+/// The memory budget for the clients of this process.
+pub(super) fn client_memory(settings: &Settings) -> usize {
+    usize::try_from(of_own_cgroup().client_memory(settings, machine_bytes())).unwrap_or(usize::MAX)
+}
+
 /// What the store may use in this process.
 pub(super) fn store_budget(settings: &Settings) -> Budget {
     // This count respects the cgroup's CPU quota.
@@ -186,7 +208,9 @@ fn raise_open_files() -> Option<u64> {
 
 fn of_own_cgroup() -> Limits {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    of_cgroup(&groups, Path::new("/sys/fs/cgroup"))
+    let limits = of_cgroup(&groups, Path::new("/sys/fs/cgroup"));
+    let in_test = Some(Limit::MemoryBytes.or(usize::MAX) as u64).filter(|bytes| *bytes < NO_LIMIT);
+    Limits { memory_bytes: least(limits.memory_bytes, in_test), ..limits }
 }
 
 /// `groups` is `/proc/self/cgroup`, `root` where cgroups are mounted.
@@ -310,6 +334,19 @@ mod tests {
         assert_eq!(most_mib(None, ""), (960, 192));
         assert_eq!(most_mib(Some(1 << 20), ""), (4032, 192), "a limit beyond the machine");
         assert_eq!(most_mib(Some(4096 + 256), "4GiB"), (4096, 48));
+    }
+
+    #[test]
+    fn clients_get_what_the_store_and_the_program_leave() {
+        let mib = |limit_mib: Option<u64>, cache| {
+            let limits =
+                Limits { memory_bytes: limit_mib.map(|mib| mib << 20), ..Limits::default() };
+            limits.client_memory(&settings(cache), 16 << 30) >> 20
+        };
+        let limits = [128, 320, 512, 1024, 4096, 16_384];
+        assert_eq!(limits.map(|limit| mib(Some(limit), "")), [64, 128, 320, 627, 2355, 9728]);
+        assert_eq!(mib(Some(4096 + 256), "4GiB"), 128);
+        assert_eq!([mib(None, ""), mib(None, "8GiB")], [2355, 320]);
     }
 
     #[test]

@@ -69,6 +69,7 @@ mod admin;
 mod cluster;
 mod consensus;
 mod events;
+mod freed_memory;
 mod limits;
 mod maintenance;
 mod net;

@@ -74,6 +74,9 @@ async fn serve(
         limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| limits::warn(&status, it));
     status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
+    if let Some(limit_bytes) = limits.memory_bytes {
+        tokio::spawn(super::freed_memory::return_near_limit(limit_bytes));
+    }
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
     let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;

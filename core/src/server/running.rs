@@ -9,12 +9,14 @@ use metastore_settings::{MetricsDetail, Secret, Settings};
 use tokio::sync::{mpsc, watch};
 
 use super::consensus::{self, Consensus};
+use super::limits::client_memory;
 use super::maintenance::upkeep::{self, Upkeep};
 use super::maintenance::{stall, traces, usage};
 use super::net::serving;
 use super::open::Opened;
 use super::standby;
 use crate::api::auth::Secrets;
+use crate::api::limits::Budget;
 use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::traces::{Exporter, Traces};
 use crate::api::worker::context::Hooks;
@@ -71,6 +73,7 @@ impl Running {
             auth: Arc::clone(&secrets.authenticator),
             metrics,
             traces,
+            memory: Budget::new(client_memory(settings)),
         }));
         traces::start(&context, Exporter::new(outgoing, settings.member.name.clone()))?;
         tokio::spawn(stall::watch(Arc::clone(status), store.clone(), faults.clone()));

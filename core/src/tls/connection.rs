@@ -5,11 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::{CertificateDer, UnixTime};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
@@ -29,6 +31,7 @@ pub struct Socket {
     address: SocketAddr,
     /// `None` unless the other side begins a TLS handshake.
     hellos: Option<Box<Hellos>>,
+    limits_unsent: bool,
 }
 
 #[derive(Debug)]
@@ -48,18 +51,75 @@ impl Socket {
     /// for limits and exemptions. No TCP connection has port 0.
     pub const UNIX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
+    /// After [`Self::limit_unsent`], the kernel takes another write only below this many unsent
+    /// bytes.
+    pub const UNSENT_BYTES: usize = 16 << 10;
+    /// The kernel may append later writes to one of up to this length.
+    pub const JOINED_WRITE_MAX: usize = 4 << 10;
+
     /// `address` is that of the other side.
     pub fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self { attached: Some(Attached::Tcp(stream)), detached: None, address, hellos: None }
+        Self {
+            attached: Some(Attached::Tcp(stream)),
+            detached: None,
+            address,
+            hellos: None,
+            limits_unsent: false,
+        }
     }
 
     pub fn unix(stream: UnixStream) -> Self {
         let attached = Some(Attached::Unix(stream));
-        Self { attached, detached: None, address: Self::UNIX_ADDRESS, hellos: None }
+        Self {
+            attached,
+            detached: None,
+            address: Self::UNIX_ADDRESS,
+            hellos: None,
+            limits_unsent: false,
+        }
     }
 
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Keeps the kernel from buffering megabytes for a client that does not read. TCP's bytes in
+    /// flight are not limited, so a distant client is as fast as before.
+    pub fn limit_unsent(&mut self) -> io::Result<()> {
+        self.limits_unsent = true;
+        match self.attach()? {
+            Attached::Tcp(stream) => {
+                SockRef::from(&*stream).set_tcp_notsent_lowat(Self::UNSENT_BYTES as u32)
+            }
+            Attached::Unix(stream) => {
+                SockRef::from(&*stream).set_send_buffer_size(2 * Self::UNSENT_BYTES)
+            }
+        }
+    }
+
+    /// The kernel fills its last segment up to 64 KiB whatever the limit, unless `MSG_EOR` ends it.
+    fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let is_long =
+            || parts.iter().map(|part| part.len()).sum::<usize>() > Self::JOINED_WRITE_MAX;
+        if self.limits_unsent
+            && is_long()
+            && let Attached::Tcp(stream) = &*self.attach()?
+        {
+            let flags = libc::MSG_EOR | libc::MSG_NOSIGNAL;
+            let send = || SockRef::from(stream).send_vectored_with_flags(parts, flags);
+            loop {
+                ready!(stream.poll_write_ready(context))?;
+                match stream.try_io(Interest::WRITABLE, send) {
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                    sent => return Poll::Ready(sent),
+                }
+            }
+        }
+        Pin::new(self.stream()?).poll_write_vectored(context, parts)
     }
 
     /// The next bytes are the hello of a TLS client.
@@ -168,9 +228,21 @@ impl Connection {
 
     /// The address of the other side.
     pub fn address(&self) -> SocketAddr {
+        self.socket().address
+    }
+
+    fn socket(&self) -> &Socket {
         match &self.stream {
-            Stream::Plain(socket) => socket.address,
-            Stream::Tls(stream) => stream.get_ref().0.address,
+            Stream::Plain(socket) => socket,
+            Stream::Tls(stream) => stream.get_ref().0,
+        }
+    }
+
+    /// Makes the close a reset. Otherwise the kernel would keep the unsent bytes for minutes.
+    pub fn discard_unsent_on_close(&self) {
+        if let Some(Attached::Tcp(stream)) = &self.socket().attached {
+            // This fails only for a connection that has ended.
+            drop(SockRef::from(stream).set_linger(Some(Duration::ZERO)));
         }
     }
 
@@ -214,7 +286,7 @@ impl Connection {
             }
         }
         Ok(match &mut self.stream {
-            Stream::Plain(socket) => Pin::new(socket.stream()?),
+            Stream::Plain(socket) => Pin::new(socket),
             Stream::Tls(stream) => Pin::new(&mut **stream),
         })
     }
@@ -254,9 +326,9 @@ impl AsyncRead for Connection {
     }
 }
 
-/// Implements `AsyncWrite` by passing each call on to `$inner`.
+/// Implements `AsyncWrite` by passing each call on to `$inner`, except for vectored writes.
 macro_rules! write_to {
-    ($type:ty, |$this:ident, $context:ident| $inner:expr) => {
+    ($type:ty, |$this:ident, $context:ident| $inner:expr, |$buffers:ident| $vectored:expr) => {
         impl AsyncWrite for $type {
             fn poll_write(
                 self: Pin<&mut Self>,
@@ -270,10 +342,10 @@ macro_rules! write_to {
             fn poll_write_vectored(
                 self: Pin<&mut Self>,
                 $context: &mut Context<'_>,
-                buffers: &[IoSlice<'_>],
+                $buffers: &[IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
                 let $this = self.get_mut();
-                $inner.poll_write_vectored($context, buffers)
+                $vectored
             }
 
             fn is_write_vectored(&self) -> bool {
@@ -299,5 +371,8 @@ macro_rules! write_to {
     };
 }
 
-write_to!(Socket, |socket, context| Pin::new(socket.stream()?));
-write_to!(Connection, |connection, context| connection.io(context)?);
+write_to!(Socket, |socket, context| Pin::new(socket.stream()?), |parts| socket
+    .poll_send(context, parts));
+write_to!(Connection, |connection, context| connection.io(context)?, |parts| {
+    connection.io(context)?.poll_write_vectored(context, parts)
+});

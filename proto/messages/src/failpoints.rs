@@ -238,6 +238,8 @@ pub enum Limit {
     JobEntries,
     /// Bytes of a snapshot's file in one message.
     SnapshotPartBytes,
+    /// The memory limit by which core sizes itself, as if its cgroup had it.
+    MemoryBytes,
 }
 
 impl Limit {
@@ -256,6 +258,7 @@ impl Limit {
         Self::DeletePartKeys,
         Self::JobEntries,
         Self::SnapshotPartBytes,
+        Self::MemoryBytes,
     ];
 
     /// The smallest value with which core must still work correctly.
@@ -275,6 +278,7 @@ impl Limit {
             Self::DeletePartKeys => 1,
             Self::JobEntries => 2,
             Self::SnapshotPartBytes => 16 << 10,
+            Self::MemoryBytes => 320 << 20,
         }
     }
 

@@ -5,6 +5,7 @@
 //	check users --endpoint https://…                      a fresh store with TLS (users.go)
 //	check storm --core target/release/metastore-core      limits under load, with a core that is killed (storm.go)
 //	check rolling --core target/release/metastore-core    three members that restart under load (rolling.go)
+//	check stalled --endpoint http://… --node node/run     stopped clients resume after a reset (stalled.go)
 //	check load --address HOST:PORT                        200 writes a second through a Service (load.go)
 //	check contend --endpoints A,B --name N --fenced K     takes a lock again and again (contend.go)
 //	check hashkv --a http://… --b http://… [--seed 7]     two fresh stores, the same writes, the same hashes
@@ -42,6 +43,12 @@ func main() {
 	}
 	if len(os.Args) > 1 && os.Args[1] == "rolling" {
 		os.Exit(rolling(os.Args[2:]))
+	}
+	if len(os.Args) > 1 && os.Args[1] == "stalled" {
+		os.Exit(stalled(os.Args[2:]))
+	}
+	if len(os.Args) == 4 && os.Args[1] == "print-events" {
+		os.Exit(printEvents(os.Args[2], os.Args[3]))
 	}
 	if len(os.Args) > 1 && os.Args[1] == "contend" {
 		os.Exit(contend(os.Args[2:]))

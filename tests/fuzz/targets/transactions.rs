@@ -23,7 +23,7 @@ use metastore_messages::etcdserverpb::{ResponseHeader, TxnRequest, TxnResponse};
 use prost::Message;
 
 const OPERATIONS_MAX: usize = 128;
-const RESPONSE_BYTES: usize = 1 << 20;
+const BUDGET_BYTES: usize = 64 << 20;
 /// Short, so that both ways to keep a value are tried.
 const APART_BYTES: usize = 8;
 
@@ -68,7 +68,7 @@ fn apply(
         Ok(Response::Txn(response)) => {
             let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
             let client = Clients::default().connect(([127, 0, 0, 1], 1).into(), drop);
-            let memory = Budget::new(RESPONSE_BYTES, 0, Held::Responses).share(&client.client);
+            let memory = Budget::new(BUDGET_BYTES).share(Held::Responses, &client.client.memory);
             let mut builder = ResponseBuilder::new(memory);
             let source = (&reader, &reader.keep());
             let built = responses::txn(&mut builder, source, response, ResponseHeader::default());

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::str::FromStr;
 
+use metastore_messages::failpoints::{self, Limit};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -43,6 +44,17 @@ impl Core {
     /// A core on an empty directory, ready to serve.
     pub async fn start() -> Self {
         Self::start_with(&[]).await
+    }
+
+    /// A core that sizes itself as in a container with this memory limit. Does not wait until it
+    /// serves.
+    pub fn launch_with_memory(mib: usize, variables: &[(&str, &str)]) -> Self {
+        let sandbox = Sandbox::new();
+        let limits = sandbox.output.with_file_name("limits");
+        std::fs::create_dir(&limits).expect("a directory");
+        Limit::MemoryBytes.shrink(&limits, mib << 20).expect("a file");
+        let directory = (failpoints::DIRECTORY, limits.to_str().expect("a path in UTF-8"));
+        Self::launch_in(sandbox, free_port(), &[&[directory], variables].concat())
     }
 
     pub async fn start_with(variables: &[(&str, &str)]) -> Self {

@@ -3,6 +3,7 @@
 use metastore_tests::client::raw::{Raw, RawCall, begun};
 use metastore_tests::client::requests::put;
 use metastore_tests::client::{CallResult, TIMEOUT};
+use metastore_tests::member::Core;
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::Code;
@@ -62,19 +63,20 @@ pub(crate) async fn half_sent(raw: &Raw, puts: usize) -> CallResult<Vec<RawCall>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_sent_requests_share_a_part_of_memory_and_the_oldest_go() {
-    let store = Store::start_with(&[("METASTORE_MAX_REQUEST_BYTES", "3MiB")]).await;
-    let Some(core) = store.own_core("the memory of the process") else { return };
-    store.client.set("a", "1").await;
+async fn half_sent_requests_share_a_part_of_memory_and_yield_it_to_others() {
+    let mut core = Core::launch_with_memory(512, &[("METASTORE_MAX_REQUEST_BYTES", "3MiB")]);
+    core.ready().await;
+    let client = core.client();
+    client.set("a", "1").await;
     let before = core.peak_bytes();
-    let raw = Raw::connect(&store.address).await.unwrap();
+    let raw = Raw::connect(&core.address()).await.unwrap();
     let mut calls = half_sent(&raw, HALF_SENT).await.unwrap();
     let refused = tokio::time::timeout(TIMEOUT, calls.remove(0).status()).await;
     let refused = refused.expect("the oldest is refused");
-    let text = "metastore: requests that have not fully arrived take more than 64 MiB, \
-                and this is the oldest; send it again";
+    let text = "metastore: the request arrives too slowly, and other requests need its memory; \
+                send it again";
     assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, text));
-    store.client.set("a", "2").await;
+    client.set("a", "2").await;
     let mut newest = half_sent(&raw, 1).await.unwrap().remove(0);
     newest.send(vec![7].into()).unwrap();
     assert_eq!(newest.status().await.code(), Code::Ok);

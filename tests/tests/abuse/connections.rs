@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use metastore_tests::client::TIMEOUT;
 use metastore_tests::client::http;
+use metastore_tests::client::requests::key;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, raise_file_limit};
+use metastore_tests::member::{Core, Sidecar, raise_file_limit};
 use metastore_tests::store::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -61,7 +62,57 @@ async fn clients_leave_the_store_its_open_files() {
     }
     assert_eq!(core.process().has_ended(), None);
     drop(idle);
+    until_few_connections(&core).await;
     assert_eq!(core.client().value("a").await, "1", "a new client");
+}
+
+async fn until_few_connections(core: &Core) {
+    eventually("the connections are closed", TIMEOUT, async || {
+        let metrics = http::get(&core.address(), "/metrics").await.ok()?.body;
+        let count = metrics.lines().find_map(|line| line.strip_prefix("metastore_connections "))?;
+        (count.parse::<usize>().unwrap() < 10).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_its_limit_of_connections_a_member_refuses_and_warns_but_stays_ready() {
+    raise_file_limit();
+    for (mut core, reason) in [
+        (Core::launch_limited(500, &[]), "the limit of open files"),
+        (Core::launch_with_memory(320, &[]), "no memory for more clients"),
+    ] {
+        core.ready().await;
+        let sidecar = Sidecar::start(&core, &[]).await;
+        let address = core.address();
+        let client = core.client();
+        client.set("a", "1").await;
+        let mut idle = Vec::new();
+        for _ in 0..core.metric::<usize>("metastore_connections_max").await.unwrap() {
+            idle.push(TcpStream::connect(&address).await.unwrap());
+        }
+        let mut late = TcpStream::connect(&address).await.unwrap();
+        assert_eq!(tokio::time::timeout(TIMEOUT, late.read(&mut [0])).await.unwrap().unwrap(), 0);
+        core.client().range(key("a")).await.unwrap_err();
+        let refused = http::request(&address, "POST", "/v3/kv/range", "{}").await.unwrap();
+        assert!(
+            refused.status == 503 && refused.body.contains("limit of connections"),
+            "{refused:?}"
+        );
+        let warns =
+            async || sidecar.probe("/report.json").await.body.contains(reason).then_some(());
+        eventually("the status has a warning", TIMEOUT, warns).await;
+        // Silent connections beyond the limit keep no probe out.
+        for _ in 0..100 {
+            idle.push(TcpStream::connect(&address).await.unwrap());
+        }
+        assert_eq!(sidecar.probe("/readiness").await.status, 200);
+        assert_eq!(http::get(&address, "/readyz").await.unwrap().status, 200);
+        client.set("a", "2").await;
+        drop(idle);
+        until_few_connections(&core).await;
+        assert_eq!(core.client().value("a").await, "2");
+    }
 }
 
 /// The timer that `/proc/net/tcp` shows for the server's end of a connection.

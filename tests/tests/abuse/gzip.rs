@@ -6,8 +6,11 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use metastore_messages::etcdserverpb as pb;
+use metastore_tests::client::TIMEOUT;
 use metastore_tests::client::raw::{Raw, framed};
 use metastore_tests::client::requests::{key, put, watch, watch_create};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::Core;
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::{Code, Status};
@@ -84,23 +87,27 @@ async fn a_message_that_is_damaged_too_long_or_in_another_encoding_is_refused() 
     assert_eq!(store.client.get("a").await, None);
 }
 
-/// The calls stay open, because the client reads no response.
+/// The calls keep their messages, because a rate limit delays them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expanded_messages_count_against_the_budget_of_their_client() {
-    let store = Store::start().await;
-    let Some(_core) = store.own_core("a budget of metastore") else { return };
-    let raw = Raw::connect_with(&store.address, 0).await.unwrap();
+    let delaying = [("METASTORE_RATE_LIMITS", "Range=1/1"), ("METASTORE_RATE_LIMIT_WAIT", "30s")];
+    let mut core = Core::launch_with_memory(512, &delaying);
+    core.ready().await;
+    let before = core.peak_bytes();
+    let raw = Raw::connect(&core.address()).await.unwrap();
     let message = compressed(&key(vec![7; 1_400_000]));
     let mut open = Vec::new();
-    let refused = loop {
-        assert!(open.len() < 100, "more than 128 MiB are expanded");
+    for _ in 0..200 {
         let mut call = raw.call_with("/etcdserverpb.KV/Range", GZIP).await.unwrap();
         call.send_last(message.clone()).unwrap();
-        match call.responses().await {
-            Ok(responses) => open.push(responses),
-            Err(refused) => break refused,
-        }
-    };
-    assert!(refused.code() == Code::ResourceExhausted && open.len() > 50, "{refused}");
-    store.client.set("a", "1").await;
+        open.push(call);
+    }
+    eventually("most calls wait for memory", TIMEOUT, async || {
+        let waiting = core.metric(r#"metastore_client_memory_waiting{kind="requests"}"#).await;
+        waiting.filter(|waiting: &usize| *waiting > 150)
+    })
+    .await;
+    let cost = core.peak_bytes() - before;
+    assert!(cost < 128 << 20, "the calls cost {cost} bytes");
+    core.client().set("a", "1").await;
 }

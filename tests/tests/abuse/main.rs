@@ -14,6 +14,7 @@
 mod arriving;
 mod bursts;
 mod connections;
+mod crowds;
 mod gzip;
 mod lease_keys;
 mod lists;

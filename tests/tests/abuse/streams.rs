@@ -107,6 +107,26 @@ async fn a_half_closed_stream_still_hears() {
     watchers_are(&store, 0).await;
 }
 
+/// The stream has used more than a narrow window, but too little of its wide one for an update.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_can_still_send_after_its_window_has_become_narrow() {
+    let mut core = Core::launch_with_memory(512, &[]);
+    core.ready().await;
+    let client = core.client();
+    let mut stream = Watching::one(&client, watch(vec![7; 100_000])).await;
+    let mut others = Vec::new();
+    for _ in 0..30 {
+        let other = core.client();
+        other.get("a").await;
+        others.push(other);
+    }
+    // The others have taken the memory for wide windows, so the windows narrow after this put.
+    client.set("a", vec![7; 1_000_000]).await;
+    client.get("b").await;
+    stream.create(watch("b")).await;
+    assert!(stream.next().await.created);
+}
+
 /// Waits until the server has `count` watches.
 async fn watchers_are(store: &Store, count: usize) {
     let line = format!("etcd_debugging_mvcc_watcher_total {count}");

@@ -284,7 +284,7 @@ async fn the_messages_of_a_stream_and_their_expansion_are_charged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_may_open_many_streams_but_not_without_a_bound() {
-    let core = with_auth(Core::launch(SETTINGS)).await;
+    let core = with_auth(Core::launch_with_memory(512, SETTINGS)).await;
     let user = User::arrive(&core).await;
     let mut calls = Vec::new();
     for _ in 0..10_000 {
@@ -297,7 +297,7 @@ async fn a_user_may_open_many_streams_but_not_without_a_bound() {
     let long = "m".repeat(200_000);
     let metadata = [("token", user.token.as_str()), ("baggage", long.as_str())];
     let refused = loop {
-        assert!(open.len() < 10_400, "the streams hold more than 128 MiB");
+        assert!(open.len() < 10_480, "the streams hold more than 140 MiB");
         match user.raw.call_with(WATCH, &metadata).await.unwrap().responses().await {
             Ok(responses) => open.push(responses),
             Err(refused) => break refused,

@@ -10,12 +10,11 @@ use metastore_tests::client::requests::{
 use metastore_tests::client::{CallResult, Client, assert_refused, http, numbered};
 use metastore_tests::cluster::{LIMIT, Members, launch_by};
 use metastore_tests::eventually::{eventually, pause};
-use metastore_tests::member::{Core, Sidecar, UnreadLog, raise_file_limit};
+use metastore_tests::member::{Core, Sidecar, UnreadLog};
 use metastore_tests::operator::{logged, make_leader};
 use metastore_tests::relay::Network;
 use metastore_tests::rounds::rounds;
 use pb::watch_client::WatchClient;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Streaming};
@@ -24,28 +23,25 @@ use crate::harness::world::World;
 
 /// The manual's bound for a member to become unready.
 const WITHIN: Duration = Duration::from_secs(10);
-const FILES: usize = 500;
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Network(Network),
-    Connections,
     /// The member logs that it has lost another one, and nothing reads its standard error.
     LeaderKilled,
 }
 
 /// The fault of member 0, the leader before it, and the reason for which member 0 is not ready.
-const TABLE: [(Fault, usize, Option<&str>); 6] = [
+const TABLE: [(Fault, usize, Option<&str>); 5] = [
     (Fault::Network(Network::NO_EGRESS), 1, Some("no linearizable read has completed")),
     (Fault::Network(Network::DEAF), 1, Some("no leader")),
     (Fault::Network(Network::CUT), 0, Some("no leader")),
     (Fault::Network(Network::NO_EGRESS), 0, Some("no linearizable read has completed")),
-    (Fault::Connections, 1, Some("limit of open files")),
     (Fault::LeaderKilled, 1, None),
 ];
 
 async fn start(log: &UnreadLog) -> World {
-    let prelude = format!("ulimit -n {FILES} && {}", log.redirection());
+    let prelude = log.redirection();
     let settings = [("METASTORE_LOG_OUTPUTS", "stderr,stdout"), ("METASTORE_SERVING_THREADS", "2")];
     World::start_by(3, &settings, |list, index, more| {
         launch_by(|variables| Core::launch_after(&prelude, variables), list, index, more)
@@ -97,7 +93,6 @@ async fn assert_unready(core: &Core, sidecar: &Sidecar, reason: &str, deadline: 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_ready_if_and_only_if_a_client_is_served() {
-    raise_file_limit();
     let log = UnreadLog::full();
     let World { mut members, relays, .. } = start(&log).await;
     let sidecars = ready_sidecars(&members).await;
@@ -105,14 +100,10 @@ async fn a_member_is_ready_if_and_only_if_a_client_is_served() {
         eprintln!("{fault:?}, while member {leader} leads");
         until_ready(&sidecars).await;
         make_leader(&members, leader).await;
-        let (client, mut crowd) = (members.client(0), Vec::new());
+        let client = members.client(0);
         let mut events = watch_with_leader(&client).await.unwrap();
         match fault {
             Fault::Network(network) => relays.set(0, network),
-            Fault::Connections => {
-                let connect = |_| TcpStream::connect(members.cores[0].address());
-                crowd = join_all((0..FILES).map(connect)).await;
-            }
             Fault::LeaderKilled => members.cores[leader].kill(),
         }
         let (core, deadline) = (&members.cores[0], Instant::now() + WITHIN);
@@ -135,7 +126,6 @@ async fn a_member_is_ready_if_and_only_if_a_client_is_served() {
         until_ready(&sidecars[2..]).await;
         assert!(serves(&members.cores[2]).await);
         relays.set(0, Network::WHOLE);
-        drop(crowd);
     }
 }
 

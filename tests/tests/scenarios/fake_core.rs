@@ -96,7 +96,7 @@ async fn without_reads_or_connections() {
     check("a leader, but no read completes", &beside(observed, &[]).await.sidecar).await;
     let mut observed = healthy();
     observed.consensus.as_mut().unwrap().accept_failure = "new clients are not accepted".to_owned();
-    check("at the limit of connections", &beside(observed, &[]).await.sidecar).await;
+    check("accepting connections fails", &beside(observed, &[]).await.sidecar).await;
 }
 
 #[tokio::test]

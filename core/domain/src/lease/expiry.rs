@@ -122,6 +122,10 @@ impl Deadlines {
         self.order.iter().map(|(_, id)| *id).collect()
     }
 
+    pub fn count(&self) -> usize {
+        self.running.len()
+    }
+
     /// Leases that have run out, at most `limit` of them.
     pub fn expired(&self, now: i64, limit: usize) -> Vec<i64> {
         self.order

@@ -73,11 +73,12 @@ pub fn read_page(
 }
 
 /// Sorts the rows of a query by something else than the key, and returns them up to its limit.
-/// Values may lie apart. `None` if the rows take more than [`SORTED_BYTES_MAX`].
+/// Values may lie apart. `None` if the rows take more than `bytes_max`.
 pub fn arrange(
     view: &impl Timeline,
     query: &Range,
     at: At,
+    bytes_max: usize,
 ) -> Result<Option<(Vec<KeyValue>, Summary)>, Fault> {
     let limit = usize::try_from(query.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let sort = query.sort.unwrap_or(Sort { target: SortTarget::Key, descending: false });
@@ -102,9 +103,9 @@ pub fn arrange(
         let sorted = Sorted { kv: row.to_owned(), sort };
         bytes += sorted.bytes();
         first.push(sorted);
-        if bytes > SORTED_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if bytes > bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    if bytes > SORTED_BYTES_MAX {
+    if bytes > bytes_max {
         return Ok(None);
     }
     let mut kvs: Vec<_> = first.into_sorted_vec().into_iter().map(|sorted| sorted.kv).collect();

@@ -84,7 +84,7 @@ fn tls_port(side: Side) -> Option<pb::TlsPort> {
 
 /// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not
 /// known.
-fn resident_bytes() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     // Pages: the size of the process, those in memory, and those of them that are in files.
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let mut pages = pages.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());

@@ -109,6 +109,7 @@ impl Admin for AdminService {
             report.standby = context.standby_report();
             report.warnings.extend(wrong_peer_url(context));
             report.warnings.extend(context.open_peer_port().map(str::to_owned));
+            report.warnings.extend(context.readiness.refusal_warning().map(str::to_owned));
             let data_dir = context.settings().member.absolute_data_dir();
             report.data_dir = data_dir.to_string_lossy().into_owned();
             report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));

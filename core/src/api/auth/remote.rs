@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use http::{HeaderMap, HeaderName, header};
@@ -11,12 +13,15 @@ use metastore_domain::command::TokenHash;
 use parking_lot::Mutex;
 
 use super::authenticator::{Authenticator, Verified};
-use crate::api::limits::{ClientName, Connection, ConnectionMemory, Rates};
+use crate::api::limits::{Budget, ClientName, Connection, ConnectionMemory, Rates};
 use crate::replica::Reader;
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
 /// A JSON gateway in front of the member sets it. The certificate is then the gateway's.
 pub(crate) static FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+
+/// A frozen client keeps its connection for up to this time in any case, until a ping times out.
+const FRAGILE_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +55,15 @@ pub struct Remote {
     /// The limits of such calls: by the certificate, else by the address.
     pub connection: Arc<Connection>,
     pub has_tls: bool,
+    /// It is beyond the limit of connections, and serves one request for metrics or health.
+    pub is_beyond_limit: bool,
     /// What the connection holds without a user.
     pub memory: Arc<ConnectionMemory>,
+    /// It has created a watch, so it may hold events.
+    pub has_watch: AtomicBool,
+    /// It has a watch whose client resumes after the last header, and whose headers may be ahead of
+    /// its events. That client would miss events after a reset.
+    pub has_fragile_watch: AtomicBool,
     /// The newest valid token. Most connections have only one, so most calls verify none.
     session: Mutex<Option<Session>>,
 }
@@ -102,9 +114,21 @@ impl Remote {
             caller,
             connection,
             has_tls: false,
+            is_beyond_limit: false,
             memory,
+            has_watch: AtomicBool::new(false),
+            has_fragile_watch: AtomicBool::new(false),
             session: Mutex::default(),
         }
+    }
+
+    /// Whether the connection, or one of its streams, is reset after a stall of this length.
+    pub fn must_yield(&self, budget: &Budget, stalled: Duration) -> bool {
+        let session = self.session.lock();
+        let connection = session.as_ref().map_or(&self.connection, |session| &session.connection);
+        (stalled >= FRAGILE_STALL_TIMEOUT || !self.has_fragile_watch.load(Ordering::Relaxed))
+            && budget
+                .needs_memory_of(&connection.client.memory, self.has_watch.load(Ordering::Relaxed))
     }
 
     pub fn served_only(self, serves: Serves) -> Self {

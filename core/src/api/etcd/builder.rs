@@ -14,7 +14,7 @@ use metastore_domain::view::Detail;
 use metastore_messages::failpoints::Limit;
 use prost::Message;
 
-use crate::api::limits::Share;
+use crate::api::limits::{Held, Share};
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, Later, UNCOUNTED_BYTES};
 use crate::replica::{Slices, Taken, Unreadable};
@@ -36,8 +36,12 @@ pub struct ResponseBuilder {
     /// Bytes of rows that are in memory.
     held: usize,
     memory: Share,
-    /// The budget has no more memory: the rows that follow are read while the client takes them.
+    /// The rows that follow are read while the client takes them.
     is_full: bool,
+    /// The length of the first row, if there was no memory for it.
+    pub refused_first_row: Option<usize>,
+    /// The memory that the cursors of unread rows keep.
+    cursor_bytes: usize,
 }
 
 /// Encoded fields in parts. A part is not moved when others follow.
@@ -74,7 +78,14 @@ impl Part {
 impl ResponseBuilder {
     /// All rows are charged to `memory`, also those of the first part.
     pub fn new(memory: Share) -> Self {
-        Self { fields: Fields::default(), held: 0, memory, is_full: false }
+        Self {
+            fields: Fields::default(),
+            held: 0,
+            memory,
+            is_full: false,
+            refused_first_row: None,
+            cursor_bytes: 0,
+        }
     }
 
     /// Appends the fields of a message.
@@ -125,6 +136,7 @@ impl ResponseBuilder {
             }
             if !self.has_space(len) {
                 self.is_full = true;
+                self.refused_first_row = (self.held == 0).then_some(len);
                 return Taken::Refused;
             }
             count += 1;
@@ -142,6 +154,10 @@ impl ResponseBuilder {
         if !rows.has_more() {
             return Ok(());
         }
+        // A response must not hold later rows while it waits for the memory of these.
+        self.is_full = true;
+        rows.prepare()?;
+        let cursor = self.cursor_memory(size_of_val(rows) + rows.held_bytes())?;
         let sent = rows.clone();
         let (mut len, mut longest) = (0, 0);
         while rows.has_more() {
@@ -154,16 +170,20 @@ impl ResponseBuilder {
         }
         self.fields.close();
         self.fields.len += len;
-        self.fields.parts.push(Part::Later(in_slices(tag, sent, (len, longest))));
+        self.fields.parts.push(Part::Later(in_slices(tag, sent, (len, longest), cursor)));
         Ok(())
     }
 
-    /// Takes memory for a row. A message that has waited for memory gets at least one row, however
-    /// long it is.
+    fn cursor_memory(&mut self, bytes: usize) -> Result<Share, Unreadable> {
+        self.cursor_bytes += bytes;
+        let mut memory = self.memory.of_kind(Held::Buffers);
+        let fits = self.cursor_bytes <= 2 * UNCOUNTED_BYTES || memory.grow(bytes);
+        fits.then_some(memory).ok_or(Unreadable::NoMemory)
+    }
+
+    /// Takes memory for a row.
     fn has_space(&mut self, len: usize) -> bool {
-        let counted = (self.held + len).saturating_sub(UNCOUNTED_BYTES);
-        let is_first = self.held == 0 && !self.memory.is_empty();
-        let has_space = is_first || self.memory.reach(counted);
+        let has_space = self.memory.reach((self.held + len).saturating_sub(UNCOUNTED_BYTES));
         if has_space {
             self.held += len;
         }
@@ -181,6 +201,7 @@ impl ResponseBuilder {
     }
 
     pub fn into_response(mut self) -> EncodedResponse {
+        self.memory.resize(self.memory.bytes().min(self.held));
         self.fields.close();
         let (mut held, mut later) = (Vec::new(), VecDeque::new());
         for part in self.fields.parts {
@@ -231,9 +252,15 @@ impl Fields {
 
 /// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
 /// length of the longest row.
-fn in_slices(tag: u8, mut rows: impl Slices, (len, longest): (usize, usize)) -> Later {
+fn in_slices(
+    tag: u8,
+    mut rows: impl Slices,
+    (len, longest): (usize, usize),
+    cursor: Share,
+) -> Later {
     let mut left = len;
     let next = move |bytes: usize| {
+        let _charged = &cursor;
         if !rows.has_more() {
             return Ok(None);
         }

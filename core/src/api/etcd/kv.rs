@@ -19,6 +19,7 @@ use super::convert::{self, RANGE_KVS_TAG};
 use super::{check, responses};
 use crate::api::forward::{self, Written};
 use crate::api::grpc::request_body::{EncodedTxn, FromWire};
+use crate::api::limits::Held;
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::Stage;
@@ -80,7 +81,7 @@ fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
     let mut memory = None;
     let len = version.as_ref().map_or(0, Version::whole_len);
     if len > UNCOUNTED_BYTES {
-        memory = context.admission.response_memory.take(&call.record.connection.client, len);
+        memory = call.memory(Held::Responses).for_message(len).take(len);
         if memory.is_none() {
             return Ok(None);
         }
@@ -123,8 +124,7 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
 
 /// An empty response whose memory is charged to the calling client.
 fn empty_builder(call: &Call) -> ResponseBuilder {
-    let budget = &call.worker.context.admission.response_memory;
-    ResponseBuilder::new(budget.share(&call.record.connection.client))
+    ResponseBuilder::new(call.memory(Held::Responses))
 }
 
 pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse, Status> {

@@ -1,4 +1,5 @@
-//! RangeStream: a range in several messages, each about as long as the longest request.
+//! RangeStream: a range in several messages, each about as long as the longest request, or
+//! shorter while memory is scarce.
 //!
 //! Each message waits for its memory: a client may begin many streams and read none of them.
 //!
@@ -23,9 +24,9 @@ use super::convert::RANGE_KVS_TAG;
 use super::responses;
 use super::{check, convert};
 use crate::api::forward;
-use crate::api::limits::Share;
+use crate::api::limits::{Held, Share, Turn};
 use crate::api::status;
-use crate::api::wire::response::{BATCH_BYTES_MAX, COUNTED_MAX, EncodedResponse};
+use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
@@ -69,29 +70,39 @@ async fn stream(
     mut rows: Listing,
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
-    let (context, client) = (&call.worker.context, &call.record.connection.client);
+    let context = &call.worker.context;
+    let mut longest = 0;
+    let mut sorted = call.memory(Held::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
         let (reading, mut left) = (Arc::clone(context), rows);
-        let mut memory = context.admission.response_memory.share(client);
-        let needed = context.settings().limits.max_request_bytes.min(COUNTED_MAX);
-        let got = tokio::select! {
-            got = memory.wait_for(needed) => got,
+        let memory = call.memory(Held::Responses);
+        let most = if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
+        let needed = context.settings().limits.max_request_bytes.min(most).max(longest);
+        let memory = tokio::select! {
+            memory = memory.wait_for(needed, Turn::Begins) => memory,
             () = sender.closed() => return,
         };
-        if !got {
-            return slot.send(Err(status::overloaded()));
-        }
+        let Some(memory) = memory else { return slot.send(Err(status::overloaded())) };
         let read = on_pool(move || {
             let response = message(&reading, memory, &mut left)?;
             Ok((response, left))
         });
         let checked = async {
             let read = read.await?;
+            let uncharged =
+                if sorted.bytes() == 0 && read.1.has_more() { read.1.held_bytes() } else { 0 };
+            if uncharged > 0 && !sorted.grow(uncharged) {
+                return Err(status::overloaded());
+            }
             call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| read)
         };
         match checked.await {
-            Ok((response, left)) => {
+            Ok((Err(row_len), left)) => {
+                longest = row_len;
+                rows = left;
+            }
+            Ok((Ok(response), left)) => {
                 let is_last = !left.has_more();
                 rows = left;
                 slot.send(Ok(response));
@@ -104,12 +115,13 @@ async fn stream(
     }
 }
 
+/// The next message, or the length of its first row if `memory` is too little for that.
 fn message(
     context: &Context,
     memory: Share,
     rows: &mut Listing,
-) -> Result<EncodedResponse, Unreadable> {
-    let target = context.settings().limits.max_request_bytes;
+) -> Result<Result<EncodedResponse, usize>, Unreadable> {
+    let target = memory.bytes();
     let mut builder = ResponseBuilder::new(memory);
     builder.message(RANGE_RESPONSE_TAG, |builder| {
         builder.rows_within(BATCH_BYTES_MAX, RANGE_KVS_TAG, rows, |_, bytes| bytes >= target)?;
@@ -118,5 +130,5 @@ fn message(
         }
         responses::range(builder, rows, |newest| header::at(context, newest))
     })?;
-    Ok(builder.into_response())
+    Ok(builder.refused_first_row.map_or_else(|| Ok(builder.into_response()), Err))
 }

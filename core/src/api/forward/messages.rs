@@ -20,8 +20,9 @@ use prost::Message;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
+use crate::api::limits::Held;
 use crate::api::status;
-use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later, UNCOUNTED_BYTES};
+use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, Later, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
@@ -139,8 +140,10 @@ pub(super) async fn receive(
     // Every response has its header in the same field.
     let header = Some(header::at(context, incoming.revision));
     let mut response = EncodedResponse::of(&pb::CompactionResponse { header });
-    let mut memory = context.admission.response_memory.share(&call.record.connection.client);
-    if incoming.left <= UNCOUNTED_BYTES || memory.grow(incoming.left) {
+    let mut memory = call.memory(Held::Responses);
+    if incoming.left <= UNCOUNTED_BYTES
+        || incoming.left <= BATCH_BYTES_MAX && memory.grow(incoming.left)
+    {
         let mut body = BytesMut::with_capacity(incoming.left);
         while let Some(part) = incoming.next().await? {
             body.extend_from_slice(&part);
@@ -186,7 +189,7 @@ fn lost<E>(_error: E) -> Status {
 pub(super) fn decode<M: Message + Default>(response: EncodedResponse) -> Result<M, Status> {
     let mut whole = response.body.to_vec();
     if let Some(Later { mut next, .. }) = response.later {
-        while let Some(part) = next(LATER_PART_BYTES)? {
+        while let Some(part) = next(BATCH_BYTES_MAX)? {
             whole.extend_from_slice(&part);
         }
     }

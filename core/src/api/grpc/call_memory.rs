@@ -1,25 +1,27 @@
-//! Charges the memory of a call to a budget: that of unauthenticated callers, or that of streams
-//! and metadata. An ordinary unary call of a user is not charged, and allocates nothing here.
+//! Charges the memory of a call: to its client, or to its connection if it has no user.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::HeaderValue;
 use http::request::Parts;
+use http::{HeaderValue, Version};
 use metastore_domain::auth::Caller;
 use metastore_domain::rejection::AuthError;
-use metastore_messages::rpcs::{Kind, Right};
-use parking_lot::Mutex;
+use metastore_messages::rpcs::{Class, Kind, Right};
 
-use crate::api::limits::{Charge, ConnectionMemory, Share};
+use crate::api::auth::Remote;
+use crate::api::limits::{CALL_BYTES, Charge, ConnectionMemory, Held, Share, guarded};
 use crate::api::status::{self, StaticStatus};
 use crate::api::worker::call::Call;
+use crate::api::worker::context::Context;
 
-/// The tasks and the state of an open call, besides its metadata.
-const CALL_BYTES: usize = 7 << 10;
+/// The same as [`CALL_BYTES`], with a margin for callers that cannot be trusted.
+const UNAUTHENTICATED_CALL_BYTES: usize = 7 << 10;
+/// A message of up to this length is part of [`CALL_BYTES`].
+pub(super) const INCLUDED_BYTES: usize = 1 << 10;
 /// The entry of a header in its map.
 const HEADER_BYTES: usize = 128;
-/// A unary call with more metadata than this is charged.
+/// A unary call with more metadata than this gets a copy of it.
 const ORDINARY_METADATA_MAX: usize = 4 << 10;
 /// A response that waits in a queue, besides its bytes.
 const RESPONSE_BYTES: usize = 512;
@@ -28,6 +30,9 @@ const RESPONSE_BYTES: usize = 512;
 const UNAUTHENTICATED_GZIP_MAX: usize = 64 << 10;
 /// Calls of one client that may be open on one connection.
 const OPEN_CALLS_MAX: u64 = 1 << 16;
+/// This many calls of each connection are exempt from their client's share, because thousands of
+/// programs can count as one client.
+const FIRST_CALLS: u64 = 4;
 
 /// The memory of a call. It is free again when the request and the response have both ended.
 #[derive(Debug)]
@@ -40,13 +45,11 @@ pub struct CallMemory {
 #[derive(Debug)]
 enum Account {
     Unauthenticated(Charge),
-    /// The share of the call itself, and that of its newest expanded message.
-    Client(Share, Mutex<Option<Share>>),
+    Client { _share: Share },
 }
 
 impl CallMemory {
-    /// `None`: the call is an ordinary one.
-    pub fn of_call(call: &mut Call, is_gzip: bool) -> Result<Option<Arc<Self>>, StaticStatus> {
+    pub fn of_call(call: &mut Call) -> Result<Arc<Self>, StaticStatus> {
         let rpc = call.record.rpc.rpc;
         if call.is_unauthenticated {
             // With this error a client logs in again, and repeats the call.
@@ -60,30 +63,60 @@ impl CallMemory {
                 status::TOO_MUCH_UNAUTHENTICATED
             };
             let connection = Arc::clone(&call.remote().memory);
-            return Self::unauthenticated(&connection, &mut call.metadata, refusal).map(Some);
+            return Self::unauthenticated(&connection, &mut call.metadata, refusal);
         }
-        let (connection, refusal) = (&call.record.connection, status::TOO_MANY_STREAMS);
-        if connection.open_calls() > OPEN_CALLS_MAX {
+        let open_calls = call.record.connection.open_calls();
+        if open_calls > OPEN_CALLS_MAX {
+            return Err(status::TOO_MANY_STREAMS);
+        }
+        let is_unary = rpc.kind == Kind::Unary;
+        let is_long_lived = !is_unary || matches!(rpc.method, "Lock" | "Campaign");
+        let metadata = metadata_bytes(&call.metadata);
+        let is_ordinary = metadata <= ORDINARY_METADATA_MAX;
+        let refusal = if is_unary && is_ordinary {
+            status::TOO_MANY_REQUESTS
+        } else {
+            status::TOO_MANY_STREAMS
+        };
+        let mut share = call.memory(if is_long_lived { Held::Streams } else { Held::Calls });
+        let bytes = CALL_BYTES + metadata;
+        let is_first = is_ordinary && open_calls <= FIRST_CALLS;
+        // The class `Free` contains renewals, revocations and health checks.
+        let is_urgent = is_ordinary && rpc.class == Class::Free;
+        let fits = if is_first && (is_urgent || !is_long_lived) {
+            share.grow_essential(bytes)
+        } else if is_first {
+            share.grow_beyond_share(bytes)
+        } else {
+            share.grow(bytes)
+        };
+        if !fits {
             return Err(refusal);
         }
-        let metadata = metadata_bytes(&call.metadata);
-        if rpc.kind == Kind::Unary && metadata <= ORDINARY_METADATA_MAX && !is_gzip {
-            return Ok(None);
+        if is_long_lived || !is_ordinary {
+            detach(&mut call.metadata);
         }
-        let budget = &call.worker.context.admission.stream_memory;
-        let share = budget.take(&connection.client, CALL_BYTES + metadata).ok_or(refusal)?;
-        detach(&mut call.metadata);
-        Ok(Some(Arc::new(Self { account: Account::Client(share, Mutex::default()), refusal })))
+        Ok(Arc::new(Self { account: Account::Client { _share: share }, refusal }))
     }
 
-    /// For a request that has no caller yet, or never gets one. `None`: its connection is not
-    /// limited.
+    /// For a request that has no caller yet, or never gets one. `None`: it is the only request of
+    /// its connection, and part of that connection's memory.
     pub fn of_request(
-        connection: &Arc<ConnectionMemory>,
+        context: &Context,
+        remote: &Remote,
         head: &mut Parts,
     ) -> Result<Option<Arc<Self>>, StaticStatus> {
-        let charge = || Self::unauthenticated(connection, head, status::TOO_MUCH_UNAUTHENTICATED);
-        connection.is_limited().then(charge).transpose()
+        if remote.memory.is_limited() {
+            return Self::unauthenticated(&remote.memory, head, status::TOO_MUCH_UNAUTHENTICATED)
+                .map(Some);
+        }
+        if head.version != Version::HTTP_2 {
+            return Ok(None);
+        }
+        let refusal = status::TOO_MANY_REQUESTS;
+        let share = context.admission.memory.share(Held::Calls, &remote.connection.client.memory);
+        let share = share.take(CALL_BYTES + metadata_bytes(head)).ok_or(refusal)?;
+        Ok(Some(Arc::new(Self { account: Account::Client { _share: share }, refusal })))
     }
 
     fn unauthenticated(
@@ -92,7 +125,7 @@ impl CallMemory {
         refusal: StaticStatus,
     ) -> Result<Arc<Self>, StaticStatus> {
         let charge = connection.charge();
-        if !charge.grow(CALL_BYTES + metadata_bytes(head)) {
+        if !charge.grow(UNAUTHENTICATED_CALL_BYTES + metadata_bytes(head)) {
             return Err(refusal);
         }
         detach(head);
@@ -106,7 +139,7 @@ impl CallMemory {
             Account::Unauthenticated(charge) => {
                 Some(charge).filter(|it| it.connection.is_limited())
             }
-            Account::Client(..) => None,
+            Account::Client { .. } => None,
         }
     }
 
@@ -131,33 +164,16 @@ impl CallMemory {
         self.limited().map(|_| UNAUTHENTICATED_GZIP_MAX)
     }
 
-    /// Charges the expanded size of a message. For a client with a user it replaces that of the
-    /// stream's previous message.
-    pub fn expanded(&self, bytes: usize) -> Result<(), StaticStatus> {
-        let fits = match &self.account {
-            Account::Unauthenticated(charge) => charge.grow(2 * bytes),
-            Account::Client(call, message) => message.lock().insert(call.another()).grow(bytes),
-        };
-        fits.then_some(()).ok_or(self.refusal)
-    }
-
-    /// Charges bytes of the response until the connection has sent them.
-    pub fn sending(&self, bytes: Bytes) -> Bytes {
-        let Some(call) = self.limited() else { return bytes };
-        let charge = call.connection.charge();
-        charge.add(RESPONSE_BYTES + bytes.len());
-        Bytes::from_owner(Unsent { bytes, _charge: charge })
-    }
-}
-
-struct Unsent {
-    bytes: Bytes,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+    /// Keeps the call charged until the connection has sent these bytes of its response.
+    pub fn sending(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+        if let Some(call) = self.limited() {
+            let charge = call.connection.charge();
+            charge.add(RESPONSE_BYTES + bytes.len());
+            return guarded(bytes, charge);
+        }
+        // Shorter frames count in `server/net/traffic.rs`, and longer ones have their own share.
+        let is_uncharged = (INCLUDED_BYTES..CALL_BYTES).contains(&bytes.len());
+        if is_uncharged { guarded(bytes, Arc::clone(self)) } else { bytes }
     }
 }
 

@@ -9,19 +9,19 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
-use h2::{FlowControl, RecvStream};
+use h2::FlowControl;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use super::call_memory::CallMemory;
+use super::window::{Http2Body, Next, release};
+use crate::api::limits::Share;
 use crate::api::status::{self, StaticStatus};
 
 /// Frames are joined into pieces of about this length.
 const PIECE_BYTES: usize = 16 << 10;
-
-/// The next bytes of a body, or `None` at its end.
-pub(super) type Next = Option<Result<Bytes, StaticStatus>>;
+/// Unread bytes up to this number are part of the stream's own memory.
+const UNCOUNTED_BYTES: usize = 1 << 10;
 
 pub struct ReadAhead {
     queue: Arc<Mutex<Queue>>,
@@ -29,17 +29,25 @@ pub struct ReadAhead {
     reader: AbortHandle,
 }
 
-#[derive(Default)]
 struct Queue {
     pieces: VecDeque<Vec<u8>>,
+    bytes: usize,
+    share: Share,
     /// How the body has ended.
     end: Option<Result<(), StaticStatus>>,
     handler: Option<Waker>,
 }
 
 impl ReadAhead {
-    pub(super) fn start(mut stream: RecvStream, memory: Option<Arc<CallMemory>>) -> Self {
-        let (queue, window) = (Arc::<Mutex<Queue>>::default(), stream.flow_control().clone());
+    /// `share` is an empty share of the kind `Streams`.
+    pub(super) fn start(
+        mut stream: Http2Body,
+        memory: Option<Arc<CallMemory>>,
+        share: Share,
+    ) -> Self {
+        let queue = Queue { pieces: VecDeque::new(), bytes: 0, share, end: None, handler: None };
+        let queue = Arc::new(Mutex::new(queue));
+        let window = stream.stream.flow_control().clone();
         let filled = Arc::clone(&queue);
         let reading = poll_fn(move |cx| filled.lock().fill(&mut stream, memory.as_deref(), cx));
         Self { queue, window, reader: tokio::spawn(reading).abort_handle() }
@@ -48,8 +56,10 @@ impl ReadAhead {
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         let mut queue = self.queue.lock();
         if let Some(piece) = queue.pieces.pop_front() {
-            // Fails only if the stream is closed, and then its window is free.
-            drop(self.window.release_capacity(piece.len()));
+            queue.bytes -= piece.len();
+            let counted = queue.bytes.saturating_sub(UNCOUNTED_BYTES);
+            queue.share.resize(counted);
+            release(&mut self.window, piece.len());
             return Poll::Ready(Some(Ok(piece.into())));
         }
         let Some(end) = queue.end else {
@@ -73,18 +83,15 @@ impl Drop for ReadAhead {
 impl Queue {
     fn fill(
         &mut self,
-        stream: &mut RecvStream,
+        stream: &mut Http2Body,
         memory: Option<&CallMemory>,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         while self.end.is_none()
-            && let Poll::Ready(next) = poll_data(stream, cx)
+            && let Poll::Ready(next) = stream.poll_frame(cx)
         {
             match next {
-                Some(Ok(frame)) => match memory.map_or(Ok(()), |it| it.received(frame.len())) {
-                    Ok(()) => self.push(&frame),
-                    Err(refused) => self.end = Some(Err(refused)),
-                },
+                Some(Ok(frame)) => self.end = self.push(&frame, memory).err().map(Err),
                 Some(Err(broken)) => self.end = Some(Err(broken)),
                 None => self.end = Some(Ok(())),
             }
@@ -95,19 +102,22 @@ impl Queue {
         if self.end.is_some() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    fn push(&mut self, frame: &[u8]) {
+    fn push(&mut self, frame: &[u8], memory: Option<&CallMemory>) -> Result<(), StaticStatus> {
+        memory.map_or(Ok(()), |memory| memory.received(frame.len()))?;
+        let bytes = self.bytes + frame.len();
+        let missing = bytes.saturating_sub(UNCOUNTED_BYTES + self.share.bytes());
+        // A burst of renewals must not end its stream because other streams have reached their cap.
+        let fits = missing == 0
+            || self.share.grow(missing)
+            || bytes <= PIECE_BYTES && self.share.grow_essential(missing);
+        if !fits {
+            return Err(status::TOO_MANY_STREAMS);
+        }
+        self.bytes = bytes;
         match self.pieces.back_mut().filter(|last| last.len() + frame.len() <= PIECE_BYTES) {
             Some(last) => last.extend_from_slice(frame),
             None => self.pieces.push_back(frame.to_vec()),
         }
+        Ok(())
     }
-}
-
-/// The next frame. Its bytes still occupy the window.
-pub(super) fn poll_data(stream: &mut RecvStream, cx: &mut Context<'_>) -> Poll<Next> {
-    stream.poll_data(cx).map(|frame| match frame? {
-        Ok(bytes) => Some(Ok(bytes)),
-        Err(error) if error.reason() == Some(h2::Reason::NO_ERROR) => None,
-        Err(_broken) => Some(Err(status::CANCELLED)),
-    })
 }

@@ -6,28 +6,37 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context as Task, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use h2::RecvStream;
 use http_body::Body;
 use hyper::body::Incoming;
 use prost::Message;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 
-use super::call_memory::CallMemory;
-use super::read_ahead::{Next, ReadAhead, poll_data};
-use crate::api::limits::{Connection, READING_TXN};
+use super::call_memory::{CallMemory, INCLUDED_BYTES};
+use super::read_ahead::ReadAhead;
+use super::request_memory::RequestMemory;
+use super::window::{Http2Body, Next};
+use crate::api::limits::{Connection, Held, READING_TXN, SMALL_MESSAGE_BYTES, Share};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::fields::fields;
 use crate::api::wire::framing::Framing;
 use crate::api::wire::gzip;
 use crate::api::wire::json::requests::JsonRequests;
-use crate::api::wire::partial_requests::Permit;
 use crate::api::worker::state::Worker;
+
+/// A request of up to this length never waits for memory.
+pub(super) const SHORT_BYTES: usize = 4 << 10;
+/// What the kernel and the HTTP library take in of a request that waits without a window of HTTP/2.
+const SOCKET_BYTES: usize = 160 << 10;
+/// A request whose body stops arriving is refused after this time.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A call may be answered before all of its body has arrived. The rest is then read and thrown
 /// away: frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a
@@ -36,6 +45,8 @@ pub struct RequestBody {
     codec: Codec,
     /// `None` at the end of the body.
     rest: Option<Rest>,
+    /// A message that waits for its memory, and whether it is compressed.
+    complete: Option<Box<(Bytes, bool)>>,
     /// The call cannot continue without another message.
     is_due: bool,
     /// The longest expanded message, if the client may compress its messages.
@@ -52,7 +63,7 @@ enum Codec {
 /// Where the bytes of a body come from.
 pub enum BodySource {
     Http1(Incoming),
-    Http2(RecvStream),
+    Http2(Http2Body),
     /// A stream of messages over HTTP/2.
     ReadAhead(Box<ReadAhead>),
     /// The data of its frames.
@@ -64,8 +75,10 @@ struct Rest {
     worker: Arc<Worker>,
     connection: Arc<Connection>,
     source: BodySource,
-    /// Taken while the call waits for more bytes.
-    permit: Option<Permit>,
+    /// Runs while the call waits for more bytes.
+    silence: Option<Pin<Box<Sleep>>>,
+    /// The memory of the next message, if that is long.
+    request: Option<Box<RequestMemory>>,
     memory: Option<Arc<CallMemory>>,
 }
 
@@ -92,8 +105,15 @@ impl RequestBody {
     ) -> Self {
         let connection = Arc::clone(connection);
         let worker = Arc::clone(worker);
-        let rest = Rest { worker, connection, source, permit: None, memory: None };
-        Self { codec, rest: Some(rest), is_due: false, gzip_limit: None, has_to_yield: false }
+        let rest = Rest { worker, connection, source, silence: None, request: None, memory: None };
+        Self {
+            codec,
+            rest: Some(rest),
+            complete: None,
+            is_due: false,
+            gzip_limit: None,
+            has_to_yield: false,
+        }
     }
 
     /// Counts the bytes for the client of `connection`.
@@ -134,21 +154,21 @@ impl RequestBody {
             return Poll::Pending;
         }
         loop {
+            if let Err(refused) = ready!(self.poll_memory(cx)) {
+                return Poll::Ready(Some(Err(self.refuse(refused))));
+            }
             if let Some(message) = self.take_message()? {
                 return Poll::Ready(Some(Ok(message)));
             }
             let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
             let held = self.codec.held();
-            let next = ready!(rest.poll(cx, (self.is_due || held > 0).then_some(held)));
+            if self.complete.is_some() || !rest.has_memory(held, |rest| self.codec.expected(rest)) {
+                continue;
+            }
+            let next = ready!(rest.poll(cx, self.is_due || held > 0));
             match next.map(|bytes| rest.charged(bytes?)) {
                 Some(Ok(bytes)) => self.codec.push(&bytes),
-                Some(Err(refused)) => {
-                    if refused != status::CANCELLED {
-                        let abuse = &rest.worker.context.telemetry.abuse;
-                        abuse.log(rest.connection.address, refused.text);
-                    }
-                    return Poll::Ready(Some(Err(refused.into())));
-                }
+                Some(Err(refused)) => return Poll::Ready(Some(Err(self.refuse(refused)))),
                 None => {
                     self.rest = None;
                     return Poll::Ready(self.codec.finish().transpose());
@@ -157,19 +177,60 @@ impl RequestBody {
         }
     }
 
+    /// Waits until the next message has the memory that it has asked for.
+    fn poll_memory(&mut self, cx: &mut Task<'_>) -> Poll<Result<(), StaticStatus>> {
+        while let Some(rest) = &mut self.rest
+            && let Some(request) = &mut rest.request
+        {
+            let elsewhere = match (&self.complete, &rest.source) {
+                (Some(complete), _) => complete.0.len(),
+                (None, BodySource::Http2(_) | BodySource::ReadAhead(_)) => 0,
+                (None, _) => SOCKET_BYTES.min(request.len),
+            };
+            if request.poll_granted(cx, self.codec.held() + elsewhere)?.is_ready() {
+                break;
+            }
+            rest.silence = None;
+            // The library would keep what the window still admits, without a charge.
+            let BodySource::Http2(body) = &mut rest.source else { return Poll::Pending };
+            let Some(bytes) = ready!(body.poll_withholding(cx)?) else { return Poll::Pending };
+            rest.count(bytes.len());
+            self.codec.push(&bytes);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn refuse(&mut self, refusal: StaticStatus) -> Status {
+        let Some(rest) = &mut self.rest else { return refusal.into() };
+        rest.request = None;
+        if refusal != status::CANCELLED {
+            rest.worker.context.telemetry.abuse.log(rest.connection.address, refusal.text);
+        }
+        status::no_memory(&rest.connection.client, refusal)
+    }
+
+    /// The next message, if it is complete and has its memory.
     fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let taken = self.codec.take_message(self.gzip_limit.is_some())?;
-        let Some((message, is_compressed)) = taken else { return Ok(None) };
-        let memory = self.rest.as_mut().and_then(|rest| {
-            rest.permit = None;
-            rest.memory.as_deref()
-        });
-        memory.map_or(Ok(()), CallMemory::received_message)?;
-        let Some(limit) = self.gzip_limit.filter(|_| is_compressed) else {
-            return Ok(Some(message));
+        let taken = match self.complete.take() {
+            Some(complete) => Some(*complete),
+            None => self.codec.take_message(self.gzip_limit.is_some())?,
         };
-        self.has_to_yield = true;
-        expand(&message, limit as usize, memory).map(Some)
+        let Some(((sent, is_compressed), rest)) = taken.zip(self.rest.as_mut()) else {
+            return Ok(None);
+        };
+        rest.silence = None;
+        let memory = rest.memory.as_deref();
+        memory.map_or(Ok(()), CallMemory::received_message)?;
+        let limit = self.gzip_limit.filter(|_| is_compressed);
+        let expanded = limit.map(|limit| expand(&sent, limit as usize, memory)).transpose()?;
+        let len = expanded.as_ref().unwrap_or(&sent).len();
+        if !rest.has_memory(len, |_| len) {
+            // A compressed message waits as it was sent, and is expanded again.
+            self.complete = Some(Box::new((sent, is_compressed)));
+            return Ok(None);
+        }
+        self.has_to_yield = is_compressed;
+        Ok(Some(rest.attach(expanded.unwrap_or(sent))))
     }
 }
 
@@ -179,7 +240,7 @@ fn expand(message: &[u8], limit: usize, memory: Option<&CallMemory>) -> Result<B
         Some((lower, refusal)) => gzip::expand(message, lower)?.ok_or(refusal)?,
         None => gzip::expand(message, limit)?.ok_or_else(|| gzip::too_long(limit))?,
     };
-    memory.map_or(Ok(()), |memory| memory.expanded(expanded.len()))?;
+    memory.map_or(Ok(()), |memory| memory.received(expanded.len()))?;
     Ok(expanded)
 }
 
@@ -188,6 +249,24 @@ impl Codec {
         match self {
             Self::Grpc(framing) => framing.held(),
             Self::Json(requests) => requests.held(),
+        }
+    }
+
+    /// The most memory that the incomplete message will take.
+    fn expected(&self, rest: &Rest) -> usize {
+        if let Self::Grpc(framing) = self {
+            return framing.expected();
+        }
+        // base64 takes four bytes for three, and the buffer of JSON grows by doubling.
+        let most = 3 * rest.worker.context.max_message_bytes();
+        let left = match &rest.source {
+            BodySource::Http1(incoming) => incoming.size_hint().exact(),
+            _ => None,
+        };
+        match left.and_then(|left| usize::try_from(left).ok()) {
+            Some(left) => most.min(left.saturating_add(self.held()).saturating_mul(2)),
+            None if self.held() <= SMALL_MESSAGE_BYTES => SMALL_MESSAGE_BYTES,
+            None => most,
         }
     }
 
@@ -219,11 +298,7 @@ impl Codec {
 impl BodySource {
     fn poll(&mut self, cx: &mut Task<'_>) -> Poll<Next> {
         match self {
-            Self::Http2(stream) => poll_data(stream, cx).map_ok(|bytes| {
-                // Fails only if the stream is closed, and then its window is free.
-                drop(stream.flow_control().release_capacity(bytes.len()));
-                bytes
-            }),
+            Self::Http2(stream) => stream.poll_next(cx),
             Self::ReadAhead(stream) => stream.poll(cx),
             Self::Http1(incoming) => Pin::new(incoming).poll_frame(cx).map(|frame| match frame? {
                 // Nothing follows trailers.
@@ -238,7 +313,7 @@ impl BodySource {
     fn has_unread(&self) -> bool {
         match self {
             Self::Http1(incoming) => !incoming.is_end_stream(),
-            Self::Http2(stream) => !stream.is_end_stream(),
+            Self::Http2(stream) => !stream.stream.is_end_stream(),
             Self::ReadAhead(stream) => !stream.has_ended(),
             Self::Websocket(_) => false,
         }
@@ -254,30 +329,71 @@ impl Drop for RequestBody {
 }
 
 impl Rest {
-    /// The next bytes, or `None` at the end. `due` is the number of bytes that the call holds while
-    /// it waits for more; `None` if it can continue without them. A call that waits too long is
-    /// refused.
-    fn poll(&mut self, cx: &mut Task<'_>, due: Option<usize>) -> Poll<Next> {
-        let Poll::Ready(next) = self.source.poll(cx) else {
-            let Some(held) = due else { return Poll::Pending };
-            let context = &self.worker.context;
-            let permit = self.permit.get_or_insert_with(|| {
-                let requests = if self.memory.as_ref().is_some_and(|it| it.is_limited()) {
-                    &context.admission.unauthenticated_requests
-                } else {
-                    &context.admission.partial_requests
-                };
-                requests.permit(context.max_message_bytes())
-            });
-            return permit.poll_refused(held, cx).map(|reason| Some(Err(reason)));
-        };
-        let Some(Ok(bytes)) = next else { return Poll::Ready(next) };
-        self.worker.context.telemetry.metrics.received_bytes.inc_by(bytes.len() as u64);
-        self.connection.carried(bytes.len());
-        if let Some(permit) = &mut self.permit {
-            permit.renew();
+    /// The next bytes, or `None` at the end. `is_due` says that the call cannot continue without
+    /// them. It is then refused if it waits too long.
+    fn poll(&mut self, cx: &mut Task<'_>, is_due: bool) -> Poll<Next> {
+        let polled = self.source.poll(cx);
+        match &polled {
+            Poll::Ready(Some(Ok(bytes))) => self.count(bytes.len()),
+            Poll::Pending if is_due => return self.poll_late(cx).map(|reason| Some(Err(reason))),
+            _ => {}
         }
-        Poll::Ready(Some(Ok(bytes)))
+        polled
+    }
+
+    /// Invites the missing bytes, and becomes ready with the refusal if they are late.
+    fn poll_late(&mut self, cx: &mut Task<'_>) -> Poll<StaticStatus> {
+        if let Some(request) = &mut self.request {
+            if let (None, BodySource::Http2(body)) = (&request.widened, &self.source) {
+                request.widened = Some(body.windows.widen(request.len));
+            }
+            if request.poll_stalled(cx).is_ready() {
+                return Poll::Ready(status::REQUEST_STALLED);
+            }
+        }
+        let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
+        silence.as_mut().poll(cx).map(|()| status::UNFINISHED)
+    }
+
+    fn count(&mut self, bytes: usize) {
+        self.worker.context.telemetry.metrics.received_bytes.inc_by(bytes as u64);
+        self.connection.carried(bytes);
+        if let Some(silence) = &mut self.silence {
+            silence.as_mut().reset(Instant::now() + SILENCE_MAX);
+        }
+        if let Some(request) = &mut self.request {
+            request.arrived(bytes);
+        }
+    }
+
+    fn share(&self, kind: Held) -> Share {
+        self.worker.context.admission.memory.share(kind, &self.connection.client.memory)
+    }
+
+    /// Whether the next message may hold `held` bytes. If it needs more memory for them, it asks
+    /// for all that is `expected`.
+    fn has_memory(&mut self, held: usize, expected: impl FnOnce(&Self) -> usize) -> bool {
+        let granted = self.request.as_ref().map_or(SHORT_BYTES, |request| request.len);
+        // Callers without a user have their own limits, and must not make users wait.
+        if held <= granted || self.memory.as_ref().is_some_and(|memory| memory.is_limited()) {
+            return true;
+        }
+        self.request = None;
+        let request = RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
+        !self.request.insert(request).is_waiting()
+    }
+
+    /// Keeps a message charged for as long as a slice of it exists.
+    fn attach(&mut self, message: Bytes) -> Bytes {
+        if let Some(request) = self.request.take() {
+            return request.attach(message);
+        }
+        if !(INCLUDED_BYTES..=SHORT_BYTES).contains(&message.len()) {
+            return message;
+        }
+        let mut share = self.share(Held::Calls);
+        share.resize(message.len());
+        share.attach(message)
     }
 
     fn charged(&self, bytes: Bytes) -> Result<Bytes, StaticStatus> {
@@ -285,10 +401,13 @@ impl Rest {
     }
 
     fn reading_ahead(self) -> Self {
+        let share = self.share(Held::Streams);
         let source = match self.source {
-            BodySource::Http2(stream) => {
-                BodySource::ReadAhead(Box::new(ReadAhead::start(stream, self.memory.clone())))
-            }
+            BodySource::Http2(stream) => BodySource::ReadAhead(Box::new(ReadAhead::start(
+                stream,
+                self.memory.clone(),
+                share,
+            ))),
             other => other,
         };
         Self { source, ..self }
@@ -298,9 +417,10 @@ impl Rest {
     fn discard(mut self) {
         // There is no runtime when the member stops.
         let Ok(runtime) = Handle::try_current() else { return };
-        self.permit = None;
+        self.silence = None;
+        self.request = None;
         let mut reading = poll_fn(move |cx| {
-            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, Some(0))) {}
+            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, true)) {}
             Poll::Ready(())
         });
         let mut now = Task::from_waker(Waker::noop());

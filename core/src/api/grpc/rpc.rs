@@ -5,12 +5,14 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Response, header};
+use metastore_messages::rpcs::{AUTH, CLUSTER};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::request_body::{FromWire, Messages, RequestBody};
+use super::request_body::{FromWire, Messages, RequestBody, SHORT_BYTES};
 use crate::api::limits::{Admission, AdmissionRequest};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
@@ -33,7 +35,7 @@ where
 {
     let record = Arc::clone(&call.record);
     let handling = async move {
-        let (message, admission) = only_message(&call, body).await?;
+        let (message, admission, _request) = only_message(&call, body).await?;
         Ok::<_, Status>((handler(call, message).await?, admission))
     };
     handling.map(move |handled| {
@@ -55,7 +57,7 @@ where
 {
     let record = Arc::clone(&call.record);
     let responding = async {
-        let (message, admission) = only_message(&call, body).await?;
+        let (message, admission, _) = only_message(&call, body).await?;
         let responses = handler(call, message).await?;
         Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
     };
@@ -100,11 +102,12 @@ fn served(body: Body) -> Response<Body> {
 }
 
 /// Reads the request, waits for the rate limits, checks the right of the RPC, and only then decodes
-/// the request: a decoded message takes more memory.
+/// the request: a decoded message takes more memory. Also returns the bytes of a long request whose
+/// fields are copies, to keep it charged.
 async fn only_message<M: FromWire>(
     call: &Call,
     body: RequestBody,
-) -> Result<(M, Admission), Status> {
+) -> Result<(M, Admission, Option<Bytes>), Status> {
     let bytes = body.only_message().await?;
     let (record, received_us) = (&call.record, clock::monotonic_us());
     record.pass_at(Stage::Received, received_us);
@@ -118,5 +121,7 @@ async fn only_message<M: FromWire>(
     let admission = rates.admit(request, call_type, || record.pass(Stage::Admitted)).await;
     let admission = admission.map_err(status::too_many)?;
     call.authorize_rpc().await?;
-    Ok((M::from_wire(bytes)?, admission))
+    let has_copies = bytes.len() > SHORT_BYTES && matches!(record.rpc.rpc.service, AUTH | CLUSTER);
+    let kept = has_copies.then(|| bytes.clone());
+    Ok((M::from_wire(bytes)?, admission, kept))
 }

@@ -1,5 +1,7 @@
 //! Finds the endpoint of a request that is not gRPC.
 
+use std::time::Duration;
+
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header};
 use metastore_messages::web;
@@ -14,7 +16,7 @@ use super::probes;
 use super::response::{json, not_found, retry_after, text, text_bytes};
 use crate::api::auth::{Remote, Serves};
 use crate::api::grpc::request_body::BodySource;
-use crate::api::limits::TooMany;
+use crate::api::limits::{Held, TooMany};
 use crate::api::status::{self, StaticStatus};
 use crate::api::version;
 use crate::api::worker::context::Context;
@@ -32,6 +34,9 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     let clean = web::clean_path(head.uri.path());
     if !remote.serves.allows(false, clean.as_deref().unwrap_or(head.uri.path())) {
         return not_found();
+    }
+    if remote.is_beyond_limit && !Serves::Metrics.allows(false, head.uri.path()) {
+        return refusal(status::TOO_MANY_CONNECTIONS);
     }
     // As in etcd, the URLs for metrics take any host: kubelet names the pod's address.
     if remote.serves == Serves::Metrics {
@@ -111,7 +116,7 @@ async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Bo
         return refusal(status::TOO_MUCH_UNAUTHENTICATED);
     }
     match path {
-        "/metrics" => metrics(context, head),
+        "/metrics" => metrics(context, remote, head),
         "/version" => json(StatusCode::OK, &versions()),
         _ => {
             let mut response = json(StatusCode::OK, &variables(context));
@@ -122,17 +127,27 @@ async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Bo
     }
 }
 
-fn metrics(context: &Context, head: &Parts) -> Response<Body> {
-    let metrics = context.metrics_text();
+fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
+    // The reserve keeps the metrics available while other responses take all memory.
+    let mut memory = context
+        .admission
+        .memory
+        .share(Held::Buffers, &remote.connection.client.memory)
+        .for_message(0);
+    if !memory.can_grow(0) {
+        return too_many(TooMany { again_after: Duration::from_secs(1) });
+    }
+    let metrics = context.metrics_text().into_bytes();
     let mut accepted = head.headers.get_all(header::ACCEPT_ENCODING).iter();
     let accepts_gzip = accepted.any(|line| web::accepts_gzip(line.as_bytes()));
-    let mut response = if accepts_gzip && let Ok(gzip) = web::gzip(&[metrics.as_bytes()]) {
-        let mut response = text_bytes(StatusCode::OK, gzip.into());
+    let gzip = accepts_gzip.then(|| web::gzip(&[&metrics]).ok()).flatten();
+    let is_gzip = gzip.is_some();
+    let body = gzip.unwrap_or(metrics);
+    memory.resize(body.capacity());
+    let mut response = text_bytes(StatusCode::OK, memory.attach(body));
+    if is_gzip {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        response
-    } else {
-        text(StatusCode::OK, metrics)
-    };
+    }
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     response
 }

@@ -10,6 +10,7 @@ use metastore_settings::Exempt;
 use parking_lot::Mutex;
 
 use super::lanes::ByLane;
+use super::memory::Holdings;
 use super::names::{Address, ClientName};
 
 /// Slots in each per-client rate limit. 8,191 clients get their own slot, and all further clients
@@ -20,23 +21,6 @@ const SHARED: usize = NUMBERS - 1;
 /// Core remembers a client for this time after its last connection. So a shell loop that connects
 /// for each call is one client, and the log names it once in this time.
 pub(super) const REMEMBERED_SECONDS: u64 = 60;
-
-/// The kinds of shared memory budget ([`super::Budget`]) of which a client can hold bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Held {
-    /// Responses that are not sent yet.
-    Responses,
-    /// Requests that wait for admission.
-    Requests,
-    /// Small writes that wait for a permit.
-    Small,
-    /// Urgent requests that wait for a permit.
-    Urgent,
-    /// Calls that wait for a lock, or observe an election.
-    Waiters,
-    /// Open streams, large metadata and expanded messages.
-    Streams,
-}
 
 /// One client.
 #[derive(Debug)]
@@ -54,10 +38,8 @@ pub struct Client {
     /// ([`super::Permits`]).
     pub permits: AtomicUsize,
     pub(super) waiting_for_permit: ByLane<AtomicUsize>,
-    held: [AtomicUsize; 6],
-    /// Held by the one response of this client that may ask for memory. Other responses queue for
-    /// it.
-    pub(super) memory_queue: tokio::sync::Mutex<()>,
+    /// The bytes that it holds of the memory budget.
+    pub memory: Arc<Holdings>,
     /// By [`Open::id`]. A user may have thousands, and a proxy may make one for each call.
     connections: Mutex<HashMap<u64, Arc<Open>>>,
     /// The sum of the connections that have ended.
@@ -101,23 +83,9 @@ impl Client {
             refused: AtomicU64::new(0),
             permits: AtomicUsize::new(0),
             waiting_for_permit: ByLane::default(),
-            held: Default::default(),
-            memory_queue: tokio::sync::Mutex::default(),
+            memory: Arc::default(),
             connections: Mutex::default(),
             past: Usage::default(),
-        }
-    }
-
-    /// The bytes that this client holds of a budget.
-    pub fn held(&self, of: Held) -> &AtomicUsize {
-        let [responses, requests, small, urgent, waiters, streams] = &self.held;
-        match of {
-            Held::Responses => responses,
-            Held::Requests => requests,
-            Held::Small => small,
-            Held::Urgent => urgent,
-            Held::Waiters => waiters,
-            Held::Streams => streams,
         }
     }
 

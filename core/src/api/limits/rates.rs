@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -11,21 +10,12 @@ use metastore_settings::RateSettings;
 use tokio::time::{Instant, sleep_until};
 
 use super::admission::{Admission, Reservation, TooMany};
-use super::budget::{Budget, Share};
-use super::clients::{Client, Clients, Connection, Held};
-use super::lanes::Lane;
+use super::clients::{Clients, Connection};
 use super::limiter;
 use super::names::ClientName;
 use super::rules::{PLAIN, RuleUse, Rules};
 use crate::clock;
 
-/// Memory for requests that wait for admission. A call that gets no memory is refused.
-const WAITING_BYTES: usize = 96 << 20;
-/// More memory for small writes that wait for a permit, because large ones may have taken all.
-const SMALL_BYTES: usize = 8 << 20;
-/// Memory for urgent requests that wait for a permit. It is separate, so that waiting
-/// writes cannot use it up. One client may take half: 32,768 requests of 256 bytes.
-const URGENT_BYTES: usize = 16 << 20;
 /// How often a waiting call checks whether its rules still apply.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,9 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Rates {
     pub clients: Clients,
     rules: ArcSwap<Rules>,
-    waiting: Arc<Budget>,
-    small: Arc<Budget>,
-    urgent: Arc<Budget>,
 }
 
 /// A call that is to be admitted.
@@ -52,13 +39,7 @@ pub struct AdmissionRequest<'c> {
 
 impl Rates {
     pub fn new(settings: &RateSettings) -> Self {
-        let rates = Self {
-            clients: Clients::default(),
-            rules: ArcSwap::default(),
-            waiting: Budget::new(WAITING_BYTES, 0, Held::Requests),
-            small: Budget::new(SMALL_BYTES, 0, Held::Small),
-            urgent: Budget::new(URGENT_BYTES, 0, Held::Urgent),
-        };
+        let rates = Self { clients: Clients::default(), rules: ArcSwap::default() };
         rates.change(settings);
         rates
     }
@@ -97,20 +78,13 @@ impl Rates {
     ) -> Result<Admission, TooMany> {
         let AdmissionRequest { connection, bytes, deadline, received_us } = request;
         let received = limiter::at(received_us);
-        // Taken when a rule delays the call, and kept until it is admitted. Without memory the call
-        // must not wait.
-        let mut memory = None;
         let mut now = received;
         loop {
             let (admission, reservation) = {
                 let rules = self.rules.load();
                 rules.decide(connection, &call_type, bytes, now, |wait| {
                     let has_waited = now.saturating_sub(received);
-                    let may_wait = wait <= rules.max_wait(has_waited, deadline);
-                    if may_wait && memory.is_none() {
-                        memory = self.waiting.take(&connection.client, bytes);
-                    }
-                    may_wait && memory.is_some()
+                    wait <= rules.max_wait(has_waited, deadline)
                 })?
             };
             let Some(reservation) = reservation else {
@@ -173,22 +147,6 @@ impl Rates {
         reservation: &Reservation,
     ) -> bool {
         !connection.is_exempt() && self.rules.load().still_apply(call_type, reservation)
-    }
-
-    /// Takes memory for a request that waits for a permit.
-    pub fn reserve_waiting(
-        &self,
-        client: &Arc<Client>,
-        bytes: usize,
-        is_urgent: bool,
-    ) -> Result<Share, TooMany> {
-        let budget = if is_urgent { &self.urgent } else { &self.waiting };
-        let is_small = !is_urgent && Lane::of(bytes) == Lane::Small;
-        let spare = || self.small.take(client, bytes);
-        budget.take(client, bytes).or_else(|| is_small.then(spare)?).ok_or_else(|| {
-            client.refused.fetch_add(1, Ordering::Relaxed);
-            TooMany { again_after: Duration::from_secs(1) }
-        })
     }
 
     /// Forgets clients that have gone. To be called each second.
@@ -267,15 +225,6 @@ mod tests {
         let setup = rates(REAL, "Put=1/1", "1s");
         admit(&setup, "Put", 0).await.unwrap();
         assert!(timeout(SECOND / 10, admit(&setup, "Put", 0)).await.is_err());
-        admit(&setup, "Put", 0).await.expect("admitted within a second");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_call_without_memory_to_wait_is_refused_by_its_rule_and_not_charged() {
-        let setup = rates(REAL, "Put=1/1", "1s");
-        admit(&setup, "Put", 0).await.unwrap();
-        admit(&setup, "Put", WAITING_BYTES).await.unwrap_err();
-        assert_eq!(refused(&setup.0), [1]);
         admit(&setup, "Put", 0).await.expect("admitted within a second");
     }
 

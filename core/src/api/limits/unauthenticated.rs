@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::memory::{Share, connection_bytes};
 use super::names::Address;
 
 /// The budget of all clients is 64 MiB, or a sixteenth of the memory limit if that is more.
@@ -45,13 +46,22 @@ impl fmt::Debug for UnauthenticatedBudget {
 }
 
 impl UnauthenticatedBudget {
-    /// `memory_limit` is that of the process in bytes, or 0.
+    /// `memory_limit` is that of the process in bytes, or 0. `memory` is an empty share of the kind
+    /// `Unauthenticated`.
     pub fn new(
         memory_limit: usize,
+        memory: Share,
         is_enforced: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let bytes_max = BYTES_MIN.max(memory_limit / MEMORY_SHARE);
-        let ledger = Ledger { bytes_max, connections_max: usize::MAX, ..Ledger::default() };
+        let ledger = Ledger {
+            bytes_max,
+            connections_max: usize::MAX,
+            memory,
+            bytes: 0,
+            connections: 0,
+            clients: HashMap::new(),
+        };
         let (is_enforced, ledger) = (Box::new(is_enforced), Mutex::new(ledger));
         Arc::new(Self { is_enforced, connected: AtomicU64::new(0), ledger })
     }
@@ -211,8 +221,8 @@ impl Drop for Charge {
 /// The size and the age of a connection. The highest rank is evicted first.
 type Rank = (usize, Reverse<u64>);
 
-#[derive(Default)]
 struct Ledger {
+    memory: Share,
     bytes: usize,
     bytes_max: usize,
     connections: usize,
@@ -238,6 +248,12 @@ impl Ledger {
         self.bytes += entry.bytes;
         self.connections += 1;
         client.connections.insert(rank, entry);
+        self.charge();
+    }
+
+    /// The listener has already charged the connections themselves to the member's budget.
+    fn charge(&mut self) {
+        self.memory.resize(self.bytes.saturating_sub(self.connections * connection_bytes(false)));
     }
 
     fn remove(&mut self, address: Address, rank: Rank) -> Option<Entry> {
@@ -249,6 +265,7 @@ impl Ledger {
         if client.connections.is_empty() {
             self.clients.remove(&address);
         }
+        self.charge();
         Some(entry)
     }
 
@@ -280,6 +297,11 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use super::*;
+    use crate::api::limits::{Budget, Held};
+
+    fn memory() -> Share {
+        Budget::new(1 << 30).common_share(Held::Unauthenticated)
+    }
 
     const LOGIN_BYTES: usize = 10 << 10;
 
@@ -293,7 +315,7 @@ mod tests {
 
     #[test]
     fn a_large_connection_is_evicted_before_an_older_login_of_its_client() {
-        let budget = UnauthenticatedBudget::new(0, || true);
+        let budget = UnauthenticatedBudget::new(0, memory(), || true);
         let all = [(); 3].map(|()| connect(&budget, 1));
         let login = all[0].charge();
         assert!(login.grow(LOGIN_BYTES) && all[1].charge().grow(CALL_BYTES_MAX));
@@ -306,7 +328,7 @@ mod tests {
     #[test]
     fn among_small_connections_of_one_or_of_many_clients_the_oldest_are_evicted() {
         for (bytes, step) in [(CLIENT_BYTES_MAX, 0), (BYTES_MIN, 1)] {
-            let budget = UnauthenticatedBudget::new(0, || true);
+            let budget = UnauthenticatedBudget::new(0, memory(), || true);
             let hosts = (0..=bytes / PLAIN_BYTES).map(|number| number * step);
             let all: Vec<_> = hosts.map(|host| connect(&budget, host)).collect();
             assert!(all.last().unwrap().charge().grow(LOGIN_BYTES));
@@ -316,7 +338,7 @@ mod tests {
 
     #[test]
     fn the_client_with_most_connections_loses_one_and_a_user_loses_none() {
-        let budget = UnauthenticatedBudget::new(0, || true);
+        let budget = UnauthenticatedBudget::new(0, memory(), || true);
         budget.limit_connections(8);
         let mut all = vec![connect(&budget, 1), connect(&budget, 2)];
         all[1].note_user();
@@ -329,7 +351,7 @@ mod tests {
 
     #[test]
     fn nothing_is_charged_while_auth_is_off() {
-        let budget = UnauthenticatedBudget::new(0, || false);
+        let budget = UnauthenticatedBudget::new(0, memory(), || false);
         let connection = connect(&budget, 1);
         connection.note_buffers(BYTES_MIN);
         assert!(!connection.is_evicted() && budget.ledger.lock().clients.is_empty());

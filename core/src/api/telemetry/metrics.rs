@@ -15,6 +15,7 @@ use prometheus::{
 };
 
 use super::durations::Durations;
+use super::memory_metrics::MemoryMetrics;
 use super::peer_metrics::PeerMetrics;
 use super::process_metrics::ProcessMetrics;
 use super::record::{CallRecord, Stage};
@@ -35,6 +36,7 @@ pub struct Metrics {
     pub rpcs: &'static [RpcMetrics],
     pub durations: Durations,
     pub store: StoreMetrics,
+    pub memory: MemoryMetrics,
     pub events: IntCounter,
     pub proposals_failed: IntCounter,
     pub read_indexes_failed: IntCounter,
@@ -98,14 +100,8 @@ impl Metrics {
         let register = Register::default();
         register.0.register(Box::new(ProcessMetrics::new()?))?;
         register.0.register(Box::new(TlsMetrics::new()?))?;
-        let (own, id) = (env!("CARGO_PKG_VERSION"), format!("{member_id:x}"));
-        let text = |name, help, label, text| register.text(name, help, label, text);
-        text("metastore_build_info", "Version of this program.", "version", own)?;
-        let help = "Version of etcd whose API is served.";
-        text("etcd_server_version", help, "server_version", version::SERVER)?;
-        let help = "Version of etcd that all members can work with.";
-        text("etcd_cluster_version", help, "cluster_version", version::CLUSTER)?;
-        text("etcd_server_id", "Id of this member.", "server_id", &id)?;
+        let id = format!("{member_id:x}");
+        identity(&register, &id)?;
         let counter = |name, help| register.counter(name, help);
         let sent_bytes = counter(
             "etcd_network_client_grpc_sent_bytes_total",
@@ -115,6 +111,7 @@ impl Metrics {
             rpcs: RpcMetrics::all(&register, is_extensive, &sent_bytes)?,
             durations: Durations::new(&register)?,
             store: StoreMetrics::new(&register)?,
+            memory: MemoryMetrics::new(&register)?,
             events: counter("etcd_debugging_mvcc_events_total", "Events sent to watchers.")?,
             proposals_failed: counter(
                 "etcd_server_proposals_failed_total",
@@ -241,6 +238,16 @@ impl Metrics {
 fn dropped_log_lines(register: &Register) -> Registered<IntCounter> {
     let help = "Log lines that were dropped because an output failed or was not read in time.";
     register.counter("metastore_log_lines_dropped_total", help)
+}
+
+fn identity(register: &Register, id: &str) -> Registered<()> {
+    let own = env!("CARGO_PKG_VERSION");
+    register.text("metastore_build_info", "Version of this program.", "version", own)?;
+    let help = "Version of etcd whose API is served.";
+    register.text("etcd_server_version", help, "server_version", version::SERVER)?;
+    let help = "Version of etcd that all members can work with.";
+    register.text("etcd_cluster_version", help, "cluster_version", version::CLUSTER)?;
+    register.text("etcd_server_id", "Id of this member.", "server_id", id)
 }
 
 fn auth_refusals(register: &Register) -> Registered<IntCounterVec> {

@@ -2,6 +2,7 @@
 
 pub(super) mod abuse;
 pub mod durations;
+pub mod memory_metrics;
 pub mod metrics;
 pub(super) mod peer_metrics;
 mod process_metrics;

@@ -38,6 +38,11 @@ impl Framing {
         self.held
     }
 
+    /// The length of the incomplete first message with its prefix, once that prefix has been read.
+    pub fn expected(&self) -> usize {
+        self.first_len
+    }
+
     /// Copies a frame. A reference to it would keep the connection's whole read buffer in memory.
     pub fn push(&mut self, mut frame: &[u8]) {
         self.held += frame.len();
@@ -48,7 +53,9 @@ impl Framing {
         }
         if !frame.is_empty() {
             let missing = self.first_len.saturating_sub(self.held - frame.len());
-            let mut piece = BytesMut::with_capacity(frame.len().max(missing.min(PIECE_BYTES)));
+            // A request that waits for memory after its first bytes must not keep a long piece.
+            let expected = missing.min(PIECE_BYTES).min((self.held - frame.len()) / 2);
+            let mut piece = BytesMut::with_capacity(frame.len().max(expected));
             piece.extend_from_slice(frame);
             self.pieces.push_back(piece);
         }

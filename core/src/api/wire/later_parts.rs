@@ -1,24 +1,28 @@
 //! Reads the end of a long message while the client takes it, on pool threads: other clients do not
 //! wait for the disk.
 //!
-//! While the response budget has ample memory, the parts are long, and the next is read while the
+//! While memory is ample, the parts are long, and the next is read while the
 //! last is sent. Otherwise a client gets one short part at a time.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::try_unfold;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tonic::Status;
 
-use super::response::{COUNTED_MAX, LATER_PART_BYTES, Later, Next};
-use crate::api::limits::Share;
+use super::response::{Later, Next};
+use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply, Turn};
 use crate::api::status;
 
 /// The length of a part that is read ahead. Each part costs a seek and two thread switches.
-const LONG_PART_BYTES: usize = 1 << 20;
+const LONG_PART_BYTES: usize = Supply::Ample.part_bytes();
+/// A response that has got memory gets its next parts before other responses for this time.
+const TURN: Duration = Duration::from_secs(1);
 
 /// Parts that are read at the same time. A read takes several times the part's length in memory.
 pub(super) static READERS: Semaphore = Semaphore::const_new(READERS_MAX as usize);
@@ -32,7 +36,8 @@ pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + S
 /// The parts of `later`. Each is charged to the client of `memory`.
 pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     let Later { len, longest, next } = later;
-    let rest = Rest { len, longest, memory };
+    let memory = memory.map(|memory| memory.for_message(len));
+    let rest = Rest { len, longest, memory, turn_began: None };
     Box::pin(try_unfold((rest, PartSource::Idle(next)), |(rest, source)| rest.next_part(source)))
 }
 
@@ -41,6 +46,7 @@ struct Rest {
     len: usize,
     longest: usize,
     memory: Option<Share>,
+    turn_began: Option<Instant>,
 }
 
 enum PartSource {
@@ -63,7 +69,10 @@ impl Rest {
     ) -> Result<Option<(Part, (Self, PartSource))>, Status> {
         let Reading { mut task, memory } = match source {
             PartSource::Reading(reading) => reading,
-            PartSource::Idle(next) => Reading::start(next, LATER_PART_BYTES, self.wait().await?),
+            PartSource::Idle(next) => {
+                let bytes = self.part_bytes();
+                Reading::start(next, bytes, self.wait(bytes).await?)
+            }
         };
         let read = task.join_next().await.and_then(Result::ok).flatten();
         let (part, next) = read.ok_or(status::STOPPED)?;
@@ -85,23 +94,27 @@ impl Rest {
         Ok(Some(((part, memory), (self, source))))
     }
 
-    /// Waits for the memory of a short part.
-    async fn wait(&self) -> Result<Option<Share>, Status> {
-        // Needs no memory once all bytes have been read.
-        let mut share = self.memory.as_ref().filter(|_| self.len > 0).map(Share::another);
-        if let Some(share) = &mut share
-            && !share.wait_for(self.counted(LATER_PART_BYTES)).await
-        {
-            // `TIMED_OUT`, so that the client does not retry: this may be the response to an
-            // applied write.
-            return Err(status::TIMED_OUT.into());
-        }
-        Ok(share)
+    /// The length of a part for which the client waits.
+    fn part_bytes(&self) -> usize {
+        let limiting = self.memory.as_ref().filter(|_| self.len > SMALL_MESSAGE_BYTES);
+        limiting.map_or(Supply::Moderate, Share::supply).min(Supply::Moderate).part_bytes()
+    }
+
+    /// Waits for the memory of a part.
+    async fn wait(&mut self, bytes: usize) -> Result<Option<Share>, Status> {
+        let Some(memory) = &self.memory else { return Ok(None) };
+        self.turn_began.take_if(|began| began.elapsed() >= TURN);
+        let turn = self.turn_began.map_or(Turn::Begins, |_| Turn::Continues);
+        let share = memory.another().wait_for(self.counted(bytes), turn).await;
+        self.turn_began.get_or_insert_with(Instant::now);
+        // `TIMED_OUT`, so that the client does not retry: this may be the response to an applied
+        // write.
+        Ok(Some(share.ok_or(status::TIMED_OUT)?))
     }
 
     /// The memory that a part of about `bytes` is charged with.
     fn counted(&self, bytes: usize) -> usize {
-        self.len.min(bytes + self.longest).min(COUNTED_MAX)
+        self.len.min(bytes + self.longest)
     }
 }
 
@@ -131,15 +144,16 @@ mod tests {
     use super::*;
     use crate::api::limits::{Budget, Clients, Held};
 
+    /// The part of the budget that is for responses.
     const BUDGET_BYTES: usize = 64 << 20;
 
     /// The lengths that are asked for while a client takes ten parts. Its other responses hold
     /// `own` bytes, and those of two other clients hold `others` each.
     async fn asked(own: usize, others: usize) -> Vec<usize> {
-        let (clients, budget) = (Clients::default(), Budget::new(BUDGET_BYTES, 0, Held::Responses));
+        let (clients, budget) = (Clients::default(), Budget::new(1 << 30));
         let held = [(1, own), (2, others), (3, others)].map(|(last, bytes)| {
             let connection = clients.connect(([10, 0, 0, last], 1).into(), drop);
-            budget.take(&connection.client, bytes).unwrap()
+            budget.share(Held::Responses, &connection.client.memory).take(bytes).unwrap()
         });
         let (note, noted) = mpsc::sync_channel(16);
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));
@@ -153,7 +167,8 @@ mod tests {
     #[tokio::test]
     async fn parts_are_long_only_while_memory_is_ample() {
         assert_eq!(asked(0, 0).await[1..], [LONG_PART_BYTES; 9]);
-        assert_eq!(asked(BUDGET_BYTES / 4, 0).await, [LATER_PART_BYTES; 10]);
-        assert_eq!(asked(0, BUDGET_BYTES / 4).await, [LATER_PART_BYTES; 10]);
+        assert_eq!(asked(BUDGET_BYTES / 4, 0).await, [256 << 10; 10]);
+        assert_eq!(asked(0, BUDGET_BYTES / 4).await, [256 << 10; 10]);
+        assert_eq!(asked(0, BUDGET_BYTES / 3).await, [32 << 10; 10]);
     }
 }

@@ -5,6 +5,5 @@ pub mod framing;
 pub mod gzip;
 pub mod json;
 mod later_parts;
-pub(super) mod partial_requests;
 pub mod response;
 pub mod response_body;

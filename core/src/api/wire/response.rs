@@ -26,15 +26,9 @@ pub struct EncodedResponse {
 /// A response of up to this length is not charged to the response budget: the call itself takes
 /// about as much memory.
 pub const UNCOUNTED_BYTES: usize = 4 << 10;
-/// About the length of a part that is read later, unless a single row is longer.
-pub const LATER_PART_BYTES: usize = 256 << 10;
 /// The most bytes of events or keys that are batched into one message of a stream. gRPC clients
 /// accept 4 MiB by default, including the other fields.
 pub const BATCH_BYTES_MAX: usize = (4 << 20) - 1024;
-
-/// A longer part is charged to the response budget with only this many bytes, so that a single
-/// very long value can be sent.
-pub const COUNTED_MAX: usize = 8 << 20;
 
 /// Parts that are read from the store while the client takes the message. Their length must be
 /// known in advance, because gRPC sends it first.

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::later_parts::{self, LaterParts};
 use super::response::EncodedResponse;
-use crate::api::limits::Share;
+use crate::api::limits::{Share, guarded};
 use crate::rpc::PREFIX_LEN;
 
 /// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
@@ -48,19 +48,6 @@ struct Parts {
     later: Option<LaterParts>,
 }
 
-/// A frame that the connection has not sent yet. The frame is a slice of its part, so it keeps the
-/// whole part in memory and charged to the budget.
-struct Counted {
-    frame: Bytes,
-    _memory: Arc<Share>,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.frame
-    }
-}
-
 impl Parts {
     fn of(response: EncodedResponse) -> Result<Self, Status> {
         let Ok(len) = u32::try_from(response.len()) else {
@@ -84,7 +71,7 @@ impl Parts {
         let later = later.map(|later| later_parts::read(later, more));
         let (first, held) = (Some(first.freeze()), held.into_iter());
         // Most responses are short and have no share.
-        let memory = memory.filter(|memory| !memory.is_empty()).map(Arc::new);
+        let memory = memory.filter(|memory| memory.bytes() > 0).map(Arc::new);
         Ok(Self { open: Bytes::new(), memory, first, held, later })
     }
 
@@ -94,7 +81,8 @@ impl Parts {
             if let Some(part) = self.first.take().or_else(|| self.held.next()) {
                 self.open = part;
             } else {
-                self.memory = None;
+                // It is freed after the next part has queued for memory, so that part can get it.
+                let _sent = self.memory.take();
                 let Some(later) = &mut self.later else { return Poll::Ready(None) };
                 match ready!(later.as_mut().poll_next(cx)) {
                     Some(Ok((part, memory))) => {
@@ -105,9 +93,13 @@ impl Parts {
                 }
             }
         }
-        let frame = self.open.split_to(self.open.len().min(FRAME_BYTES));
+        let frame = match self.open.len() > FRAME_BYTES {
+            true => self.open.split_to(FRAME_BYTES),
+            false => std::mem::take(&mut self.open),
+        };
         Poll::Ready(Some(Ok(match &self.memory {
-            Some(memory) => Bytes::from_owner(Counted { frame, _memory: Arc::clone(memory) }),
+            // The frame is a slice of its part, so it keeps the whole part in memory.
+            Some(memory) => guarded(frame, Arc::clone(memory)),
             None => frame,
         })))
     }

@@ -20,7 +20,7 @@ use super::state::{ProposeOptions, Worker};
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::{Credentials, Remote};
 use crate::api::error::RequestError;
-use crate::api::limits::Connection;
+use crate::api::limits::{Connection, Held, Share};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
@@ -75,6 +75,11 @@ impl Call {
 
     pub fn remote(&self) -> &Remote {
         &self.remote
+    }
+
+    /// An empty share of the memory budget for this call's client.
+    pub fn memory(&self, kind: Held) -> Share {
+        self.worker.context.admission.memory.share(kind, &self.record.connection.client.memory)
     }
 
     /// Checks the right that the table of RPCs names, unless it depends on the request.

@@ -1,6 +1,7 @@
 //! What all workers share: the member's identity and settings, and the parts of the replica that
 //! requests use.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,7 +35,6 @@ use crate::api::telemetry::slow::SlowCalls;
 use crate::api::telemetry::traces::Traces;
 use crate::api::transport::{Peer, Peers, member_list};
 use crate::api::usage::{self, Usage};
-use crate::api::wire::partial_requests::PartialRequests;
 use crate::clock;
 use crate::replica::{
     Inbox, LeaseKeeper, MemberState, MemberStatus, Phase, Proposer, Quota, Reader, Role,
@@ -42,14 +42,6 @@ use crate::replica::{
 
 /// By how much a message may exceed `METASTORE_MAX_REQUEST_BYTES`, as in etcd.
 pub const MESSAGE_OVERHEAD: usize = 512 << 10;
-/// Memory for responses that wait for their clients.
-const RESPONSE_BYTES: usize = 64 << 20;
-/// The part of [`RESPONSE_BYTES`] that each client gets, however much other clients hold.
-const RESPONSE_BYTES_ALWAYS: usize = 64 << 10;
-/// Memory for open streams and their metadata: 256 MiB, or a quarter of the memory limit if that is
-/// more. Each client gets 256 KiB, however much other clients hold.
-const STREAM_BYTES_MIN: usize = 256 << 20;
-const STREAM_BYTES_ALWAYS: usize = 256 << 10;
 
 #[derive(Debug)]
 pub struct Context {
@@ -95,14 +87,8 @@ pub struct ReplicaHandles {
 #[derive(Debug)]
 pub struct AdmissionControl {
     pub read_pools: ReadPools,
-    pub partial_requests: Arc<PartialRequests>,
-    /// Those of unauthenticated connections are separate, so that they displace no user's request.
-    pub unauthenticated_requests: Arc<PartialRequests>,
+    pub memory: Arc<Budget>,
     pub unauthenticated: Arc<UnauthenticatedBudget>,
-    /// Memory for open streams, large metadata and expanded messages.
-    pub stream_memory: Arc<Budget>,
-    /// Memory for responses that clients have not taken yet.
-    pub response_memory: Arc<Budget>,
     pub rates: Rates,
     pub permits: Arc<Permits>,
     pub busiest: Busiest,
@@ -116,6 +102,14 @@ pub struct Telemetry {
     pub refusals: Refusals,
     pub slow: SlowCalls,
     pub traces: Traces,
+}
+
+impl Telemetry {
+    /// Counts and logs a stream or connection that is reset because its client does not read.
+    pub fn note_stall(&self, client: SocketAddr) {
+        self.metrics.memory.stalled_resets.inc();
+        self.abuse.log(client, "it does not read its responses, and other calls need their memory");
+    }
 }
 
 /// Names and texts of variables.
@@ -147,24 +141,22 @@ pub struct Parts {
     pub auth: Arc<Authenticator>,
     pub metrics: Arc<Metrics>,
     pub traces: Traces,
+    pub memory: Arc<Budget>,
 }
 
 impl Context {
     pub fn new(parts: Parts) -> Self {
-        let Parts { identity, settings, hooks, replica, auth, metrics, traces } = parts;
+        let Parts { identity, settings, hooks, replica, auth, metrics, traces, memory } = parts;
         metrics.durations.set_slow(settings.warnings.apply_duration);
         usage::quotas::apply(&settings.quotas, &replica.status);
         let status = Arc::clone(&replica.status);
         let memory_limit = usize::try_from(status.state().memory_limit).unwrap_or(0);
-        let stream_bytes = STREAM_BYTES_MIN.max(memory_limit / 4);
+        let without_user = memory.common_share(Held::Unauthenticated);
         let has_auth = move || status.auth().is_enabled();
         let admission = AdmissionControl {
             read_pools: ReadPools::default(),
-            partial_requests: Arc::default(),
-            unauthenticated_requests: Arc::default(),
-            unauthenticated: UnauthenticatedBudget::new(memory_limit, has_auth),
-            stream_memory: Budget::new(stream_bytes, STREAM_BYTES_ALWAYS, Held::Streams),
-            response_memory: Budget::new(RESPONSE_BYTES, RESPONSE_BYTES_ALWAYS, Held::Responses),
+            unauthenticated: UnauthenticatedBudget::new(memory_limit, without_user, has_auth),
+            memory,
             rates: Rates::new(&settings.rates),
             permits: Arc::default(),
             busiest: Busiest::default(),
@@ -322,7 +314,7 @@ impl Context {
 
     /// Updates the statistics of clients once a second. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
-        let AdmissionControl { rates, permits, busiest, .. } = &self.admission;
+        let AdmissionControl { rates, permits, busiest, memory, .. } = &self.admission;
         let mut was_open = false;
         for second in 1_u64.. {
             sleep(Duration::from_secs(1)).await;
@@ -335,6 +327,7 @@ impl Context {
             }
             was_open = warning.is_some();
             rates.tidy();
+            memory.tick();
             permits.count_second();
             let ReplicaHandles { status, inbox, .. } = &self.replica;
             let is_leader = status.leader() == self.identity.member_id;
@@ -385,6 +378,7 @@ impl Context {
     /// All metrics in the Prometheus text format.
     pub fn metrics_text(&self) -> String {
         let ReplicaHandles { status, leases, quota, .. } = &self.replica;
+        self.telemetry.metrics.memory.update(&self.admission.memory);
         let (rates, dropped) = (&self.admission.rates, (self.hooks.dropped_log_lines)());
         let mut text =
             self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);

@@ -16,12 +16,10 @@ use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 
 use super::read_pools::ReadPool;
-use crate::api::limits::{Budget, Client, Held, Share};
+use crate::api::limits::Share;
 use crate::api::status;
 use crate::replica::{EventBatch, Reader, Unreadable};
 
-/// Memory for the calls that wait. A client gets at most half; a further call is refused.
-const CALLS_BYTES: usize = 128 << 20;
 /// Memory for the keys of all mirrors, and of one. A mirror that lacks memory has only the oldest
 /// keys, and reads the store again when those are gone.
 const MIRRORS_BYTES: usize = 32 << 20;
@@ -36,7 +34,6 @@ const OBSERVERS: Bytes = Bytes::new();
 #[derive(Debug)]
 pub struct Queues {
     inner: Mutex<Inner>,
-    memory: Arc<Budget>,
     is_stopping: AtomicBool,
     /// Bounds the share of the proposal queue that the clean-ups of cancelled calls take.
     pub cleanups: Semaphore,
@@ -80,7 +77,6 @@ impl Default for Queues {
     fn default() -> Self {
         Self {
             inner: Mutex::default(),
-            memory: Budget::new(CALLS_BYTES, 0, Held::Waiters),
             is_stopping: AtomicBool::new(false),
             cleanups: Semaphore::new(CLEANUPS_MAX),
         }
@@ -88,17 +84,13 @@ impl Default for Queues {
 }
 
 impl Queues {
-    /// Registers a call that takes `bytes` of memory: a waiter with its key, or an observer.
+    /// Registers a call that holds `memory`: a waiter with its key, or an observer.
     pub fn join(
         self: &Arc<Self>,
         range: &KeyRange,
         key: Option<Bytes>,
-        (client, bytes): (&Arc<Client>, usize),
-    ) -> Result<Registration, Status> {
-        let Some(memory) = self.memory.take(client, bytes) else {
-            client.refused.fetch_add(1, Ordering::Relaxed);
-            return Err(status::overloaded());
-        };
+        memory: Share,
+    ) -> Registration {
         let key = key.unwrap_or(OBSERVERS);
         let Inner { registry, ids, names, last_id, .. } = &mut *self.inner.lock();
         let id = *ids.entry(range.clone()).or_insert_with(|| {
@@ -114,7 +106,7 @@ impl Queues {
         });
         let group = name.groups.entry(key.clone()).or_default();
         group.registrations += 1;
-        Ok(Registration {
+        Registration {
             queues: Arc::clone(self),
             id,
             range: name.range.clone(),
@@ -123,7 +115,7 @@ impl Queues {
             woken: group.wake.subscribe(),
             is_leaving: false,
             _memory: memory,
-        })
+        }
     }
 
     /// Takes a worker's mail: dropped events up to the revision `gap`, the events after them, and

@@ -9,7 +9,6 @@ use tonic::Status;
 
 use super::state::Worker;
 use crate::api::error::RequestError;
-use crate::api::limits::Share;
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::replica::Reader;
@@ -56,12 +55,11 @@ impl Worker {
                 Err(refusal) => refusal,
             };
             if !refusal.is_full && Instant::now() < until {
-                let _memory = self.memory_to_wait(call, command)?;
                 sleep(pause).await;
                 pause = PAUSE_MAX.min(pause * 2);
             } else if !refusal.is_full {
                 return Err(status::overloaded().into());
-            } else if !is_current && let Ok(_memory) = self.memory_to_wait(call, command) {
+            } else if !is_current {
                 self.catch_up().await?;
                 is_current = true;
             } else {
@@ -69,18 +67,6 @@ impl Worker {
                 return Err(Rejection::NoSpace.into());
             }
         }
-    }
-
-    /// A call has no permit yet, so this bounds the memory of those that wait here.
-    fn memory_to_wait(
-        &self,
-        call: Option<&CallRecord>,
-        command: &Command,
-    ) -> Result<Option<Share>, Status> {
-        let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
-        let rates = &self.context.admission.rates;
-        let reserve = |it: &CallRecord| rates.reserve_waiting(&it.connection.client, bytes, false);
-        call.map(reserve).transpose().map_err(status::too_many)
     }
 
     /// Runs `read`, which reads the rows that `command` names.
@@ -94,7 +80,6 @@ impl Worker {
         if command.operations() <= OPERATIONS_MAX {
             return read(reader, command).map_err(|fault| status::fault(&fault));
         }
-        let _memory = self.memory_to_wait(call, command)?;
         let (reader, command) = (reader.clone(), command.clone());
         let pool = &self.context.admission.read_pools.compares;
         let deadline = call.and_then(|it| it.deadline);

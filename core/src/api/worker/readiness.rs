@@ -14,6 +14,8 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 const NOT_ACCEPTING_MIN: Duration = Duration::from_secs(2);
 /// A listener that cannot accept says so more often than this.
 const NOT_ACCEPTING_GAP: Duration = Duration::from_millis(500);
+/// The warning about refused connections lasts for this time.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Readiness {
@@ -28,6 +30,7 @@ pub struct Readiness {
     overloaded_at: Mutex<Option<Instant>>,
     disks_stalled_at: Mutex<Option<Instant>>,
     not_accepting: Mutex<Option<NotAccepting>>,
+    last_refusal: Mutex<Option<(Instant, &'static str)>>,
 }
 
 #[derive(Debug)]
@@ -48,6 +51,7 @@ impl Readiness {
             overloaded_at: Mutex::default(),
             disks_stalled_at: Mutex::default(),
             not_accepting: Mutex::default(),
+            last_refusal: Mutex::default(),
         }
     }
 
@@ -114,6 +118,19 @@ impl Readiness {
         let (mut noted, until) = (self.not_accepting.lock(), Instant::now());
         let ongoing = noted.take().filter(|it| it.until.elapsed() < NOT_ACCEPTING_GAP);
         *noted = Some(NotAccepting { reason, since: ongoing.map_or(until, |it| it.since), until });
+    }
+
+    /// Records that a connection was refused at the limit. That does not make the member unready.
+    pub fn note_refusal(&self, reason: &'static str) {
+        *self.last_refusal.lock() = Some((Instant::now(), reason));
+    }
+
+    /// A warning if a connection was recently refused.
+    pub fn refusal_warning(&self) -> Option<&'static str> {
+        self.last_refusal
+            .lock()
+            .filter(|(at, _)| at.elapsed() < REFUSAL_SHOWN)
+            .map(|(_, reason)| reason)
     }
 
     /// Why new clients cannot connect.

@@ -374,7 +374,6 @@ impl Worker {
         if let Some(permit) = permits.take(client, bytes) {
             return Ok(permit);
         }
-        let _memory = rates.reserve_waiting(client, bytes, false).map_err(status::too_many)?;
         // Subtracts the time for which a rate limit has delayed the call.
         let max_wait = rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.waited());
         let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
@@ -387,12 +386,11 @@ impl Worker {
     /// Acquires a permit for an urgent call, to which no rate limit applies. Waits at most
     /// for the request timeout. If the client's deadline comes first, the client cancels the call.
     async fn urgent_permit(&self, call: &CallRecord, bytes: usize) -> Result<Permit, Status> {
-        let AdmissionControl { permits, rates, .. } = &self.context.admission;
+        let permits = &self.context.admission.permits;
         let client = &call.connection.client;
         if let Some(permit) = permits.take_urgent(client, bytes) {
             return Ok(permit);
         }
-        let _memory = rates.reserve_waiting(client, bytes, true).map_err(status::too_many)?;
         let max_wait = self.context.request_timeout();
         let permit = Box::pin(permits.acquire(client, bytes, true, max_wait)).await;
         call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });

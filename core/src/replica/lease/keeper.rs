@@ -160,6 +160,10 @@ impl LeaseKeeper {
         self.deadlines.lock().ttls().collect()
     }
 
+    pub fn count(&self) -> usize {
+        self.deadlines.lock().count()
+    }
+
     /// All leases, in the order in which they end.
     pub fn by_deadline(&self) -> Vec<i64> {
         self.deadlines.lock().by_deadline()

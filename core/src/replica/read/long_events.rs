@@ -7,9 +7,6 @@ use super::reader::{Reader, Unreadable};
 use crate::replica::outputs::Hold;
 use crate::store::codec::EventRow;
 
-/// About the bytes of a slice.
-const SLICE_BYTES: usize = 256 << 10;
-
 /// A cursor in a revision with too many events for memory. Compactions keep the rows of these
 /// events for a limited time (`store/kept.rs`), so that a second read returns the same events.
 /// After that time a read may fail.
@@ -51,19 +48,16 @@ impl LongEvents {
         self.next.is_some()
     }
 
-    /// The next events that are `wanted`, in order. A slice may have none of them, and a later one
-    /// some.
+    /// The next events that are `wanted`, in order, with about `bytes`. A slice may have none of
+    /// them, and a later one some.
     pub fn read(
         &mut self,
+        bytes: usize,
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
     ) -> Result<Vec<Event>, Unreadable> {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };
-        let (events, next) = self.reader.events_within(
-            (from, self.last),
-            self.hold.compacted(),
-            SLICE_BYTES,
-            wanted,
-        )?;
+        let (events, next) =
+            self.reader.events_within((from, self.last), self.hold.compacted(), bytes, wanted)?;
         let (is_over, compacted) = (self.hold.is_over(), self.reader.status.compacted());
         if is_over && self.revision < compacted {
             // The client has stopped reading for long: rows may be missing.

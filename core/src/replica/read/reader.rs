@@ -58,6 +58,9 @@ pub enum Unreadable {
     /// All rows are needed to know which is the first, and they are too many for memory.
     #[error("the keys to sort take more than {} MiB", range::SORTED_BYTES_MAX >> 20)]
     Unsortable,
+    /// The caller cannot keep the sorted or replaced rows until its client has read them.
+    #[error("there is no memory for the response")]
+    NoMemory,
 }
 
 /// An error that may be a fault.
@@ -75,7 +78,7 @@ impl AsFault for Unreadable {
     fn as_fault(&self) -> Option<&Fault> {
         match self {
             Self::Fault(fault) => Some(fault),
-            Self::Rejected(_) | Self::Unsortable => None,
+            Self::Rejected(_) | Self::Unsortable | Self::NoMemory => None,
         }
     }
 }

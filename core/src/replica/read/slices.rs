@@ -11,16 +11,35 @@ use metastore_domain::mvcc::compact;
 use metastore_domain::mvcc::range::{self, Summary};
 use metastore_domain::view::Detail;
 use metastore_domain::{At, KeyRange, KeyValue, Order, Revision, RowRef};
+use parking_lot::Mutex;
 
 use super::reader::{Reader, Unreadable};
 use crate::store::{Kept, Rows};
+
+/// Only one sort at a time may take more memory than this.
+const SHORT_SORT_BYTES: usize = 2 << 20;
+static LONG_SORT: Mutex<()> = Mutex::new(());
 
 /// Rows that are read in slices. A clone reads the same rows again: they are kept from compactions.
 pub trait Slices: Clone + Send + 'static {
     fn has_more(&self) -> bool;
 
+    /// Does the work that clones would otherwise each repeat.
+    fn prepare(&mut self) -> Result<(), Unreadable> {
+        Ok(())
+    }
+
+    /// The bytes of rows that this cursor keeps in memory.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
     /// Reads the next rows, until `take` stops it.
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable>;
+}
+
+fn row_bytes(kv: &KeyValue) -> usize {
+    size_of_val(kv) + kv.key.len() + kv.version.fields.len()
 }
 
 /// Is called with each row.
@@ -193,18 +212,27 @@ impl Listing {
         Ok(())
     }
 
-    fn read_sorted(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
-        let sorted = match &self.sorted {
-            Some((sorted, _)) => Arc::clone(sorted),
+    fn sorted(&mut self) -> Result<Arc<Vec<KeyValue>>, Unreadable> {
+        if let Some((sorted, _)) = &self.sorted {
+            return Ok(Arc::clone(sorted));
+        }
+        let mut sort = |bytes_max| {
+            self.read_rows(|listing, rows, at| {
+                Ok(range::arrange(rows, &listing.query, at, bytes_max)?)
+            })
+        };
+        let (sorted, summary) = match sort(SHORT_SORT_BYTES)? {
+            Some(short) => short,
             None => {
-                let (sorted, summary) = self.read_rows(|listing, rows, at| {
-                    range::arrange(rows, &listing.query, at)?.ok_or(Unreadable::Unsortable)
-                })?;
-                let sorted = Arc::new(sorted);
-                self.sorted = Some((Arc::clone(&sorted), summary));
-                sorted
+                let _turn = LONG_SORT.lock();
+                sort(range::SORTED_BYTES_MAX)?.ok_or(Unreadable::Unsortable)?
             }
         };
+        Ok(Arc::clone(&self.sorted.insert((Arc::new(sorted), summary)).0))
+    }
+
+    fn read_sorted(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
+        let sorted = self.sorted()?;
         let begun = usize::try_from(self.taken).unwrap_or(usize::MAX);
         let mut taken = 0;
         self.read_rows(|_, rows, _| {
@@ -219,6 +247,14 @@ impl Listing {
 }
 
 impl Slices for Listing {
+    fn prepare(&mut self) -> Result<(), Unreadable> {
+        if range::is_by_key(&self.query) { Ok(()) } else { self.sorted().map(drop) }
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.sorted.iter().flat_map(|(rows, _)| rows.iter()).map(row_bytes).sum()
+    }
+
     fn has_more(&self) -> bool {
         self.has_more && self.left > 0
     }
@@ -293,6 +329,10 @@ pub struct Replaced {
 }
 
 impl Slices for Replaced {
+    fn held_bytes(&self) -> usize {
+        self.previous.as_ref().map_or(0, row_bytes)
+    }
+
     fn has_more(&self) -> bool {
         self.previous.is_some()
     }

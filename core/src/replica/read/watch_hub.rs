@@ -208,6 +208,16 @@ impl WatchHub {
         std::mem::take(&mut self.has_fallen_behind)
     }
 
+    /// The streams that have lagging watchers.
+    pub fn lagging_streams(&self) -> impl Iterator<Item = StreamId> {
+        self.backlog.streams()
+    }
+
+    /// Sets the bytes that a stream takes in the next passes.
+    pub fn set_pass_bytes(&mut self, bytes: usize) {
+        self.pass.bytes = bytes;
+    }
+
     /// Whether the next pass continues a scan.
     pub fn is_scanning(&self) -> bool {
         self.scan.is_some()
@@ -347,7 +357,9 @@ impl WatchHub {
                 return Ok(CaughtUp { again: true, ..CaughtUp::default() });
             }
             Err(Unreadable::Fault(fault)) => return Err(fault),
-            Err(Unreadable::Rejected(_) | Unreadable::Unsortable) => return Ok(CaughtUp::default()),
+            Err(Unreadable::Rejected(_) | Unreadable::Unsortable | Unreadable::NoMemory) => {
+                return Ok(CaughtUp::default());
+            }
         };
         let reached = caught.revision;
         self.scan = scan.after(reached, self.revision);

@@ -130,7 +130,7 @@ fn a_part_of_a_long_revision_is_read_without_the_rest() {
     let (_hub, reader) = store_with((0..5000).map(|sub| Revision::new(2, sub)));
     let span = (Revision::new(2, 3000), Revision::new(2, 3001));
     let (mut part, mut read) = (LongEvents::new(&reader, 2, None).between(span), 0);
-    let events = part.read(&mut |_event| {
+    let events = part.read(256 << 10, &mut |_event| {
         read += 1;
         Wanted::Yes
     });

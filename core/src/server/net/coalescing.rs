@@ -23,6 +23,7 @@ struct Buffered<S> {
     stream: S,
     /// An idle connection has no buffer.
     waiting: BytesMut,
+    limit: usize,
 }
 
 impl<S> Clone for Coalescing<S> {
@@ -33,7 +34,16 @@ impl<S> Clone for Coalescing<S> {
 
 impl<S: AsyncWrite + Unpin> Coalescing<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Buffered { stream, waiting: BytesMut::new() })))
+        Self(Arc::new(Mutex::new(Buffered {
+            stream,
+            waiting: BytesMut::new(),
+            limit: BUFFER_BYTES,
+        })))
+    }
+
+    /// Sets the most bytes that wait, up to [`BUFFER_BYTES`].
+    pub(super) fn set_limit(&self, bytes: usize) {
+        self.0.lock().limit = bytes;
     }
 
     /// Writes what waits, and flushes the stream.
@@ -57,13 +67,13 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
     }
 
     fn poll_add(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let len = parts.iter().map(|part| part.len()).sum::<usize>().min(BUFFER_BYTES);
-        if self.waiting.len() + len > BUFFER_BYTES {
+        let len = parts.iter().map(|part| part.len()).sum::<usize>().min(self.limit);
+        if self.waiting.len() + len > self.limit {
             ready!(self.poll_drain(cx))?;
         }
         if !self.waiting.is_empty() {
             // Growing step by step would copy the bytes again and again.
-            self.waiting.reserve(BUFFER_BYTES - self.waiting.len());
+            self.waiting.reserve(self.limit - self.waiting.len());
         }
         self.waiting.reserve(len);
         let mut left = len;

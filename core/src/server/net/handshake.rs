@@ -47,7 +47,7 @@ enum Opening {
 impl Handshakes {
     /// `stage_max`: connections in each stage.
     pub(crate) fn new(port: Arc<Port>, stage_max: usize) -> Self {
-        let stage = || Stage { max: stage_max.max(1), waiting: Mutex::default() };
+        let stage = || Stage::new(stage_max);
         let (before_hello, after_hello, before_request) = (stage(), stage(), stage());
         Self { port, before_hello, after_hello, before_request, log: LogThrottle::default() }
     }
@@ -126,7 +126,8 @@ async fn linger(mut socket: Socket) {
     drop(timeout(LINGER, drain).await);
 }
 
-struct Stage {
+/// A bounded set of connections, in which one more closes the oldest.
+pub(super) struct Stage {
     max: usize,
     waiting: Mutex<Waiting>,
 }
@@ -148,6 +149,10 @@ impl Drop for Place<'_> {
 }
 
 impl Stage {
+    pub(super) fn new(max: usize) -> Self {
+        Self { max: max.max(1), waiting: Mutex::default() }
+    }
+
     fn enter(&self, sender: oneshot::Sender<()>) -> Place<'_> {
         let mut waiting = self.waiting.lock();
         if waiting.places.len() >= self.max {
@@ -160,7 +165,7 @@ impl Stage {
     }
 
     /// Does the work. `None`: newer connections need the place.
-    async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (sender, displaced) = oneshot::channel();
         let _place = self.enter(sender);
         tokio::select! {

@@ -20,19 +20,24 @@ use hyper::server::conn::http1::{Builder, UpgradeableConnection};
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metastore_messages::web::LINGER;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
+use super::backpressure::Backpressure;
 use super::traffic::BLOCKED_BYTES;
+use super::unsent::BoundedWrites;
 use crate::api::Worker;
 use crate::api::auth::Remote;
 use crate::api::grpc::request_body::BodySource;
 use crate::api::http::gateway::is_gateway_path;
-use crate::api::router::{self, CountedBody};
+use crate::api::limits::{Held, Share};
+use crate::api::router;
 use crate::tls::Connection;
 
 /// The longest head of a request, and the most that a connection buffers in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
+/// The library doubles its read buffer whenever a read fills it, and keeps it while it is idle.
+const READ_BYTES: u64 = (16 << 10) - 1;
 /// A connection of the gateway may be idle for this time, besides the HTTP library's 30 s. Clients
 /// should close it first: they cannot repeat a write that has crossed the server's close.
 const IDLE_BETWEEN_CALLS: Duration = Duration::from_secs(600);
@@ -48,6 +53,8 @@ pub(super) struct Http1 {
 struct Place {
     remote: Arc<Remote>,
     first: Arc<Worker>,
+    /// An empty share of the kind `Buffers`.
+    buffers: Arc<Share>,
     /// The worker of the serving thread, once the connection is there.
     serving: OnceLock<Arc<Worker>>,
     wants_to_move: AtomicBool,
@@ -64,7 +71,11 @@ impl Http1 {
     pub(super) fn new(stream: Connection, first: Arc<Worker>, remote: Arc<Remote>) -> Self {
         let (serving, wants_to_move, outlives_close, is_handling, has_unread_body) =
             Default::default();
+        let stream = BoundedWrites::new(stream, &first.context, &remote);
+        let buffers =
+            first.context.admission.memory.share(Held::Buffers, &remote.connection.client.memory);
         let place = Arc::new(Place {
+            buffers: Arc::new(buffers),
             remote,
             first,
             serving,
@@ -86,6 +97,7 @@ impl Http1 {
         };
         let connection = Builder::new()
             .timer(HeadTimer(Arc::clone(&place)))
+            .keep_alive(!place.remote.is_beyond_limit)
             .max_buf_size(BUFFER_BYTES)
             .serve_connection(TokioIo::new(socket), Requests(Arc::clone(&place)));
         Self { connection: Box::pin(connection.with_upgrades()), place, closed }
@@ -143,7 +155,7 @@ impl Timer for HeadTimer {
 struct Requests(Arc<Place>);
 
 impl Service<Request<Incoming>> for Requests {
-    type Response = Response<CountedBody>;
+    type Response = Response<Backpressure>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
 
@@ -167,14 +179,14 @@ impl Service<Request<Incoming>> for Requests {
             let is_read = is_json && response.status().is_success();
             place.has_unread_body.store(has_body && !is_read, Ordering::Relaxed);
             place.is_handling.store(false, Ordering::Relaxed);
-            Ok(response)
+            Ok(response.map(|body| Backpressure::new(body, Arc::clone(&place.buffers))))
         })
     }
 }
 
 /// Joins the runtime of the serving thread when it is first used there.
 struct Socket {
-    stream: Connection,
+    stream: BoundedWrites,
     place: Arc<Place>,
     has_moved: bool,
     /// Bytes that were read since the last write. The HTTP library may have them in its buffer.
@@ -189,10 +201,10 @@ struct Socket {
 }
 
 impl Socket {
-    fn stream(&mut self) -> io::Result<Pin<&mut Connection>> {
+    fn stream(&mut self) -> io::Result<Pin<&mut BoundedWrites>> {
         if !self.has_moved && self.place.serving.get().is_some() {
             self.has_moved = true;
-            self.stream.detach()?;
+            self.stream.stream.detach()?;
         }
         Ok(Pin::new(&mut self.stream))
     }
@@ -218,7 +230,7 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(self.stream()?.poll_read(cx, buffer))?;
+        ready!(Pin::new(&mut self.stream()?.take(READ_BYTES)).poll_read(cx, buffer))?;
         let len = buffer.filled().len() - before;
         if len == 0 && self.owes_response() {
             // `poll_flush` wakes the task.

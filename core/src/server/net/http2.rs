@@ -8,30 +8,29 @@ use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
-use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
+use h2::{Ping, PingPong, Reason, SendStream};
 use http::{Method, Request, Response, header};
 use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::authority::reader::AnyAuthority;
+use super::backpressure::Backpressure;
 use super::coalescing::Coalescing;
 use super::traffic::{Metered, Traffic};
+use super::unsent::write_bytes;
+use crate::api::grpc::window::{CONNECTION_WINDOW, Http2Body, Windows};
+use crate::api::limits::{Budget, Held, Share, StallTimer};
 use crate::api::router::CountedBody;
 
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
 /// at once stays below this limit.
 pub(crate) const PENDING_RESETS_MAX: usize = 20_000;
-/// Bytes of a connection that may have arrived without being read.
-const CONNECTION_WINDOW: u32 = 8 << 20;
-/// Bytes of a stream that may have arrived without being read. A request of the default maximum
-/// size, 1.5 MiB, arrives without waiting for the window.
-const STREAM_WINDOW: u32 = (3 << 19) + (16 << 10);
 /// Most bytes of a request's metadata. Tokens and tracing baggage can exceed HTTP/2's usual 16 KiB.
 const HEADER_BYTES_MAX: u32 = 256 << 10;
 /// A client is pinged every 60 s, and may then be silent for 60 s. TCP keepalive is not enough:
@@ -43,23 +42,36 @@ const IDLE_SHUTDOWN: Duration = Duration::from_millis(10);
 /// Such a connection stays open for this time after the last of them.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// How the memory of a connection is charged.
+pub(super) struct Accounting {
+    pub budget: Arc<Budget>,
+    /// An empty share of the kind `Buffers`.
+    pub buffers: Arc<Share>,
+    /// Gets the bytes that the library may hold for the connection.
+    pub note_buffers: Box<dyn Fn(usize) + Send + Sync>,
+    /// Decides whether a stream is reset that has stalled for this time, and records that.
+    pub resets_stalled: Box<dyn Fn(Duration) -> bool + Send + Sync>,
+}
+
 /// Serves a connection until it ends. After `goes_away`, the calls under way are the last.
-/// `note_buffers` gets the bytes that the library may hold for the connection.
 pub(super) async fn serve<F>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     streams_max: u32,
-    route: impl Fn(Request<RecvStream>) -> F,
-    note_buffers: impl Fn(usize),
+    route: impl Fn(Request<Http2Body>) -> F,
+    accounting: Arc<Accounting>,
     goes_away: impl Future<Output = ()>,
 ) -> Result<(), h2::Error>
 where
     F: Future<Output = Result<Response<CountedBody>, Infallible>> + Send + 'static,
 {
     let traffic = Arc::<Traffic>::default();
-    let stream = Metered::new(stream, Arc::clone(&traffic));
+    let stream = Metered::new(stream, Arc::clone(&traffic), Arc::clone(&accounting.buffers));
+    let mut buffers = accounting.buffers.another();
+    let windows = Windows::new(accounting.budget.common_share(Held::Incoming));
+    let mut window = windows.size();
     let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
     let output = stream.clone();
-    let handshake = Box::pin(protocol(streams_max).handshake::<_, Bytes>(stream));
+    let handshake = Box::pin(protocol(streams_max, window).handshake::<_, Bytes>(stream));
     let Ok(connection) = timeout(PING_AFTER + PONG_WITHIN, handshake).await else { return Ok(()) };
     let mut connection = connection?;
     let is_gone = client_is_gone(connection.ping_pong(), &traffic);
@@ -70,6 +82,7 @@ where
             shutdown_began = Some(Instant::now());
             connection.graceful_shutdown();
         }
+        output.set_limit(write_bytes(&buffers));
         while let Poll::Ready(accepted) = connection.poll_accept(cx) {
             let Some(accepted) = accepted else { return Poll::Ready(Ok(())) };
             let (request, reply) = match accepted {
@@ -77,14 +90,25 @@ where
                 Err(error) => return Poll::Ready(Err(error)),
             };
             let wants_body = request.method() != Method::HEAD;
-            tokio::spawn(respond(route(request), reply, wants_body));
+            let response = route(request.map(|body| Http2Body::new(body, &windows)));
+            tokio::spawn(respond(response, reply, wants_body, Arc::clone(&accounting)));
+        }
+        if traffic.take_settings_ack() {
+            windows.send_due_updates();
+        }
+        // This fails until the client has acknowledged the last size, which wakes the task.
+        let wanted = windows.poll_size(cx);
+        if wanted != window && connection.set_initial_window_size(wanted).is_ok() {
+            window = wanted;
+            cx.waker().wake_by_ref();
         }
         if let Poll::Ready(Err(error)) = output.poll_send(cx) {
             tracing::debug!(%error, "a write to a client has failed");
             return Poll::Ready(Ok(()));
         }
         // After the requests: one of them may have named a user.
-        note_buffers(traffic.settle());
+        (accounting.note_buffers)(traffic.settle());
+        traffic.charge(cx, &mut buffers);
         Poll::Pending
     });
     let ended = tokio::select! {
@@ -100,11 +124,11 @@ where
     ended
 }
 
-fn protocol(streams_max: u32) -> Builder {
+fn protocol(streams_max: u32, window: u32) -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(streams_max)
-        .initial_window_size(STREAM_WINDOW)
+        .initial_window_size(window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX);
@@ -138,6 +162,7 @@ async fn respond(
     response: impl Future<Output = Result<Response<CountedBody>, Infallible>>,
     mut reply: SendResponse<Bytes>,
     wants_body: bool,
+    accounting: Arc<Accounting>,
 ) -> Option<()> {
     // In a block, so that a stream does not keep the memory of its handler's future.
     let (stream, body) = {
@@ -148,7 +173,7 @@ async fn respond(
         });
         head.await?
     };
-    send_body(stream, body).await
+    send_body(stream, Backpressure::new(body, Arc::clone(&accounting.buffers)), &accounting).await
 }
 
 /// `None`: there is nothing more to send.
@@ -166,13 +191,17 @@ fn send_head(
     (!is_last).then_some((stream, body))
 }
 
-async fn send_body(mut stream: SendStream<Bytes>, mut body: CountedBody) -> Option<()> {
+async fn send_body(
+    mut stream: SendStream<Bytes>,
+    mut body: Backpressure,
+    accounting: &Accounting,
+) -> Option<()> {
     loop {
         let next = poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
             Poll::Ready(next) => Poll::Ready(Some(next)),
             Poll::Pending => stream.poll_reset(cx).map(|_reset| None),
         });
-        let data = match next.await?.map(|frame| frame.map(|frame| frame.into_data())) {
+        let mut data = match next.await?.map(|frame| frame.map(|frame| frame.into_data())) {
             Some(Ok(Ok(data))) => data,
             Some(Ok(Err(frame))) => {
                 stream.reserve_capacity(0);
@@ -184,12 +213,13 @@ async fn send_body(mut stream: SendStream<Bytes>, mut body: CountedBody) -> Opti
             }
             None => return stream.send_data(Bytes::new(), true).ok(),
         };
-        // The library takes a whole frame, so the next one is made only when the client reads.
-        if !data.is_empty() {
-            stream.reserve_capacity(1);
-            while stream.capacity() == 0 {
-                poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
+        // The library gets only what the client's window admits. It would keep the rest for ever.
+        while !data.is_empty() {
+            let capacity = capacity(&mut stream, data.len(), accounting).await?;
+            if capacity >= data.len() {
+                break;
             }
+            stream.send_data(data.split_to(capacity), false).ok()?;
         }
         let is_last = body.is_end_stream();
         stream.send_data(data, is_last).ok()?;
@@ -197,6 +227,33 @@ async fn send_body(mut stream: SendStream<Bytes>, mut body: CountedBody) -> Opti
             return Some(());
         }
     }
+}
+
+/// Waits until the stream can send some of `len` bytes. `None`: the stream was reset.
+fn capacity(
+    stream: &mut SendStream<Bytes>,
+    len: usize,
+    accounting: &Accounting,
+) -> impl Future<Output = Option<usize>> {
+    stream.reserve_capacity(len);
+    let mut stall = StallTimer::default();
+    poll_fn(move |cx| {
+        loop {
+            if let capacity @ 1.. = stream.capacity() {
+                return Poll::Ready(Some(capacity));
+            }
+            match stream.poll_capacity(cx) {
+                Poll::Ready(Some(Ok(_changed))) => {}
+                Poll::Ready(_reset) => return Poll::Ready(None),
+                Poll::Pending => {
+                    ready!(stall.poll(cx, &accounting.resets_stalled));
+                    // After this code, etcd's clients resume a watch, and do not repeat a write.
+                    stream.send_reset(Reason::INTERNAL_ERROR);
+                    return Poll::Ready(None);
+                }
+            }
+        }
+    })
 }
 
 #[cfg(test)]
@@ -215,7 +272,17 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(64 << 10);
         tokio::spawn(client(theirs));
         let since = Instant::now();
-        drop(timeout(HOUR, serve(ours, 8, |_request| pending(), drop, pending())).await);
+        let budget = Budget::new(1 << 30);
+        let accounting = Accounting {
+            buffers: Arc::new(budget.common_share(Held::Buffers)),
+            budget,
+            note_buffers: Box::new(drop),
+            resets_stalled: Box::new(|_| false),
+        };
+        drop(
+            timeout(HOUR, serve(ours, 8, |_request| pending(), Arc::new(accounting), pending()))
+                .await,
+        );
         since.elapsed()
     }
 

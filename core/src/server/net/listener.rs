@@ -2,6 +2,7 @@
 //! fails at once. The metrics URLs answer when the data is open, and the others when the store can
 //! serve.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,22 +10,31 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_settings::{ListenSettings, ListenUrl};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout};
 
-use super::handshake::Handshakes;
+use super::handshake::{Handshakes, Stage};
 use super::serving::{Open, ServingThreads};
 use super::sockets::{self, Bound, Listener, SocketFile};
 use crate::api::Context;
 use crate::api::auth::Serves;
+use crate::api::limits::{Held, connection_bytes};
 use crate::tls::{self, Connection, Side};
 
 /// Time until accepting is tried again.
 const RETRY: Duration = Duration::from_millis(50);
 /// Connections in each stage of a TLS handshake, if core may open enough files.
 const HANDSHAKES_MAX: usize = 1024;
-/// Connections that the metrics URLs accept beyond the limit, so that clients keep no probe out.
-const FOR_PROBES: usize = 8;
-const AT_LIMIT: &str = "the limit of open files (RLIMIT_NOFILE) allows no more connections";
+/// The least and the most connections beyond the limit, so that clients keep no probe out. The
+/// client URLs and the metrics URLs each have that many before their request, and as many after it.
+const FOR_PROBES: (usize, usize) = (4, 32);
+/// Such a connection is closed unless it begins a request within this time.
+const PROBE_BEGINS_WITHIN: Duration = Duration::from_secs(1);
+const NO_FILES: &str = "new connections are refused because of the limit of open files; raise \
+    RLIMIT_NOFILE";
+const NO_MEMORY: &str = "new connections are refused because there is no memory for more clients; \
+    raise core's memory limit";
 
 /// The sockets of one variable.
 pub(crate) struct Sockets {
@@ -60,12 +70,23 @@ impl Drop for Acceptor {
     }
 }
 
+/// `files_max` is the number of connections that the limit of open files allows.
 pub(crate) fn listen(
     sockets: Vec<Sockets>,
     threads: &ServingThreads,
     context: &Arc<Context>,
-    connections_max: usize,
+    files_max: usize,
 ) -> Result<Acceptor, Fault> {
+    let connections_max = files_max.min(context.admission.memory.connections_max());
+    let spare_files = (files_max - connections_max) / 4;
+    let for_probes = spare_files.clamp(FOR_PROBES.0, FOR_PROBES.1);
+    let limit = Arc::new(ConnectionLimit {
+        context: Arc::clone(context),
+        connections_max,
+        files_max,
+        before_request: Stage::new(for_probes),
+        for_probes: Arc::new(Semaphore::new(for_probes)),
+    });
     let mut acceptor = Acceptor::default();
     context.replica.status.connections_max.store(connections_max, Ordering::Relaxed);
     threads.unauthenticated.limit_connections(connections_max);
@@ -74,7 +95,6 @@ pub(crate) fn listen(
     let handshakes =
         tls::port(Side::Client).map(|port| Arc::new(Handshakes::new(Arc::clone(port), stage_max)));
     for Sockets { bound, variable, serves } in sockets {
-        let most = connections_max + if serves == Serves::Metrics { FOR_PROBES } else { 0 };
         for mut socket in bound {
             let handshakes = handshakes.clone().filter(|_| socket.has_tls);
             let has_plain = socket.has_plain;
@@ -91,7 +111,7 @@ pub(crate) fn listen(
             })?;
             let intake =
                 Arc::new(Intake { threads: threads.clone(), handshakes, has_plain, serves });
-            acceptor.tasks.push(runtime.spawn(accept(listener, intake, Arc::clone(context), most)));
+            acceptor.tasks.push(runtime.spawn(accept(listener, intake, Arc::clone(&limit))));
         }
     }
     Ok(acceptor)
@@ -108,13 +128,35 @@ struct Intake {
 
 impl Intake {
     /// `None`: the connection has ended before its first request.
-    async fn take(self: Arc<Self>, socket: tls::Socket, open: Open) -> Option<()> {
+    async fn take(
+        self: Arc<Self>,
+        mut socket: tls::Socket,
+        mut open: Open,
+        limit: Arc<ConnectionLimit>,
+    ) -> Option<()> {
+        // A kernel without the option still serves the client.
+        drop(socket.limit_unsent());
+        let is_probe = open.memory.is_none();
         let client = socket.address().ip().into();
         let memory = self.threads.unauthenticated.connect(client, self.handshakes.is_some());
+        let opening = async {
+            let opening = Box::pin(self.open(socket));
+            if is_probe {
+                timeout(PROBE_BEGINS_WITHIN, limit.before_request.hold(opening)).await.ok()??
+            } else {
+                opening.await
+            }
+        };
         let (connection, is_http2) = tokio::select! {
             () = memory.evicted() => return None,
-            opened = self.open(socket) => opened?,
+            opened = opening => opened?,
         };
+        if is_probe && (is_http2 || self.serves == Serves::Grpc) {
+            return None;
+        }
+        if is_probe {
+            open.permit = Some(Arc::clone(&limit.for_probes).try_acquire_owned().ok()?);
+        }
         self.threads.take(connection, is_http2, self.serves, open, memory).await;
         Some(())
     }
@@ -131,37 +173,55 @@ impl Intake {
     }
 }
 
-/// Gives each connection to a serving thread. While `connections_max` are open, others wait to be
-/// accepted: the store needs the remaining file descriptors.
-async fn accept(
-    listener: Listener,
-    intake: Arc<Intake>,
+/// The number of connections for which there are memory and file descriptors.
+struct ConnectionLimit {
     context: Arc<Context>,
     connections_max: usize,
-) {
-    let status = &context.replica.status;
-    let wait = |reason| {
-        context.readiness.note_not_accepting(reason);
-        tokio::time::sleep(RETRY)
-    };
+    files_max: usize,
+    /// The connections beyond the limit, before and after their first bytes.
+    before_request: Stage,
+    for_probes: Arc<Semaphore>,
+}
+
+impl ConnectionLimit {
+    /// A connection without memory serves only a probe. The member stays ready, or a crowd would
+    /// take one pod after another out of the Service.
+    fn admit(&self, client: SocketAddr, has_tls: bool) -> Open {
+        let Context { replica, admission, telemetry, readiness, .. } = &*self.context;
+        let others = replica.status.connections.load(Ordering::Relaxed);
+        let mut open = Open::count(&replica.status.connections);
+        if others < self.connections_max {
+            open.memory =
+                admission.memory.common_share(Held::Connections).take(connection_bytes(has_tls));
+        }
+        if open.memory.is_none() {
+            let reason = if others >= self.files_max { NO_FILES } else { NO_MEMORY };
+            readiness.note_refusal(reason);
+            telemetry.abuse.log(client, reason);
+            telemetry.metrics.memory.refused_connections.inc();
+        }
+        open
+    }
+}
+
+/// Gives each connection to a serving thread, or closes it so that its client goes elsewhere.
+async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLimit>) {
     // Connections without a request. They are closed when core stops, because this is dropped.
     let mut silent = JoinSet::new();
     loop {
         while silent.try_join_next().is_some() {}
-        if status.connections.load(Ordering::Relaxed) >= connections_max {
-            wait(AT_LIMIT.to_owned()).await;
-            continue;
-        }
         let socket = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                wait(error.to_string()).await;
+                limit.context.readiness.note_not_accepting(error.to_string());
+                sleep(RETRY).await;
                 continue;
             }
         };
-        let open = Open::count(&status.connections);
-        silent.spawn(Arc::clone(&intake).take(socket, open));
-        if intake.handshakes.is_some() {
+        let open = limit.admit(socket.address(), intake.handshakes.is_some());
+        let is_beyond_limit = open.memory.is_none();
+        silent.spawn(Arc::clone(&intake).take(socket, open, Arc::clone(&limit)));
+        if intake.handshakes.is_some() || is_beyond_limit {
             // Handshakes under way come first: a crowd waits in the kernel, and displaces none.
             tokio::task::yield_now().await;
         }

@@ -1,6 +1,7 @@
 //! The sockets of both ports, their TLS, and the threads that serve the connections of clients.
 
 pub(super) mod authority;
+mod backpressure;
 mod coalescing;
 pub(super) mod handshake;
 mod http1;
@@ -13,5 +14,6 @@ pub(super) mod srv;
 pub(super) mod systemd;
 pub(super) mod tls;
 mod traffic;
+mod unsent;
 
 pub(super) use http2::PENDING_RESETS_MAX;

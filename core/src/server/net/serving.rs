@@ -5,18 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use h2::RecvStream;
 use http::Request;
 use metastore_domain::Fault;
 use tokio::runtime::Runtime;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use super::http1::Http1;
-use super::http2;
+use super::http2::{self, Accounting};
 use super::mailboxes::Mailboxes;
+use super::unsent::BoundedWrites;
 use crate::api::auth::{Remote, Serves};
 use crate::api::grpc::request_body::BodySource;
-use crate::api::limits::{ConnectionMemory, UnauthenticatedBudget};
+use crate::api::grpc::window::Http2Body;
+use crate::api::limits::{ConnectionMemory, Held, Share, UnauthenticatedBudget};
 use crate::api::{Context, Worker, router};
 use crate::replica::write::proposer::THREADS_MAX;
 use crate::server::threads::spawn_serving;
@@ -25,6 +26,8 @@ use crate::tls::Connection;
 /// Accepted connections that may wait for a thread. With more, core accepts no other until one is
 /// taken.
 const QUEUE: usize = 256;
+/// A connection beyond the limit of connections is closed after this time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 const EVICTED: &str = "connections without a user exceed their budget, so this one was closed";
 /// A thread that stops checks at this interval whether calls are under way. It ends when its
 /// connections are closed, after `QUIET_ROUNDS` rounds if it saw no call, or `SENDING_ROUNDS`
@@ -82,18 +85,23 @@ struct Target {
 type Moved = (Http1, [Open; 2]);
 
 /// Counts a connection until it is dropped.
-pub(crate) struct Open(Arc<AtomicUsize>);
+pub(crate) struct Open {
+    counter: Arc<AtomicUsize>,
+    pub(super) memory: Option<Share>,
+    /// A connection beyond the limit has this in place of memory.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+}
 
 impl Open {
     pub(super) fn count(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(counter))
+        Self { counter: Arc::clone(counter), memory: None, permit: None }
     }
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.counter.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -224,6 +232,7 @@ impl Thread {
             let context = &self.worker.context;
             let mut remote = Remote::new(&context.admission.rates, client, common_name, memory);
             remote.note_certificate(&context.replica.status.auth());
+            remote.is_beyond_limit = counted.iter().any(|open| open.permit.is_some());
             remote.has_tls = stream.has_tls();
             let (thread, remote) = (Arc::clone(&self), Arc::new(remote.served_only(serves)));
             if is_http2 {
@@ -239,7 +248,11 @@ impl Thread {
     async fn serve_http1(self: Arc<Self>, connection: Http1, [open, _here]: [Open; 2]) {
         let remote = connection.remote();
         let serving = self.unless_evicted(&remote, connection.serve(self.goes_away()));
-        let Some(connection) = serving.await.flatten() else { return };
+        let served = match remote.is_beyond_limit {
+            true => Box::pin(tokio::time::timeout(PROBE_TIMEOUT, serving)).await.ok().flatten(),
+            false => serving.await,
+        };
+        let Some(connection) = served.flatten() else { return };
         let least = self.targets.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
         if let Some(Target { connections, sender }) = least {
             // Sending fails only if the thread has ended. The connection is then closed.
@@ -255,12 +268,14 @@ impl Thread {
     ) {
         let worker = &self.worker;
         let streams_max = worker.context.settings().listen.max_concurrent_streams;
-        let route = |request: Request<RecvStream>| {
+        let route = |request: Request<Http2Body>| {
             router::serve(Arc::clone(worker), Arc::clone(&remote), request.map(BodySource::Http2))
         };
-        let note_buffers = |bytes| remote.memory.note_buffers(bytes);
-        let serving = http2::serve(stream, streams_max, route, note_buffers, self.goes_away());
-        let ended = self.unless_evicted(&remote, Box::pin(serving)).await;
+        let stream = BoundedWrites::new(stream, &worker.context, &remote);
+        let accounting = accounting(Arc::clone(&worker.context), Arc::clone(&remote));
+        let serving =
+            Box::pin(http2::serve(stream, streams_max, route, accounting, self.goes_away()));
+        let ended = self.unless_evicted(&remote, serving).await;
         if ended.is_some_and(|ended| ended.is_err_and(|error| http2::is_misuse(&error))) {
             let abuse = &worker.context.telemetry.abuse;
             abuse.log(remote.connection.address, "its connection broke a limit of HTTP/2");
@@ -305,6 +320,21 @@ impl Thread {
             left = if is_busy { SENDING_ROUNDS } else { left - 1 };
         }
     }
+}
+
+fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
+    let budget = Arc::clone(&context.admission.memory);
+    let buffers = Arc::new(budget.share(Held::Buffers, &remote.connection.client.memory));
+    let without_user = Arc::clone(&remote.memory);
+    let note_buffers = Box::new(move |bytes| without_user.note_buffers(bytes));
+    let resets_stalled = Box::new(move |stalled| {
+        let is_needed = remote.must_yield(&context.admission.memory, stalled);
+        if is_needed {
+            context.telemetry.note_stall(remote.connection.address);
+        }
+        is_needed
+    });
+    Arc::new(Accounting { budget, buffers, note_buffers, resets_stalled })
 }
 
 async fn notify_progress(worker: Arc<Worker>, interval: Duration) {

@@ -15,11 +15,16 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
+use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply};
+
 const PREFACE_LEN: usize = 24;
 const FRAME_HEAD_LEN: usize = 9;
 const PAYLOAD_MAX: usize = 16 << 10;
 const DATA: u8 = 0x0;
 const HEADERS: u8 = 0x1;
+const SETTINGS: u8 = 0x4;
+const CONTINUATION: u8 = 0x9;
+const ACK: u8 = 0x1;
 const END_HEADERS: u8 = 0x4;
 
 /// The library's state for a stream and its response, and for a frame of data.
@@ -27,11 +32,18 @@ const STREAM_BYTES: usize = 1 << 10;
 const DATA_BYTES: usize = 320;
 /// A header block of several frames may stay unfinished, both as it was sent and decoded.
 const HEADER_BLOCK_BYTES: usize = 3 << 19;
+/// It takes up to this multiple of its length.
+const HEADER_GROWTH: usize = 6;
 /// The write buffers of HTTP, of `coalescing.rs` and of TLS when they are full.
 pub(super) const BLOCKED_BYTES: usize = (128 << 10) + super::coalescing::BUFFER_BYTES;
 /// Requests that are read while the client takes no response. Then reading pauses, because the
 /// library would queue their responses without a bound.
 const UNANSWERED_MAX: usize = 20_000;
+/// The same while no memory is left for buffers.
+const UNANSWERED_WHEN_EXHAUSTED: usize = 16;
+/// A longer burst is charged, and is read only while memory is ample. All connections of a thread
+/// may read a burst before the first handler runs.
+const SHORT_BURST_BYTES: usize = 16 << 10;
 
 /// Only the task of the connection uses it.
 #[derive(Default)]
@@ -43,9 +55,37 @@ pub(super) struct Traffic {
     requests: AtomicUsize,
     /// The last write has not finished.
     is_blocked: AtomicBool,
+    /// The bytes that were read since the task last yielded.
+    burst: AtomicUsize,
+    /// The length of the unfinished header block.
+    header_block: AtomicUsize,
+    has_settings_ack: AtomicBool,
 }
 
 impl Traffic {
+    /// Whether the library may just have applied settings that the client has acknowledged. It can
+    /// postpone that while a write is blocked, or the task has to yield.
+    pub(super) fn take_settings_ack(&self) -> bool {
+        let has_ack = self.has_settings_ack.load(Relaxed);
+        self.has_settings_ack.store(
+            has_ack && (self.is_blocked.load(Relaxed) || !coop::has_budget_remaining()),
+            Relaxed,
+        );
+        has_ack
+    }
+
+    /// Charges what the library holds while the task yields.
+    pub(super) fn charge(&self, cx: &Context<'_>, memory: &mut Share) {
+        let burst = self.burst.load(Relaxed).saturating_sub(SHORT_BURST_BYTES);
+        self.burst.store(0, Relaxed);
+        if burst > 0 {
+            // The task then runs again after the handlers, and frees the charge.
+            cx.waker().wake_by_ref();
+        }
+        let headers = HEADER_BLOCK_BYTES.min(HEADER_GROWTH * self.header_block.load(Relaxed));
+        memory.resize(burst + headers + STREAM_BYTES * self.requests.load(Relaxed));
+    }
+
     /// The bytes that the library may hold. To be called each time that it has run out of work.
     pub(super) fn settle(&self) -> usize {
         let bytes = self.bytes.load(Relaxed);
@@ -86,6 +126,16 @@ impl Frames {
             }
             let [.., high, middle, low, kind, flags, _, _, _, _] = self.head.to_be_bytes();
             (self.skip, self.head_len) = (u32::from_be_bytes([0, high, middle, low]) as usize, 0);
+            match kind {
+                HEADERS | CONTINUATION => {
+                    let len = traffic.header_block.load(Relaxed).saturating_add(self.skip);
+                    traffic
+                        .header_block
+                        .store(if flags & END_HEADERS == 0 { len } else { 0 }, Relaxed);
+                }
+                SETTINGS if flags & ACK != 0 => traffic.has_settings_ack.store(true, Relaxed),
+                _ => {}
+            }
             let state = match kind {
                 HEADERS if flags & END_HEADERS == 0 => HEADER_BLOCK_BYTES,
                 HEADERS => STREAM_BYTES,
@@ -106,16 +156,21 @@ pub(super) struct Metered<S> {
     traffic: Arc<Traffic>,
     frames: Frames,
     is_paused: bool,
+    /// A write has succeeded since the last read.
+    has_written: bool,
+    /// An empty share of the kind `Buffers`.
+    memory: Arc<Share>,
 }
 
 impl<S> Metered<S> {
-    pub(super) fn new(stream: S, traffic: Arc<Traffic>) -> Self {
+    pub(super) fn new(stream: S, traffic: Arc<Traffic>, memory: Arc<Share>) -> Self {
         let frames = Frames { skip: PREFACE_LEN, head: 0, head_len: 0 };
-        Self { stream, traffic, frames, is_paused: false }
+        Self { stream, traffic, frames, is_paused: false, has_written: false, memory }
     }
 
     fn wrote<T>(&mut self, outcome: Poll<T>, cx: &Context<'_>) -> Poll<T> {
         self.traffic.is_blocked.store(outcome.is_pending(), Relaxed);
+        self.has_written |= outcome.is_ready();
         if outcome.is_ready() && std::mem::take(&mut self.is_paused) {
             cx.waker().wake_by_ref();
         }
@@ -129,15 +184,29 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, traffic, frames, is_paused } = self.get_mut();
-        if traffic.is_blocked.load(Relaxed) && traffic.requests.load(Relaxed) > UNANSWERED_MAX {
+        let Self { stream, traffic, frames, is_paused, has_written, memory } = self.get_mut();
+        let is_exhausted = || memory.supply() == Supply::Exhausted;
+        let unanswered =
+            if traffic.is_blocked.load(Relaxed) { traffic.requests.load(Relaxed) } else { 0 };
+        if unanswered > UNANSWERED_MAX
+            || unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written && is_exhausted()
+        {
             // The blocked write wakes the task.
             *is_paused = true;
             return Poll::Pending;
         }
+        if traffic.header_block.load(Relaxed) > SMALL_MESSAGE_BYTES && is_exhausted() {
+            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+        }
+        if traffic.burst.load(Relaxed) > SHORT_BURST_BYTES && !memory.is_ample() {
+            // `Traffic::charge` wakes the task.
+            return Poll::Pending;
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(stream).poll_read(cx, buffer))?;
+        *has_written = false;
         add(&traffic.reads, 1);
+        add(&traffic.burst, buffer.filled().len() - before);
         spend(cx, frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic));
         Poll::Ready(Ok(()))
     }
@@ -150,6 +219,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let outcome = free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_write(cx, bytes));
+        if let Poll::Ready(Ok(written)) = outcome {
+            // A connection on a slow link is blocked in every turn, although its client reads.
+            let unanswered = self.traffic.requests.load(Relaxed);
+            self.traffic.requests.store(unanswered.saturating_sub(written / STREAM_BYTES), Relaxed);
+        }
         self.wrote(outcome, cx)
     }
 
@@ -216,6 +290,11 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+    use crate::api::limits::{Budget, Held};
+
+    fn memory() -> Arc<Share> {
+        Arc::new(Budget::new(1 << 30).common_share(Held::Buffers))
+    }
 
     /// The KiB that a connection reads in one turn, if its frames have this length.
     async fn read_in_a_turn(frame_len: u16) -> usize {
@@ -225,7 +304,7 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(2 << 20);
         theirs.write_all(&sent).await.unwrap();
         let turn = tokio::spawn(async move {
-            let (mut metered, mut all) = (Metered::new(ours, Arc::default()), 0);
+            let (mut metered, mut all) = (Metered::new(ours, Arc::default(), memory()), 0);
             while let Some(read) = metered.read(&mut [0; 8 << 10]).now_or_never() {
                 all += read.unwrap();
             }
@@ -245,7 +324,7 @@ mod tests {
         let bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\
             \0\0\x03\x01\x04\0\0\0\x01abc\0\0\x02\0\0\0\0\0\x01de\0\0\x05\x01\0\0\0\0\x03f";
         for len in 1..=bytes.len() {
-            let mut metered = Metered::new((), Arc::default());
+            let mut metered = Metered::new((), Arc::default(), memory());
             bytes.chunks(len).for_each(|read| _ = metered.frames.scan(read, &metered.traffic));
             assert_eq!(metered.traffic.requests.load(Relaxed), 2);
             let expected = STREAM_BYTES + DATA_BYTES + HEADER_BLOCK_BYTES + 2 * (3 + 2 + 5);

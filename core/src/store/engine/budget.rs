@@ -13,9 +13,8 @@ const CACHE_BYTES_USUAL: u64 = 64 * MIB;
 const MEMTABLE_BYTES_MIN: u64 = 48 * MIB;
 /// A restart after a crash applies again what was in the memtables.
 const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
-/// The memory of core besides its cache: 112 MiB for rows and log that are not in files yet, 32 MiB
-/// for the queue to consensus, 96 MiB for requests that wait for it, 64 MiB for requests that
-/// arrive, as much for responses, and the program. They are seldom all in use.
+/// The least memory of core besides its cache: 48 MiB for memtables, 80 MiB for the program and the
+/// Raft log, and 128 MiB for clients.
 pub const MEMORY_BESIDES: u64 = 256 * MIB;
 /// Compactions get one thread for this many processors, and for this much memory.
 const THREAD_NEEDS: (u64, u64) = (4, 512 * MIB);

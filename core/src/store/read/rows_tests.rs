@@ -194,7 +194,7 @@ fn read(engine: &MemoryEngine, query: &Range, at: At) -> (Vec<String>, usize, us
     if is_by_key(query) {
         read_page(&rows, query, at, Detail::Whole, take).unwrap();
     } else {
-        let (kvs, _) = arrange(&rows, query, at).unwrap().unwrap();
+        let (kvs, _) = arrange(&rows, query, at, usize::MAX).unwrap().unwrap();
         rows.visit_versions(&kvs, Detail::Whole, take).unwrap();
     }
     (keys, reads.rows.get(), reads.values.get())

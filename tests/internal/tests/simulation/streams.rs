@@ -167,7 +167,7 @@ fn long_parcels(
         let mut long = all.again();
         let mut events = Vec::new();
         while long.has_more() {
-            let slice = long.read(&mut |event| {
+            let slice = long.read(256 << 10, &mut |event| {
                 Wanted::by(Some(spec).filter(|it| it.range.contains(event.key)), event.is_delete)
             });
             let slice = slice.map_err(|error| Finding(error.to_string()))?;

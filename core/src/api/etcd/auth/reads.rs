@@ -9,8 +9,9 @@ use metastore_domain::rejection::AuthError;
 use metastore_messages::{authpb, etcdserverpb as pb};
 use tonic::Status;
 
+use crate::api::limits::Held;
 use crate::api::status;
-use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 
@@ -50,13 +51,13 @@ pub async fn user(call: Call, request: pb::AuthUserGetRequest) -> Answer {
     let (tables, header) = read(&call, Need::RootOrUser(&request.name)).await?;
     let user = tables.user(&request.name).ok_or(status::auth(AuthError::UserNotFound))?;
     let roles = user.roles.iter().cloned().collect();
-    Ok(EncodedResponse::of(&pb::AuthUserGetResponse { header, roles }))
+    charged(&call, EncodedResponse::of(&pb::AuthUserGetResponse { header, roles }))
 }
 
 pub async fn users(call: Call, _request: pb::AuthUserListRequest) -> Answer {
     let (tables, header) = read(&call, Need::Root).await?;
     let users = tables.users().map(|(name, _)| name.to_string()).collect();
-    Ok(EncodedResponse::of(&pb::AuthUserListResponse { header, users }))
+    charged(&call, EncodedResponse::of(&pb::AuthUserListResponse { header, users }))
 }
 
 pub async fn role(call: Call, request: pb::AuthRoleGetRequest) -> Answer {
@@ -70,11 +71,21 @@ pub async fn role(call: Call, request: pb::AuthRoleGetRequest) -> Answer {
         range_end: range.wire_end(),
     };
     let perm = permissions.iter().map(to_wire).collect();
-    Ok(EncodedResponse::of(&pb::AuthRoleGetResponse { header, perm }))
+    charged(&call, EncodedResponse::of(&pb::AuthRoleGetResponse { header, perm }))
 }
 
 pub async fn roles(call: Call, _request: pb::AuthRoleListRequest) -> Answer {
     let (tables, header) = read(&call, Need::Root).await?;
     let roles = tables.roles().map(|(name, _)| name.to_string()).collect();
-    Ok(EncodedResponse::of(&pb::AuthRoleListResponse { header, roles }))
+    charged(&call, EncodedResponse::of(&pb::AuthRoleListResponse { header, roles }))
+}
+
+/// These responses cannot be read in parts, so a long one is refused if it gets no memory.
+fn charged(call: &Call, mut response: EncodedResponse) -> Result<EncodedResponse, Status> {
+    let len = response.len();
+    if len > UNCOUNTED_BYTES {
+        let memory = call.memory(Held::Buffers).for_message(len).take(len);
+        response.memory = Some(memory.ok_or_else(status::overloaded)?);
+    }
+    Ok(response)
 }

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::api::limits::Share;
 use crate::api::status;
-use crate::api::wire::response::{EncodedResponse, LATER_PART_BYTES, Later, UNCOUNTED_BYTES};
+use crate::api::wire::response::{EncodedResponse, Later, UNCOUNTED_BYTES};
 use crate::replica::Reader;
 
 /// The field `keys` of `LeaseTimeToLiveResponse`.
@@ -66,7 +66,7 @@ pub(super) fn append(
             field::encode(KEYS_FIELD, key, &mut part);
         }
         // Copies of exact length: a buffer that grows takes up to twice the memory.
-        if part.len() >= LATER_PART_BYTES {
+        if part.len() >= FEW_BYTES {
             held.push(Bytes::copy_from_slice(&part));
             part.clear();
         }
@@ -84,7 +84,7 @@ pub(super) fn append(
     let len = all.len;
     let mut parts =
         Parts { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all };
-    let later = Later { len, longest, next: Box::new(move |_bytes| parts.read()) };
+    let later = Later { len, longest, next: Box::new(move |bytes| parts.read(bytes)) };
     Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
 }
 
@@ -101,7 +101,7 @@ struct Parts {
 
 impl Parts {
     /// The next keys, encoded; `None` at the end.
-    fn read(&mut self) -> Result<Option<Bytes>, Status> {
+    fn read(&mut self, bytes: usize) -> Result<Option<Bytes>, Status> {
         if self.sent == self.all {
             return Ok(None);
         }
@@ -110,7 +110,7 @@ impl Parts {
             self.sent.add(key);
             field::encode(KEYS_FIELD, key, &mut part);
             last = key.clone();
-            let has_space = part.len() < LATER_PART_BYTES && self.sent.len < self.all.len;
+            let has_space = part.len() < bytes && self.sent.len < self.all.len;
             if has_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(|fault| status::fault(&fault))?;
@@ -122,6 +122,6 @@ impl Parts {
             return Err(status::LEASE_KEYS_CHANGED.into());
         }
         self.from = successor(&last);
-        Ok(Some(part.freeze()))
+        Ok(Some(Bytes::copy_from_slice(&part)))
     }
 }

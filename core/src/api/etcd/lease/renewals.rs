@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use crate::api::grpc::request_body::Messages;
-use crate::api::limits::Share;
+use crate::api::limits::{Held, Share};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
@@ -54,8 +54,7 @@ impl Renewals {
     /// The memory for one more renewal. The first is part of the stream's own.
     fn admit(&self) -> Option<Share> {
         let call = &self.call;
-        let budget = &call.worker.context.admission.stream_memory;
-        let mut memory = budget.share(&call.record.connection.client);
+        let mut memory = call.memory(Held::Calls);
         let has_user = !call.is_unauthenticated || !call.remote().memory.is_limited();
         // Renewals that wait for a lost leader must leave memory for new streams.
         let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };

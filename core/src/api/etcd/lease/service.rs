@@ -20,13 +20,17 @@ use crate::api::error::RequestError;
 use crate::api::forward::{self, SourceConnection, Written};
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
+use crate::api::limits::{Held, Turn};
 use crate::api::status;
-use crate::api::wire::response::EncodedResponse;
+use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
+
+/// The length of a lease in the list of all leases.
+const LISTED_LEASE_BYTES: usize = 12;
 
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
 /// random id.
@@ -155,7 +159,7 @@ pub async fn time_to_live(
     }
     let reader = context.replica.reader.clone();
     let is_short = lease_keys::are_few(&reader, id).map_err(|it| status::fault(&it))?;
-    let memory = context.admission.response_memory.share(&call.record.connection.client);
+    let memory = call.memory(Held::Responses);
     let read = move || Ok(lease_keys::append(response, reader, id, caller, memory)?);
     let pool = &context.admission.read_pools.lists;
     let response = pool.read_here_if(is_short, call.record.deadline, read).await?;
@@ -177,6 +181,10 @@ pub async fn leases(
     _request: pb::LeaseLeasesRequest,
 ) -> Result<EncodedResponse, Status> {
     let (caller, context) = (call.authorize(&Need::User).await?, &call.worker.context);
+    let expected = context.replica.leases.count() * LISTED_LEASE_BYTES;
+    let memory = call.memory(Held::Responses).for_message(expected);
+    let memory = memory.wait_for(expected.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;
+    let mut memory = memory.ok_or_else(status::overloaded)?;
     let at_source =
         forward::ask(&call.worker, async |it: SourceConnection| it.leases().await).await?;
     let all = AllLeases(at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
@@ -191,5 +199,7 @@ pub async fn leases(
     let ids = ids.map_err(|error| call.refuse(error))?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     let header = Some(header::now(&call.worker.context));
-    Ok(EncodedResponse::of(&pb::LeaseLeasesResponse { header, leases }))
+    let response = EncodedResponse::of(&pb::LeaseLeasesResponse { header, leases });
+    memory.resize(response.len());
+    Ok(EncodedResponse { memory: Some(memory), ..response })
 }

@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 use crate::api::error::RequestError;
 use crate::api::etcd::lease;
 use crate::api::forward::{self, Written};
+use crate::api::limits::Held;
 use crate::api::status;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
@@ -25,8 +26,8 @@ use crate::replica::Reader;
 const DEFAULT_TTL: i64 = 60;
 /// About the bytes of a command in the raft log besides its keys and values.
 const COMMAND_BYTES: usize = 100;
-/// What a call that waits is charged besides its metadata and the copies of its name.
-const CALL_BYTES: usize = 5 << 10;
+/// What a call that waits is charged besides the call itself and the copies of its name.
+const REGISTRATION_BYTES: usize = 1 << 10;
 const NAME_COPIES: usize = 8;
 
 /// An error as these services send it. As in etcd, an error of the store keeps its text and gets
@@ -81,10 +82,10 @@ pub(super) fn join(
     key: Option<Bytes>,
     more_bytes: usize,
 ) -> Result<Registration, Status> {
-    let headers = call.metadata.headers.iter();
-    let metadata: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
-    let bytes = CALL_BYTES + metadata + NAME_COPIES * range.start().len() + more_bytes;
-    call.worker.context.queues.join(range, key, (&call.record.connection.client, bytes))
+    let bytes = REGISTRATION_BYTES + NAME_COPIES * range.start().len() + more_bytes;
+    let refusal = || status::no_memory(&call.record.connection.client, status::TOO_MANY_REQUESTS);
+    let memory = call.memory(Held::Streams).take(bytes).ok_or_else(refusal)?;
+    Ok(call.worker.context.queues.join(range, key, memory))
 }
 
 /// Where a queue is read from.

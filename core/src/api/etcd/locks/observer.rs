@@ -14,9 +14,9 @@ use tonic::Status;
 
 use super::calls;
 use crate::api::forward;
-use crate::api::limits::Share;
+use crate::api::limits::{Held, Share, Turn};
 use crate::api::status;
-use crate::api::wire::response::{COUNTED_MAX, EncodedResponse, UNCOUNTED_BYTES};
+use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::queues::Registration;
@@ -101,7 +101,10 @@ impl Observer {
                 return Err(status::STOPPED.into());
             }
             let found = match news {
-                Some(News::Put(kv)) => Some((kv.clone(), kv.version.modified.main, None)),
+                Some(News::Put(kv)) => {
+                    let memory = Box::pin(wait_for_memory(call, counted_bytes(&kv))).await?;
+                    Some((kv.clone(), kv.version.modified.main, memory))
+                }
                 // If the key is gone, its event is on the way and wakes this call.
                 Some(News::Leads(place)) => Box::pin(read_version(call, &place)).await?,
                 None => None,
@@ -124,22 +127,28 @@ impl Observer {
 async fn read_version(
     call: &Call,
     place: &Place,
-) -> Result<Option<(KeyValue, i64, Option<Share>)>, Status> {
+) -> Result<Option<(KeyValue, i64, Share)>, Status> {
     let context = &call.worker.context;
-    let mut memory = context.admission.response_memory.share(&call.record.connection.client);
+    let mut memory = call.memory(Held::Responses);
     loop {
         let (Some(version), revision) = calls::read(context, place)? else { return Ok(None) };
         let kv = KeyValue { key: place.key.clone(), version };
-        let bytes = framed_len(kv.as_row()).saturating_sub(UNCOUNTED_BYTES).min(COUNTED_MAX);
+        let bytes = counted_bytes(&kv);
         if memory.reach(bytes) {
-            return Ok(Some((kv, revision, Some(memory))));
+            return Ok(Some((kv, revision, memory)));
         }
-        drop(kv);
-        memory = memory.another();
-        if !memory.wait_for(bytes).await {
-            return Err(status::overloaded());
-        }
+        drop((kv, memory));
+        memory = wait_for_memory(call, bytes).await?;
     }
+}
+
+fn counted_bytes(kv: &KeyValue) -> usize {
+    framed_len(kv.as_row()).saturating_sub(UNCOUNTED_BYTES)
+}
+
+async fn wait_for_memory(call: &Call, bytes: usize) -> Result<Share, Status> {
+    let memory = call.memory(Held::Responses).for_message(bytes);
+    memory.wait_for(bytes, Turn::Begins).await.ok_or_else(status::overloaded)
 }
 
 /// Checks the rights after the read, which may have seen a value from after a revocation.
@@ -147,12 +156,12 @@ async fn respond(
     call: &Call,
     range: &KeyRange,
     (kv, revision): (&KeyValue, i64),
-    memory: Option<Share>,
+    memory: Share,
 ) -> Result<EncodedResponse, Status> {
     call.authorize(&Need::Range(Access::Read, range)).await?;
     let header = Some(header::at(&call.worker.context, revision));
     let head = pb::LeaderResponse { header, kv: None }.encode_to_vec();
     let mut row = BytesMut::new();
     put_framed(&mut row, KV_TAG, kv.as_row());
-    Ok(EncodedResponse { memory, ..EncodedResponse::new(head.into(), row.freeze()) })
+    Ok(EncodedResponse { memory: Some(memory), ..EncodedResponse::new(head.into(), row.freeze()) })
 }

@@ -5,28 +5,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use metastore_domain::kv::key::detached;
 use metastore_messages::etcdserverpb as pb;
 
+use crate::api::limits::Share;
+
 /// With this many bytes the stream is not read any further, so all its requests wait. More than
 /// 50,000 usual watchers fit in.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The requests for the watchers, in their order.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct DelayedCreates {
     /// By the number of their arrival.
     creates: BTreeMap<u64, pb::WatchCreateRequest>,
     /// The id and the number of each request whose id the client has chosen.
     chosen: BTreeSet<(i64, u64)>,
     arrivals: u64,
-    bytes: usize,
+    memory: Share,
 }
 
 impl DelayedCreates {
+    pub(super) fn new(memory: Share) -> Self {
+        Self { creates: BTreeMap::new(), chosen: BTreeSet::new(), arrivals: 0, memory }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.creates.is_empty()
     }
 
     pub(crate) fn has_space(&self) -> bool {
-        self.bytes < BYTES_MAX
+        self.is_empty() || self.memory.bytes() < BYTES_MAX && self.memory.is_ample()
     }
 
     /// Copies the keys: a reference would keep everything in memory that has arrived with the
@@ -34,7 +40,7 @@ impl DelayedCreates {
     pub(crate) fn push(&mut self, mut create: pb::WatchCreateRequest) {
         create.key = detached(&create.key);
         create.range_end = detached(&create.range_end);
-        self.bytes += bytes(&create);
+        self.memory.resize(self.memory.bytes() + bytes(&create));
         self.arrivals += 1;
         self.chosen.extend((create.watch_id != 0).then_some((create.watch_id, self.arrivals)));
         self.creates.insert(self.arrivals, create);
@@ -53,7 +59,7 @@ impl DelayedCreates {
     fn remove(&mut self, number: u64) -> Option<pb::WatchCreateRequest> {
         let create = self.creates.remove(&number)?;
         self.chosen.remove(&(create.watch_id, number));
-        self.bytes -= bytes(&create);
+        self.memory.resize(self.memory.bytes() - bytes(&create));
         Some(create)
     }
 }
@@ -67,6 +73,11 @@ fn bytes(create: &pb::WatchCreateRequest) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::limits::{Budget, Held};
+
+    fn empty() -> DelayedCreates {
+        DelayedCreates::new(Budget::new(1 << 30).common_share(Held::Streams))
+    }
 
     fn create(watch_id: i64, len: usize) -> pb::WatchCreateRequest {
         pb::WatchCreateRequest { watch_id, key: vec![7_u8; len].into(), ..Default::default() }
@@ -75,20 +86,20 @@ mod tests {
     #[test]
     fn the_queue_holds_many_usual_watchers_or_few_large_ones() {
         for (len, expected) in [(100, 50_000..100_000), (1 << 20, 10..20)] {
-            let (mut delayed, mut count) = (DelayedCreates::default(), 0);
+            let (mut delayed, mut count) = (empty(), 0);
             while delayed.has_space() {
                 delayed.push(create(0, len));
                 count += 1;
             }
             assert!(expected.contains(&count), "{count} with keys of {len} bytes");
             while delayed.pop().is_some() {}
-            assert_eq!(delayed.bytes, 0);
+            assert_eq!(delayed.memory.bytes(), 0);
         }
     }
 
     #[test]
     fn a_watcher_is_taken_by_the_id_that_its_client_has_chosen() {
-        let mut delayed = DelayedCreates::default();
+        let mut delayed = empty();
         [0, 5, 6].into_iter().for_each(|watch_id| delayed.push(create(watch_id, 1)));
         assert!(delayed.take(0).is_none() && delayed.take(7).is_none());
         assert_eq!(delayed.take(5).map(|it| it.watch_id), Some(5));

@@ -24,7 +24,7 @@ use super::delayed::DelayedCreates;
 use crate::api::etcd::convert;
 use crate::api::forward;
 use crate::api::grpc::request_body::Messages;
-use crate::api::limits::Reservation;
+use crate::api::limits::{Held, Reservation};
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::api::wire::response::EncodedResponse;
@@ -36,6 +36,8 @@ use crate::api::worker::watchers::outbox::{Drain, Outbox};
 use crate::api::worker::watchers::owner::Holder;
 use crate::api::worker::watchers::watching::Request;
 
+/// The memory of a watcher besides its keys.
+const WATCHER_BYTES: usize = 1 << 10;
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
@@ -53,11 +55,11 @@ pub async fn watch(
     let stream_reader = StreamReader {
         worker: Arc::clone(&worker),
         token: call.hold_token(),
+        delayed: DelayedCreates::new(call.memory(Held::Streams)),
         call,
         holder: None,
         outbox: Arc::clone(&outbox),
         ids: Arc::clone(&ids),
-        delayed: DelayedCreates::default(),
         reservation: None,
         needs_leader,
         visible_at_arrival: 0,
@@ -140,6 +142,12 @@ fn group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<Arriv
 fn is_create_or_cancel(arrival: &Arrival) -> bool {
     let Some(Ok(pb::WatchRequest { request_union: Some(request) })) = arrival else { return false };
     matches!(request, RequestUnion::CreateRequest(_) | RequestUnion::CancelRequest(_))
+}
+
+/// The usual client for Node.js, microsoft/etcd3, does not resume after its last event.
+fn resumes_after_header(call: &Call) -> bool {
+    let agent = call.metadata.headers.get(http::header::USER_AGENT);
+    agent.and_then(|agent| agent.to_str().ok()).is_some_and(|agent| agent.contains("grpc-node"))
 }
 
 /// Sleeps until `time`, but at most for [`POLL_INTERVAL`]. Returns at once if `time` is `None`.
@@ -282,8 +290,7 @@ impl StreamReader {
                 self.token = self.token.take().or_else(|| call.hold_token());
                 let is_go_client = call.metadata.headers.contains_key("client-api-version");
                 let new = || {
-                    let budget = &call.worker.context.admission.stream_memory;
-                    let memory = budget.share(&call.record.connection.client);
+                    let memory = call.memory(Held::Responses).for_watch();
                     Arc::new(Holder { actor: call.actor(), is_go_client, memory })
                 };
                 return Some((caller, Arc::clone(self.holder.get_or_insert_with(new))));
@@ -309,6 +316,13 @@ impl StreamReader {
             return self.refuse(revision, EMPTY_RANGE);
         }
         let mut ids = self.ids.lock();
+        let mut memory = self.call.memory(Held::Streams);
+        let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
+        // A stream that was admitted would be useless without a watcher.
+        let is_first = ids.known.is_empty() && bytes <= 2 * WATCHER_BYTES;
+        if !(memory.grow(bytes) || is_first && memory.grow_essential(bytes)) {
+            return self.refuse(revision, &status::cancel_reason(status::TOO_MANY_WATCHERS));
+        }
         let Some(watch_id) = ids.assign(request.watch_id, &self.worker) else {
             drop(ids);
             return self.refuse(revision, DUPLICATE_ID);
@@ -323,6 +337,11 @@ impl StreamReader {
         traces.watcher_created(&self.call.record, request.start_revision);
         let filters = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
+        self.call.remote().has_watch.store(true, Ordering::Relaxed);
+        // The header of this creation can be ahead of the new watcher, or of an earlier one.
+        if (start <= revision || !ids.known.is_empty()) && resumes_after_header(&self.call) {
+            self.call.remote().has_fragile_watch.store(true, Ordering::Relaxed);
+        }
         let started = self.worker.watching.start(
             &self.outbox,
             Request {
@@ -338,6 +357,7 @@ impl StreamReader {
                 watch_id,
                 fragments: request.fragment,
                 progress_notify: request.progress_notify,
+                memory,
             },
         );
         ids.known.insert(watch_id, started);

@@ -2,7 +2,7 @@
 //!
 //! A long message goes out in pieces, so that a slow client holds little memory. But some clients
 //! parse each chunk of an HTTP/1.1 stream by itself. There a message is joined into one piece.
-//! A piece is charged to the response budget until it is sent.
+//! A piece is charged to the memory budget until it is sent.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use tonic::{Code, Status};
 
 use super::routes::Route;
 use crate::api::grpc::counted::CountedBody;
-use crate::api::limits::Share;
+use crate::api::limits::{Share, Turn};
 use crate::api::wire::json::responses::{JsonResponses, Progress, SHORT_MAX};
 use crate::api::wire::response::UNCOUNTED_BYTES;
 
 /// A piece of a long message goes out when it has this many bytes.
 const PIECE_BYTES: usize = 64 << 10;
+const SCARCE_PIECE_BYTES: usize = 12 << 10;
 /// A message with more JSON than this is not joined.
 const JOINED_MAX: usize = 16 << 20;
 /// JSON takes up to five times the bytes of protobuf, for the events of deleted short keys.
@@ -41,24 +42,14 @@ pub(super) struct Answers {
     /// A message has gone out in part, so no error can be written as JSON.
     pub is_inside_message: bool,
     body: CountedBody,
+    /// The part of the last frame that `responses` has not got yet.
+    frame: Bytes,
     responses: JsonResponses,
     interruption: Option<Interruption>,
     /// An empty share of the client.
     memory: Option<Share>,
     /// Each message should be one piece.
     joins: bool,
-}
-
-/// A piece, and the memory that counts for it.
-struct Charged {
-    json: Vec<u8>,
-    _memory: Share,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.json
-    }
 }
 
 impl Answers {
@@ -70,7 +61,16 @@ impl Answers {
         joins: bool,
     ) -> Self {
         let (is_stream, responses) = (route.is_stream(), JsonResponses::new(route.method.response));
-        Self { is_stream, is_inside_message: false, body, responses, interruption, memory, joins }
+        Self {
+            is_stream,
+            is_inside_message: false,
+            body,
+            frame: Bytes::new(),
+            responses,
+            interruption,
+            memory,
+            joins,
+        }
     }
 
     /// `None`: the call has ended well. Must not be called again after that, or after an error.
@@ -81,7 +81,7 @@ impl Answers {
             match self.responses.write(&mut json)? {
                 Progress::Begins(len) => {
                     has_begun = true;
-                    json.reserve(2 * len.min(PIECE_BYTES) + 128);
+                    json.reserve(2 * len.min(SCARCE_PIECE_BYTES) + 128);
                     if self.is_stream {
                         json.extend_from_slice(br#"{"result":"#);
                     }
@@ -92,7 +92,7 @@ impl Answers {
                 }
                 Progress::Ended => break true,
                 Progress::NeedsBytes => {
-                    let piece_max = if joined.is_some() { JOINED_MAX } else { PIECE_BYTES };
+                    let piece_max = if joined.is_some() { JOINED_MAX } else { self.piece_bytes() };
                     if json.len() >= piece_max {
                         break false;
                     }
@@ -121,11 +121,30 @@ impl Answers {
         };
         json.shrink_to_fit();
         memory.resize(json.len());
-        Bytes::from_owner(Charged { json, _memory: memory })
+        memory.attach(json)
+    }
+
+    fn piece_bytes(&self) -> usize {
+        if self.memory.as_ref().is_none_or(Share::is_ample) {
+            PIECE_BYTES
+        } else {
+            SCARCE_PIECE_BYTES
+        }
+    }
+
+    /// Passes on as much of the frame as makes one piece.
+    fn convert(&mut self) {
+        let len =
+            if self.frame.len() > SCARCE_PIECE_BYTES { self.piece_bytes() } else { usize::MAX };
+        self.responses.push(&self.frame.split_to(len.min(self.frame.len())));
     }
 
     /// Takes the next frame of the call. Returns `false` at its end.
     async fn read(&mut self, has_begun: bool) -> Result<bool, Status> {
+        if !self.frame.is_empty() {
+            self.convert();
+            return Ok(true);
+        }
         let frame = match self.interruption.as_mut().filter(|_| !has_begun) {
             Some(interruption) => tokio::select! {
                 biased;
@@ -137,7 +156,8 @@ impl Answers {
         let Some(frame) = frame.transpose()? else { return Ok(false) };
         match frame.into_data() {
             Ok(bytes) => {
-                self.responses.push(&bytes);
+                self.frame = bytes;
+                self.convert();
                 Ok(true)
             }
             Err(frame) => {
@@ -149,11 +169,10 @@ impl Answers {
 }
 
 /// Memory for the JSON of a message of `len` bytes. `None`: it goes out in pieces.
-async fn memory_to_join(mut memory: Share, len: usize) -> Option<Share> {
+async fn memory_to_join(memory: Share, len: usize) -> Option<Share> {
     if len > JOINED_MAX / 4 * 3 {
         return None;
     }
-    let waiting = memory.wait_for((GROWTH_MAX * len).min(JOINED_MAX));
-    let is_granted = timeout(MEMORY_WAIT, waiting).await == Ok(true);
-    is_granted.then_some(memory)
+    let waiting = memory.wait_for((GROWTH_MAX * len).min(JOINED_MAX), Turn::Begins);
+    timeout(MEMORY_WAIT, waiting).await.ok()?
 }

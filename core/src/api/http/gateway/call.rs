@@ -13,6 +13,7 @@ use super::routes::Route;
 use crate::api::auth::{FROM_GATEWAY, Remote};
 use crate::api::grpc::counted::Started;
 use crate::api::grpc::request_body::{BodySource, RequestBody};
+use crate::api::limits::Held;
 use crate::api::status;
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::json::requests::JsonRequests;
@@ -53,9 +54,11 @@ impl Exchange {
         let requests = JsonRequests::new(route.method.request, limit, route.if_empty());
         let body = RequestBody::json(&worker, &remote.connection, source, requests);
         let interruption = route.is_stream().then(|| interruption(Arc::clone(&worker), deadline));
-        let budget = Arc::clone(&context.admission.response_memory);
+        let budget = Arc::clone(&context.admission.memory);
         let started = start(worker, remote, rpc, head, body);
-        let memory = started.connection().map(|connection| budget.share(&connection.client));
+        let memory = started
+            .connection()
+            .map(|connection| budget.share(Held::Buffers, &connection.client.memory));
         let response = match deadline {
             Some(at) => timeout_at(at, started).await.map_err(|_late| status::DEADLINE_EXCEEDED)?,
             None => started.await,

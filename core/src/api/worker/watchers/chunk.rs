@@ -5,6 +5,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::api::limits::Share;
+
+/// The memory of a chunk besides its events.
+const CHUNK_BYTES: usize = 200;
+
 /// Where an event ends in the encoded bytes, and its revision.
 #[derive(Debug, Clone, Copy)]
 struct Boundary {
@@ -26,9 +31,6 @@ pub(super) struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// The memory that an event takes besides its bytes.
-    pub(super) const BYTES_PER_EVENT: usize = size_of::<Boundary>();
-
     pub(super) fn with_capacity(bytes: usize, events: usize) -> Self {
         Self { bytes: BytesMut::with_capacity(bytes), boundaries: Vec::with_capacity(events) }
     }
@@ -49,8 +51,11 @@ impl ChunkBuilder {
         self.bytes.extend_from_slice(&chunk.bytes());
     }
 
-    pub(super) fn finish(self) -> Chunk {
-        Chunk::new(self.bytes.freeze(), self.boundaries)
+    /// The events are charged to `memory` until the last stream has sent them.
+    pub(super) fn finish(self, mut memory: Share) -> Chunk {
+        memory
+            .resize(CHUNK_BYTES + self.bytes.capacity() + size_of_val(self.boundaries.as_slice()));
+        Chunk::new(memory.attach(self.bytes), self.boundaries)
     }
 }
 
@@ -117,9 +122,9 @@ impl Chunk {
         (count > 0).then(|| self.take(count))
     }
 
-    /// Removes the events that fit into `bytes`, but at least one.
-    pub(super) fn take_events(&mut self, bytes: usize) -> Option<Self> {
-        (self.count() > 0).then(|| self.take(self.fitting(bytes).max(1)))
+    /// Removes the events that fit into `bytes`, but at least `least`.
+    pub(super) fn take_events(&mut self, bytes: usize, least: usize) -> Option<Self> {
+        Some(self.take(self.fitting(bytes).max(least))).filter(|taken| taken.count() > 0)
     }
 
     fn take(&mut self, count: usize) -> Self {
@@ -171,7 +176,7 @@ mod tests {
     fn a_fragment_contains_at_least_one_event() {
         for (bytes, expected) in [(1, vec!["bb", "cc", "dd"]), (5, vec!["bbcc", "dd"])] {
             let mut rest = chunk().slice(1..4);
-            let fragments = std::iter::from_fn(|| rest.take_events(bytes)).map(|it| it.bytes());
+            let fragments = std::iter::from_fn(|| rest.take_events(bytes, 1)).map(|it| it.bytes());
             assert_eq!(fragments.collect::<Vec<_>>(), expected);
         }
     }

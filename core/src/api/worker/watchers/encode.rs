@@ -8,6 +8,7 @@ use metastore_messages::etcdserverpb as pb;
 use prost::Message;
 
 use super::chunk::{Chunk, ChunkBuilder};
+use crate::api::limits::Share;
 use crate::api::wire::response::EncodedResponse;
 
 const EVENTS_TAG: u8 = (11 << 3) | 2;
@@ -18,11 +19,11 @@ const KEY_TAG: u8 = (1 << 3) | 2;
 const MODIFIED_TAG: u8 = 3 << 3;
 
 /// Encodes events, so that responses can take any part of them.
-pub(super) fn chunk(events: &[&Event], with_previous: bool) -> Chunk {
+pub(super) fn chunk(events: &[&Event], with_previous: bool, memory: Share) -> Chunk {
     let capacity = events.iter().map(|event| len(event, with_previous)).sum();
     let mut builder = ChunkBuilder::with_capacity(capacity, events.len());
     events.iter().for_each(|event| push(&mut builder, event, with_previous));
-    builder.finish()
+    builder.finish(memory)
 }
 
 pub(super) fn push(builder: &mut ChunkBuilder, event: &Event, with_previous: bool) {
@@ -149,6 +150,7 @@ mod tests {
     use metastore_messages::mvccpb;
 
     use super::*;
+    use crate::api::limits::{Budget, Held};
 
     fn put(main: i64, key: &'static str, value: &[u8]) -> Event {
         let at = Revision::new(main, 0);
@@ -162,7 +164,7 @@ mod tests {
         changed.previous = Some(Version::encode(3, Revision::new(3, 0), 1, b"old", 9));
         let mut deleted = put(8, "a", b"");
         deleted.version = None;
-        let chunk = chunk(&[&changed, &deleted], true);
+        let chunk = chunk(&[&changed, &deleted], true, Budget::new(0).common_share(Held::Events));
         let header = pb::ResponseHeader::default();
         let response = response(header, 5, false, chunk.bytes());
         let bytes = [response.head, response.body].concat();

@@ -20,11 +20,15 @@ use tonic::Status;
 
 use super::chunk::{Chunk, ChunkBuilder};
 use super::encode;
+use crate::api::limits::{Share, Supply, Turn};
 use crate::api::status;
 use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, Later};
 use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::LongRevision;
 use crate::replica::{LongEvents, Unreadable, Wanted};
+
+/// The longest slice that is read at once.
+const SLICE_BYTES: usize = Supply::Moderate.part_bytes();
 
 /// Adds up the lengths of the messages that the watchers of a worker will get.
 #[derive(Debug)]
@@ -42,6 +46,7 @@ pub(super) struct Measuring {
 #[derive(Debug)]
 struct Found {
     len: usize,
+    longest: usize,
     count: u64,
     /// The positions of the first and the last event.
     span: (Revision, Revision),
@@ -51,7 +56,7 @@ struct Found {
 
 impl Found {
     fn new(at: Revision) -> Self {
-        Self { len: 0, count: 0, span: (at, at), kept: Some(ChunkBuilder::default()) }
+        Self { len: 0, longest: 0, count: 0, span: (at, at), kept: Some(ChunkBuilder::default()) }
     }
 
     fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
@@ -64,6 +69,7 @@ impl Found {
             encode::push(kept, event, prev_kv);
         }
         self.len += len;
+        self.longest = self.longest.max(len);
         self.count += 1;
         self.span.1 = event.at;
     }
@@ -76,6 +82,8 @@ pub(super) struct Measured {
     pub spec: Spec,
     /// Length of the encoded events.
     pub len: usize,
+    /// Length of the longest of them.
+    pub longest: usize,
     pub count: u64,
     pub events: LongEvents,
     /// The same events, if they fit into memory.
@@ -98,7 +106,7 @@ impl Measuring {
     pub(super) fn step(&mut self) -> Result<bool, Unreadable> {
         let Self { registry, found, space, events, .. } = self;
         let mut groups = Vec::new();
-        let slice = events.read(&mut |event| {
+        let slice = events.read(SLICE_BYTES, &mut |event| {
             registry.find(event.key, &mut groups);
             Wanted::by(groups.iter().filter_map(|id| registry.spec(*id)), event.is_delete)
         })?;
@@ -116,13 +124,23 @@ impl Measuring {
     }
 
     /// The messages to send, after the last slice.
-    pub(super) fn finish(&mut self) -> Vec<Measured> {
-        let measured = self.found.drain().filter_map(|(id, Found { len, count, span, kept })| {
-            let spec = self.registry.spec(id)?.clone();
-            let watchers = self.registry.watchers(id).collect();
-            let kept = kept.map(ChunkBuilder::finish);
-            Some(Measured { watchers, spec, len, count, events: self.events.between(span), kept })
-        });
+    pub(super) fn finish(&mut self, memory: &Share) -> Vec<Measured> {
+        let measured =
+            self.found.drain().filter_map(|(id, Found { len, longest, count, span, kept })| {
+                let spec = self.registry.spec(id)?.clone();
+                let watchers = self.registry.watchers(id).collect();
+                let kept =
+                    kept.filter(|_| memory.can_grow(len)).map(|kept| kept.finish(memory.another()));
+                Some(Measured {
+                    watchers,
+                    spec,
+                    len,
+                    longest,
+                    count,
+                    events: self.events.between(span),
+                    kept,
+                })
+            });
         measured.collect()
     }
 }
@@ -133,17 +151,22 @@ pub(super) fn whole(
     watch_id: i64,
     events: &LongEvents,
     spec: &Spec,
-    len: usize,
+    (len, longest): (usize, usize),
+    memory: Share,
 ) -> EncodedResponse {
     let (mut events, spec) = (events.clone(), spec.clone());
-    let next = move |_bytes| {
+    let next = move |bytes| {
         if !events.has_more() {
             return Ok(None);
         }
-        read(&mut events, &spec).map(Some).map_err(|error| status::unreadable(&error))
+        read(&mut events, &spec, bytes).map(Some).map_err(|error| status::unreadable(&error))
     };
     let response = encode::response(header, watch_id, false, Bytes::new());
-    EncodedResponse { later: Some(Later { len, longest: 0, next: Box::new(next) }), ..response }
+    EncodedResponse {
+        later: Some(Later { len, longest, next: Box::new(next) }),
+        memory: Some(memory),
+        ..response
+    }
 }
 
 /// A revision that is being sent to a watcher that takes fragments. They are read while the client
@@ -155,6 +178,9 @@ pub(super) struct Fragments {
     pub events: LongEvents,
     /// Bytes that have not been sent yet.
     pub left: usize,
+    pub longest: usize,
+    /// An empty share of the kind `Responses`.
+    pub memory: Share,
     /// Gets a message after the last fragment. It is dropped if the watcher has ended instead.
     pub completed: oneshot::Sender<()>,
 }
@@ -172,7 +198,10 @@ impl Fragments {
         while self.events.has_more() {
             // Other requests are served between two slices.
             yield_now().await;
-            let slice = match read(&mut self.events, &self.spec) {
+            let bytes = self.memory.supply().part_bytes().min(SLICE_BYTES);
+            let memory = self.memory.another().wait_for(bytes + self.longest, Turn::Begins).await;
+            let mut memory = memory.ok_or(status::TIMED_OUT)?;
+            let slice = match read(&mut self.events, &self.spec, bytes) {
                 Ok(slice) if slice.is_empty() => continue,
                 Ok(slice) => slice,
                 Err(Unreadable::Rejected(Rejection::Compacted { compacted, .. })) => {
@@ -181,7 +210,9 @@ impl Fragments {
                 Err(error) => return Err(status::unreadable(&error)),
             };
             self.left = self.left.saturating_sub(slice.len());
-            let response = encode::response(self.header, self.watch_id, self.left > 0, slice);
+            memory.resize(slice.len());
+            let response =
+                encode::response(self.header, self.watch_id, self.left > 0, memory.attach(slice));
             if self.left > 0 {
                 return Ok((response, Some(self)));
             }
@@ -193,8 +224,8 @@ impl Fragments {
 }
 
 /// Reads the next slice, and encodes the events that pass the range and the filters of `spec`.
-fn read(events: &mut LongEvents, spec: &Spec) -> Result<Bytes, Unreadable> {
-    let slice: Vec<Event> = events.read(&mut |event| {
+fn read(events: &mut LongEvents, spec: &Spec, bytes: usize) -> Result<Bytes, Unreadable> {
+    let slice: Vec<Event> = events.read(bytes, &mut |event| {
         Wanted::by(spec.range.contains(event.key).then_some(spec), event.is_delete)
     })?;
     Ok(encode::events(&slice, spec.prev_kv))

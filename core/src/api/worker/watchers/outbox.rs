@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::chunk::Chunk;
 use super::encode;
+use crate::api::limits::{Share, Supply};
 use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::PASS;
@@ -27,6 +28,15 @@ pub(super) fn bytes_max() -> usize {
     Limit::WatchBufferBytes.or(PASS.bytes)
 }
 
+/// The same as [`bytes_max`] with this supply of memory for events.
+pub(super) fn bytes_for(supply: Supply) -> usize {
+    bytes_max().min(if supply == Supply::Exhausted { EXHAUSTED_BYTES } else { supply.part_bytes() })
+}
+
+/// Without memory, a stream still takes a few events that are short, or that others have too.
+const EXHAUSTED_BYTES: usize = 4 << 10;
+/// The queue is charged in steps of this length. The first is part of the stream's own memory.
+const CHARGE_STEP: usize = 2 << 10;
 /// An empty queue keeps memory for this many entries.
 const IDLE_CAPACITY: usize = 16;
 
@@ -42,10 +52,18 @@ pub(crate) struct Outbox {
     pending_events: Arc<AtomicI64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inner {
     queue: VecDeque<Queued>,
     bytes: usize,
+    /// The length of the response that is being sent, up to one short part. So while memory is
+    /// scarce, a stream does not queue one part behind another.
+    sending: usize,
+    /// A watcher or the reader of requests waits until there are fewer bytes than this.
+    wake_below: usize,
+    /// The memory of the entries besides the queue's slots and the shared events.
+    own_bytes: usize,
+    memory: Share,
     waker: Option<Waker>,
     end: Option<Option<Status>>,
 }
@@ -81,6 +99,18 @@ impl Queued {
         }
     }
 
+    fn own_bytes(&self) -> usize {
+        match self {
+            Self::Response(response, _) => {
+                size_of::<EncodedResponse>()
+                    + response.head.len()
+                    + size_of_val(response.rest.as_slice())
+            }
+            Self::Revisions { .. } => 0,
+            Self::Fragments(fragments, _) => size_of_val(&**fragments),
+        }
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Self::Response(response, _) => response.held_len(),
@@ -91,10 +121,20 @@ impl Queued {
 }
 
 impl Inner {
+    fn charge(&mut self) {
+        let bytes = self.own_bytes + self.queue.capacity() * size_of::<Queued>();
+        self.memory.resize(bytes - bytes % CHARGE_STEP);
+    }
+
+    fn unsent(&self) -> usize {
+        self.bytes + self.sending
+    }
+
     /// Removes what is sent next, and returns it with the number of its events.
     fn pop(&mut self) -> Option<(Next, usize)> {
         let first = self.queue.pop_front()?;
         self.bytes -= first.bytes();
+        self.own_bytes -= first.own_bytes();
         let next = match first {
             Queued::Response(response, events) => (Next::Response(*response), events),
             Queued::Fragments(fragments, events) => (Next::Fragments(fragments), events),
@@ -113,13 +153,24 @@ impl Inner {
         if self.queue.is_empty() {
             self.queue.shrink_to(IDLE_CAPACITY);
         }
+        self.charge();
         Some(next)
     }
 }
 
 impl Outbox {
-    pub(super) fn new(id: StreamId, pending_events: Arc<AtomicI64>) -> Self {
-        let (inner, drained, revision) = Default::default();
+    pub(super) fn new(id: StreamId, pending_events: Arc<AtomicI64>, memory: Share) -> Self {
+        let inner = Mutex::new(Inner {
+            queue: VecDeque::new(),
+            bytes: 0,
+            sending: 0,
+            wake_below: 0,
+            own_bytes: 0,
+            memory,
+            waker: None,
+            end: None,
+        });
+        let (drained, revision) = Default::default();
         Self { id, inner, drained, revision, pending_events }
     }
 
@@ -140,15 +191,22 @@ impl Outbox {
         self.id
     }
 
-    /// Whether the outbox takes events.
-    pub(crate) fn has_space(&self) -> bool {
-        self.inner.lock().bytes < bytes_max()
+    /// Whether the outbox takes events with this supply. If not, its [`Drain`] reports space.
+    pub(super) fn has_space(&self, supply: Supply) -> bool {
+        let mut inner = self.inner.lock();
+        let limit = bytes_for(supply);
+        let has_space = inner.unsent() < limit;
+        if !has_space {
+            inner.wake_below = inner.wake_below.max(limit);
+        }
+        has_space
     }
 
     /// Waits until the outbox has space. The stream's next request is read after that, so a client
     /// that does not read cannot fill the outbox with responses.
     pub(crate) async fn wait_for_space(&self) {
-        while !self.has_space() {
+        let supply = || self.inner.lock().memory.supply();
+        while !self.has_space(supply()) {
             self.drained.notified().await;
         }
     }
@@ -179,7 +237,9 @@ impl Outbox {
         }
         inner.bytes += queued.bytes();
         self.pending_events.fetch_add(signed(queued.events()), Ordering::Relaxed);
+        inner.own_bytes += queued.own_bytes();
         inner.queue.push_back(queued);
+        inner.charge();
         if let Some(waker) = inner.waker.take() {
             waker.wake();
         }
@@ -220,15 +280,18 @@ impl Drain {
 
     fn poll_outbox(&self, cx: &Context<'_>) -> Poll<Option<Result<Next, Status>>> {
         let mut inner = self.outbox.inner.lock();
-        let was_full = inner.bytes >= bytes_max();
-        if let Some((next, events)) = inner.pop() {
+        let popped = inner.pop();
+        inner.sending = match &popped {
+            Some((Next::Response(response), _)) => response.len().min(Supply::Scarce.part_bytes()),
+            _ => 0,
+        };
+        if inner.unsent() < inner.wake_below {
+            inner.wake_below = 0;
+            self.outbox.drained.notify_one();
+            (self.on_space)();
+        }
+        if let Some((next, events)) = popped {
             self.outbox.pending_events.fetch_sub(signed(events), Ordering::Relaxed);
-            let has_space = was_full && inner.bytes < bytes_max();
-            drop(inner);
-            if has_space {
-                self.outbox.drained.notify_one();
-                (self.on_space)();
-            }
             return Poll::Ready(Some(Ok(next)));
         }
         match &mut inner.end {

@@ -18,7 +18,7 @@ use super::chunk::{Chunk, ChunkBuilder};
 use super::encode;
 use super::outbox::{self, Outbox};
 use crate::api::auth::audit::Actor;
-use crate::api::limits::Share;
+use crate::api::limits::{Share, Supply};
 use crate::api::wire::response::BATCH_BYTES_MAX;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
@@ -26,6 +26,8 @@ use crate::api::worker::header;
 /// Gathered events are sent early if, for this long, the other watchers of their stream have moved
 /// ahead at least as fast as their own. Otherwise they could wait for ever.
 const OUTRUN_AFTER: Duration = Duration::from_secs(5);
+/// Gathered chunks are copied into one up to this length, because each is sent as its own frame.
+const COPIED_MAX: usize = 4 << 10;
 
 /// The stream of a watcher, and what the client has asked for.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub(super) struct Owner {
     /// The revision in the header of its last response with events, or of its creation.
     pub revision: i64,
     pub gathered: Option<Box<Gathered>>,
+    /// The memory of the watcher itself.
+    pub _memory: Share,
 }
 
 /// The client of a stream.
@@ -48,7 +52,7 @@ pub(crate) struct Holder {
     pub actor: Actor,
     /// etcd's Go client hides the reason why a running watcher was cancelled.
     pub is_go_client: bool,
-    /// An empty share of the memory for streams.
+    /// An empty share of the kind `Responses`, for long revisions.
     pub memory: Share,
 }
 
@@ -56,6 +60,8 @@ pub(crate) struct Holder {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Moment<'c> {
     pub context: &'c Context,
+    /// An empty share of the kind `Events`.
+    pub memory: &'c Share,
     /// The revision of the hub.
     pub newest: i64,
 }
@@ -63,7 +69,9 @@ pub(super) struct Moment<'c> {
 /// Encoded events that wait to be sent in one response.
 #[derive(Debug)]
 pub(super) struct Gathered {
-    events: ChunkBuilder,
+    /// Other watchers share them.
+    chunks: Vec<Chunk>,
+    bytes: usize,
     memory: Share,
     sampled: Sample,
 }
@@ -84,11 +92,23 @@ impl Sample {
 }
 
 impl Gathered {
-    /// Returns whether the events were charged to the client. They are not if memory is scarce.
-    fn add(&mut self, chunk: &Chunk) -> bool {
-        self.events.append(chunk);
-        let bytes = chunk.len() + chunk.count() * ChunkBuilder::BYTES_PER_EVENT;
-        self.memory.is_ample() && self.memory.grow(bytes)
+    fn add(&mut self, mut chunk: Chunk) {
+        self.bytes += chunk.len();
+        if let Some(last) = self.chunks.pop_if(|last| last.len() + chunk.len() <= COPIED_MAX) {
+            let mut both =
+                ChunkBuilder::with_capacity(last.len() + chunk.len(), last.count() + chunk.count());
+            both.append(&last);
+            both.append(&chunk);
+            chunk = both.finish(self.memory.another());
+        }
+        self.chunks.push(chunk);
+        self.memory.resize(size_of::<Self>() + self.chunks.capacity() * size_of::<Chunk>());
+    }
+
+    /// Whether there is memory to wait for more events.
+    fn may_grow(&self, is_alone: bool) -> bool {
+        let fits_outbox = is_alone && self.bytes < outbox::bytes_max();
+        self.memory.supply() >= if fits_outbox { Supply::Moderate } else { Supply::Ample }
     }
 }
 
@@ -109,7 +129,7 @@ impl Owner {
     pub(super) fn send_each(&mut self, now: Moment<'_>, mut chunk: Chunk) {
         if chunk.len() > self.fragment_bytes(now) {
             while let Some((revision, events)) = chunk.take_revision() {
-                self.send(now, revision, events, None);
+                self.send(now, revision, [events]);
             }
         } else if let Some(last) = chunk.last_revision() {
             let header = self.next_header(now, last);
@@ -131,19 +151,19 @@ impl Owner {
                 if self.gathered.is_some() {
                     self.send_gathered(now, next - 1);
                 } else if let Some((revision, too_long)) = chunk.take_revision() {
-                    self.send(now, revision, too_long, None);
+                    self.send(now, revision, [too_long]);
                 }
                 continue;
             };
             let until = chunk.first_revision().map_or(reached, |next| next - 1);
             let waits = until < self.lowest_header(now) && chunk.count() == 0;
             if !waits && self.gathered.is_none() {
-                self.send(now, until, part, None);
+                self.send(now, until, [part]);
                 continue;
             }
-            let is_charged = self.gathered(until).add(&part);
-            let fits_outbox = is_alone && self.gathered_bytes() < outbox::bytes_max();
-            if !(waits && (is_charged || fits_outbox)) {
+            let gathered = self.gathered(now, until);
+            gathered.add(part);
+            if !(waits && gathered.may_grow(is_alone)) {
                 self.send_gathered(now, until);
             }
         }
@@ -166,19 +186,33 @@ impl Owner {
     /// Sends the gathered events, if there are any.
     pub(super) fn send_gathered(&mut self, now: Moment<'_>, reached: i64) {
         if let Some(gathered) = self.gathered.take() {
-            let Gathered { events, memory, .. } = *gathered;
-            self.send(now, reached, events.finish(), Some(memory));
+            self.send(now, reached, gathered.chunks);
         }
     }
 
     /// Sends one response, in fragments if it is long and the client accepts them.
-    fn send(&mut self, now: Moment<'_>, reached: i64, mut chunk: Chunk, mut memory: Option<Share>) {
+    fn send(&mut self, now: Moment<'_>, reached: i64, chunks: impl IntoIterator<Item = Chunk>) {
         let header = self.next_header(now, reached);
-        while let Some(events) = chunk.take_events(self.fragment_bytes(now)) {
-            let is_part = chunk.count() > 0;
-            let mut response = encode::response(header, self.watch_id, is_part, events.bytes());
-            response.memory = memory.take_if(|_| !is_part);
-            self.outbox.push_events(response, events.count());
+        let mut chunks = chunks.into_iter().peekable();
+        while chunks.peek().is_some() {
+            let mut space = self.fragment_bytes(now);
+            let mut parts = Vec::new();
+            let mut count = 0;
+            while let Some(events) = chunks
+                .peek_mut()
+                .and_then(|chunk| chunk.take_events(space, usize::from(count == 0)))
+            {
+                space = space.saturating_sub(events.len());
+                count += events.count();
+                parts.push(events.bytes());
+                chunks.next_if(|chunk| chunk.count() == 0);
+            }
+            let mut parts = parts.into_iter();
+            let Some(first) = parts.next() else { return };
+            let mut response =
+                encode::response(header, self.watch_id, chunks.peek().is_some(), first);
+            response.rest.extend(parts);
+            self.outbox.push_events(response, count);
         }
     }
 
@@ -189,17 +223,18 @@ impl Owner {
         }
     }
 
-    fn gathered(&mut self, reached: i64) -> &mut Gathered {
+    fn gathered(&mut self, now: Moment<'_>, reached: i64) -> &mut Gathered {
         self.gathered.get_or_insert_with(|| {
             Box::new(Gathered {
-                events: ChunkBuilder::default(),
-                memory: self.holder.memory.another(),
+                chunks: Vec::new(),
+                bytes: 0,
+                memory: now.memory.another(),
                 sampled: Sample::of(&self.outbox, reached),
             })
         })
     }
 
     fn gathered_bytes(&self) -> usize {
-        self.gathered.as_ref().map_or(0, |it| it.events.len())
+        self.gathered.as_ref().map_or(0, |gathered| gathered.bytes)
     }
 }

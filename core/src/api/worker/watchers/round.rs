@@ -1,9 +1,10 @@
 //! Puts the events of one batch of writes, or of one pass, into the outboxes of their streams.
 //!
 //! A stream takes events in the order of their revisions until it is full, and its watchers lag
-//! from there. Only the events that a stream takes are encoded.
+//! from there. Only the events that a stream takes are encoded, and only while there is memory for
+//! them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use super::chunk::Chunk;
 use super::encode;
 use super::outbox::{self, Outbox};
 use super::owner::{Moment, Owner};
+use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply};
 use crate::api::worker::context::Context;
 use crate::replica::read::watch_hub::{Delivery, WatchHub};
 
@@ -48,12 +50,16 @@ pub(super) struct Round<'r> {
     pub streams: &'r mut HashMap<StreamId, Stream>,
     pub gathering: &'r mut BTreeSet<WatcherId>,
     pub origin: Origin,
+    /// An empty share that may use the reserve for small messages.
+    pub reserve: &'r Share,
 }
 
 /// A delivery, and as many of its first events encoded as a stream has taken so far.
 struct Offer<'e> {
     delivery: Delivery<'e>,
     encoded: RefCell<Option<Chunk>>,
+    /// The space of the last stream that had only this offer. Others can take as much for free.
+    shared_space: Cell<usize>,
 }
 
 /// A watcher that has events in this round.
@@ -66,8 +72,9 @@ struct Recipient<'r> {
 
 impl Round<'_> {
     pub(super) fn send<'e>(mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
-        let offers: Vec<_> =
-            deliveries.map(|delivery| Offer { delivery, encoded: None.into() }).collect();
+        let offers: Vec<_> = deliveries
+            .map(|delivery| Offer { delivery, encoded: None.into(), shared_space: 0.into() })
+            .collect();
         let mut recipients = Vec::new();
         for offer in &offers {
             let Some(first) = offer.revision_at(0) else { continue };
@@ -81,19 +88,44 @@ impl Round<'_> {
         }
         // The sort is stable, so of the joined watchers the one with the oldest event stays first.
         recipients.sort_by_key(|it| (it.stream, it.is_joined));
+        let Self { now: Moment { memory, .. }, reserve, .. } = self;
         for of_stream in recipients.chunk_by(|one, next| one.stream == next.stream) {
             let Some(stream) = of_stream.first().map(|it| it.stream) else { continue };
             let (each, joined) = of_stream.split_at(of_stream.partition_point(|it| !it.is_joined));
-            let mut space = self.space(stream);
+            let supply = memory.supply();
+            let uses_reserve = supply == Supply::Exhausted && self.origin == Origin::Live;
+            self.now.memory = if uses_reserve { reserve } else { memory };
+            let mut space =
+                if self.takes_events(stream, supply) { self.space(of_stream, supply) } else { 0 };
             // Joined revisions come last, because their header is the newest of the round.
             self.send_each(stream, each, &mut space);
             joined.iter().for_each(|recipient| self.send_joined(recipient, &mut space));
         }
     }
 
-    /// The bytes that the stream takes in this round. The last revision may exceed them.
-    fn space(&mut self, id: StreamId) -> usize {
-        let Some(stream) = self.streams.get_mut(&id) else { return 0 };
+    /// The bytes that a stream takes in this round. The last revision may exceed them.
+    fn space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
+        let space = match supply {
+            Supply::Exhausted if self.fit_reserve(recipients) => SMALL_MESSAGE_BYTES,
+            Supply::Exhausted => 0,
+            _ => outbox::bytes_for(supply),
+        };
+        let [Recipient { offer, .. }] = recipients else { return space };
+        offer.shared_space.update(|shared| shared.max(space));
+        offer.shared_space.get()
+    }
+
+    /// Watchers that are up to date get short events although lagging ones hold all memory.
+    fn fit_reserve(&self, recipients: &[Recipient<'_>]) -> bool {
+        let mut left = SMALL_MESSAGE_BYTES;
+        for recipient in recipients {
+            recipient.offer.pending().take(0, i64::MAX, &mut left);
+        }
+        self.origin == Origin::Live && left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
+    }
+
+    fn takes_events(&mut self, id: StreamId, supply: Supply) -> bool {
+        let Some(stream) = self.streams.get_mut(&id) else { return false };
         if stream.has_overflowed {
             // The watchers that take part in a pass are beyond it by now.
             let until = match self.origin {
@@ -101,11 +133,11 @@ impl Round<'_> {
                 Origin::Pass { until } => until,
             };
             if self.hub.lags_within(id, stream.outbox.revision()..=until) {
-                return 0;
+                return false;
             }
             stream.has_overflowed = until < self.now.newest;
         }
-        if stream.outbox.has_space() { outbox::bytes_max() } else { 0 }
+        stream.outbox.has_space(supply)
     }
 
     fn send_each(&mut self, stream: StreamId, recipients: &[Recipient<'_>], space: &mut usize) {
@@ -121,7 +153,7 @@ impl Round<'_> {
                 && let Some(owner) = self.owners.get_mut(&recipient.id)
             {
                 owner.got_events = true;
-                owner.send_each(now, recipient.offer.first(now.context, *count).slice(events));
+                owner.send_each(now, recipient.offer.first(now, *count).slice(events));
             }
         }
         for (recipient, count) in recipients.iter().zip(taken) {
@@ -141,7 +173,7 @@ impl Round<'_> {
         let Some(owner) = self.owners.get_mut(&id).filter(|_| count > 0) else { return };
         let is_alone = self.streams.get(&stream).is_some_and(|it| it.watchers == 1);
         owner.got_events = true;
-        owner.send_joined(now, offer.first(now.context, count), reached, is_alone);
+        owner.send_joined(now, offer.first(now, count), reached, is_alone);
         if owner.is_gathered_due(now, reached) {
             owner.send_gathered(now, reached);
         } else if owner.gathered.is_some() {
@@ -174,23 +206,25 @@ impl Offer<'_> {
     }
 
     /// The first `count` events, encoded.
-    fn first(&self, context: &Context, count: usize) -> Chunk {
+    fn first(&self, now: Moment<'_>, count: usize) -> Chunk {
         let mut encoded = self.encoded.borrow_mut();
         encoded.take_if(|chunk| chunk.count() < count);
         let events = self.delivery.events.get(..count).unwrap_or_default();
         let prev_kv = self.delivery.spec.prev_kv;
-        encoded.get_or_insert_with(|| with_values(context, events, prev_kv)).slice(0..count)
+        encoded
+            .get_or_insert_with(|| with_values(now.context, events, prev_kv, now.memory.another()))
+            .slice(0..count)
     }
 }
 
 /// Encodes events. Previous values that the store keeps apart from their rows are read first.
-fn with_values(context: &Context, events: &[&Event], prev_kv: bool) -> Chunk {
+fn with_values(context: &Context, events: &[&Event], prev_kv: bool, memory: Share) -> Chunk {
     let lies_apart = |event: &&Event| {
         event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())
     };
     if !(prev_kv && events.iter().any(lies_apart)) {
-        return encode::chunk(events, prev_kv);
+        return encode::chunk(events, prev_kv, memory);
     }
     let whole = context.replica.reader.with_previous_values(events);
-    encode::chunk(&whole.iter().collect::<Vec<_>>(), prev_kv)
+    encode::chunk(&whole.iter().collect::<Vec<_>>(), prev_kv, memory)
 }

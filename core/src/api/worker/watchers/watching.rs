@@ -22,6 +22,7 @@ use super::outbox::{self, Outbox};
 use super::owner::{Holder, Moment, Owner};
 use super::pacing::{Pacing, in_turn};
 use super::round::{Origin, Round, Stream};
+use crate::api::limits::{Held, Share, Supply, Turn};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
@@ -45,6 +46,9 @@ pub struct Watching {
 #[derive(Debug)]
 struct Inner {
     context: Arc<Context>,
+    /// Empty shares of the kind `Events`: for any events, and for short ones.
+    memory: Share,
+    reserve: Share,
     hub: WatchHub,
     owners: BTreeMap<WatcherId, Owner>,
     streams: HashMap<StreamId, Stream>,
@@ -79,15 +83,17 @@ pub(crate) struct Request {
     pub watch_id: i64,
     pub fragments: bool,
     pub progress_notify: bool,
+    pub memory: Share,
 }
 
 impl Watching {
     pub(in crate::api::worker) fn new(context: &Arc<Context>, mailbox: Arc<Mailbox>) -> Self {
-        let mut pass = PASS;
-        pass.bytes = outbox::bytes_max();
+        let memory = context.admission.memory.common_share(Held::Events);
         let inner = Inner {
+            reserve: memory.for_message(0),
+            memory,
             context: Arc::clone(context),
-            hub: WatchHub::new(Arc::clone(&context.replica.status), pass),
+            hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
             owners: BTreeMap::new(),
             streams: HashMap::new(),
             pacing: Pacing::default(),
@@ -106,9 +112,10 @@ impl Watching {
 
     /// The outbox for a new stream.
     pub(crate) fn open(&self) -> Arc<Outbox> {
-        let Inner { outboxes, last_stream, pending_events, .. } = &mut *self.inner.lock();
+        let Inner { outboxes, last_stream, pending_events, memory, .. } = &mut *self.inner.lock();
         last_stream.0 += 1;
-        let outbox = Arc::new(Outbox::new(*last_stream, Arc::clone(pending_events)));
+        let outbox =
+            Arc::new(Outbox::new(*last_stream, Arc::clone(pending_events), memory.another()));
         if outboxes.len() == outboxes.capacity() {
             outboxes.retain(|outbox| outbox.strong_count() > 0);
         }
@@ -150,6 +157,7 @@ impl Watching {
             got_events: false,
             revision: outbox.revision(),
             gathered: None,
+            _memory: request.memory,
         };
         inner.owners.insert(id, owner);
         // The mailbox may have events that no earlier watcher wanted.
@@ -259,7 +267,22 @@ impl Watching {
                 Some(until) => timeout_at(until, self.lagging.notified()).await.unwrap_or_default(),
                 None => self.lagging.notified().await,
             }
-            while in_turn(|| self.pass()).await {}
+            loop {
+                self.wait_for_memory().await;
+                if !in_turn(|| self.pass()).await {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Pauses the scan while there is no memory for its events. It then continues at the same
+    /// revision, so each lagging watcher gets its turn.
+    async fn wait_for_memory(&self) {
+        let missing = self.inner.lock().missing_memory();
+        if let Some(memory) = missing {
+            // The pass charges what it encodes. After a timeout it encodes nothing.
+            memory.wait_for(1, Turn::Begins).await;
         }
     }
 
@@ -281,11 +304,12 @@ impl Watching {
 
 impl Inner {
     fn now(&self) -> Moment<'_> {
-        Moment { context: &self.context, newest: self.hub.revision() }
+        Moment { context: &self.context, memory: &self.memory, newest: self.hub.revision() }
     }
 
     fn owner(&mut self, id: WatcherId) -> Option<(&mut Owner, Moment<'_>)> {
-        let now = Moment { context: &self.context, newest: self.hub.revision() };
+        let now =
+            Moment { context: &self.context, memory: &self.memory, newest: self.hub.revision() };
         Some((self.owners.get_mut(&id)?, now))
     }
 
@@ -302,12 +326,34 @@ impl Inner {
         Some(owner)
     }
 
+    /// A share to wait with, if a lagging watcher needs only memory to continue.
+    fn missing_memory(&mut self) -> Option<Share> {
+        if self.memory.supply() > Supply::Exhausted {
+            return None;
+        }
+        // Gathered events would otherwise keep the memory that they wait for.
+        for id in self.gathering.clone() {
+            if let Some(reached) = self.hub.reached(id)
+                && let Some((owner, now)) = self.owner(id)
+            {
+                owner.send_gathered(now, reached);
+                self.gathering.remove(&id);
+            }
+        }
+        let mut lagging = self.hub.lagging_streams().filter_map(|id| self.streams.get(&id));
+        lagging
+            .any(|stream| stream.outbox.has_space(Supply::Exhausted))
+            .then(|| self.memory.another())
+    }
+
     fn pass(&mut self) -> Result<bool, Fault> {
         self.pacing.before_pass(Instant::now());
         self.continue_after_fragments();
         let measures_more = self.measure_long()?;
-        let Self { context, hub, streams, pacing, .. } = self;
-        let has_space = |stream| streams.get(&stream).is_some_and(|it| it.outbox.has_space());
+        let Self { context, hub, streams, pacing, memory, .. } = self;
+        let supply = memory.supply();
+        hub.set_pass_bytes(outbox::bytes_for(supply.max(Supply::Scarce)));
+        let has_space = |stream| streams.get(&stream).is_some_and(|it| it.outbox.has_space(supply));
         let ready = |stream| has_space(stream) && !pacing.holds(stream);
         let began = Instant::now();
         let caught = hub.catch_up(&context.replica.reader, &ready)?;
@@ -344,12 +390,16 @@ impl Inner {
     /// Queues a long revision whose lengths are known.
     fn send_measured(&mut self, measuring: &mut Measuring) {
         let revision = measuring.revision();
-        for Measured { watchers, spec, len, count, events, kept } in measuring.finish() {
+        for Measured { watchers, spec, len, longest, count, events, kept } in
+            measuring.finish(&self.memory)
+        {
             for id in watchers {
                 let Some((owner, now)) = self.owner(id) else { continue };
                 owner.got_events = true;
                 now.context.telemetry.metrics.events.inc_by(count);
-                if let Some(chunk) = kept.as_ref().filter(|_| owner.outbox.has_space()) {
+                if let Some(chunk) =
+                    kept.as_ref().filter(|_| owner.outbox.has_space(now.memory.supply()))
+                {
                     owner.send_joined(now, chunk.clone(), revision, false);
                     self.gathering.insert(id);
                     continue;
@@ -358,16 +408,26 @@ impl Inner {
                 let header = owner.next_header(now, revision);
                 let count = usize::try_from(count).unwrap_or_default();
                 let watch_id = owner.watch_id;
+                let memory = owner.holder.memory.another();
                 if owner.fragments {
                     let (completed, outcome) = oneshot::channel();
                     let spec = spec.clone();
                     let events = events.clone();
-                    let fragments =
-                        Fragments { header, watch_id, spec, events, left: len, completed };
+                    let fragments = Fragments {
+                        header,
+                        watch_id,
+                        spec,
+                        events,
+                        left: len,
+                        longest,
+                        memory,
+                        completed,
+                    };
                     owner.outbox.push_fragments(fragments.into_stream(), count);
                     self.in_fragments.insert(id, (revision, outcome));
                 } else {
-                    let response = long::whole(header, watch_id, &events, &spec, len);
+                    let response =
+                        long::whole(header, watch_id, &events, &spec, (len, longest), memory);
                     owner.outbox.push_events(response, count);
                 }
             }
@@ -401,14 +461,14 @@ impl Inner {
         ids.iter().for_each(|id| self.hub.failed(*id, next));
         match error {
             Unreadable::Fault(fault) => Err(fault),
-            Unreadable::Rejected(_) | Unreadable::Unsortable => Ok(()),
+            Unreadable::Rejected(_) | Unreadable::Unsortable | Unreadable::NoMemory => Ok(()),
         }
     }
 
     fn deliver<'e>(&mut self, origin: Origin, deliveries: impl Iterator<Item = Delivery<'e>>) {
-        let Self { context, hub, owners, streams, gathering, .. } = self;
-        let now = Moment { context, newest: hub.revision() };
-        Round { now, hub, owners, streams, gathering, origin }.send(deliveries);
+        let Self { context, hub, owners, streams, gathering, memory, reserve, .. } = self;
+        let now = Moment { context, memory, newest: hub.revision() };
+        Round { now, hub, owners, streams, gathering, origin, reserve }.send(deliveries);
     }
 
     fn send_gathered_if_due(&mut self, id: WatcherId) {
@@ -430,7 +490,10 @@ impl Inner {
         progress_requests.retain(|(outbox, target)| {
             let waits = revision < outbox.revision().max(*target);
             let count = streams.get(&outbox.id()).map(|stream| stream.watchers);
-            if !waits && outbox.has_space() && count == Some(hub.live_count(outbox.id())) {
+            if !waits
+                && outbox.has_space(Supply::Ample)
+                && count == Some(hub.live_count(outbox.id()))
+            {
                 send_progress(context, outbox, -1, revision);
             }
             waits
@@ -438,7 +501,7 @@ impl Inner {
         notifications.retain(|id| {
             let Some(Owner { outbox, watch_id, .. }) = owners.get(id) else { return false };
             let waits = revision < outbox.revision();
-            if !waits && outbox.has_space() && hub.is_live(*id) {
+            if !waits && outbox.has_space(Supply::Ample) && hub.is_live(*id) {
                 send_progress(context, outbox, *watch_id, revision);
             }
             waits

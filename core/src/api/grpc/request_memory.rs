@@ -1,0 +1,88 @@
+//! The memory of a long request, from its first bytes until its last slice is dropped.
+//!
+//! A request gets the memory for its whole length at once, so it can always finish. Until then it
+//! holds only the bytes that its client could send without being asked.
+
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
+
+use super::window::Widened;
+use crate::api::limits::{Held, Share, StallTimer, Turn};
+use crate::api::status::{self, StaticStatus};
+
+/// A request waits for memory at most this long.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// A request that has memory makes progress each time that this many bytes have arrived.
+const PROGRESS_BYTES: usize = 16 << 10;
+
+pub(super) struct RequestMemory {
+    granted: Share,
+    wait: Option<BoxFuture<'static, Option<Share>>>,
+    /// What the request holds while it waits.
+    incoming: Share,
+    /// The bytes that it needs.
+    pub len: usize,
+    pub widened: Option<Widened>,
+    stall: StallTimer,
+    since_progress: usize,
+}
+
+impl RequestMemory {
+    /// Asks for `len` bytes for the client of `share`.
+    pub(super) fn request(share: &Share, len: usize) -> Box<Self> {
+        let mut granted = share.of_kind(Held::Requests).for_message(len);
+        let wait = (!granted.grow(len)).then(|| {
+            let wait = timeout(WAIT_MAX, granted.another().wait_for(len, Turn::Begins));
+            wait.map(|granted| granted.ok().flatten()).boxed()
+        });
+        let incoming = share.of_kind(Held::Incoming).for_message(len);
+        let stall = StallTimer::default();
+        Box::new(Self { granted, wait, incoming, len, widened: None, stall, since_progress: 0 })
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Waits for the memory while the request holds `held` bytes.
+    pub(super) fn poll_granted(
+        &mut self,
+        cx: &mut Context<'_>,
+        held: usize,
+    ) -> Poll<Result<(), StaticStatus>> {
+        let Some(wait) = &mut self.wait else { return Poll::Ready(Ok(())) };
+        let polled = wait.poll_unpin(cx);
+        let uncharged = held.saturating_sub(self.incoming.bytes());
+        if polled.is_pending() && uncharged > 0 && !self.incoming.grow(uncharged) {
+            return Poll::Ready(Err(status::TOO_MANY_REQUESTS));
+        }
+        let granted = ready!(polled);
+        self.wait = None;
+        self.incoming.resize(0);
+        self.granted = granted.ok_or(status::TOO_MANY_REQUESTS)?;
+        Poll::Ready(Ok(()))
+    }
+
+    pub(super) fn arrived(&mut self, bytes: usize) {
+        self.since_progress += bytes;
+        if self.since_progress >= PROGRESS_BYTES {
+            self.since_progress = 0;
+            self.stall = StallTimer::default();
+        }
+    }
+
+    /// Becomes ready when the request has to give up its memory.
+    pub(super) fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.stall.poll(cx, |_stalled| self.granted.is_needed())
+    }
+
+    pub(super) fn attach(mut self, message: Bytes) -> Bytes {
+        self.granted.resize(message.len());
+        self.granted.attach(message)
+    }
+}

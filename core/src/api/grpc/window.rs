@@ -1,0 +1,224 @@
+//! The receive windows of an HTTP/2 connection, by which a request waits in its client.
+//!
+//! A stream's window is narrow, so a request that has no memory yet sends only its first bytes. The
+//! windows are wide while a request with memory arrives, or while the budget can cover them. The
+//! library cannot widen a single stream, so all streams change with `SETTINGS_INITIAL_WINDOW_SIZE`.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use h2::{FlowControl, RecvStream, StreamId};
+use parking_lot::Mutex;
+use tokio::time::{Sleep, sleep};
+
+use crate::api::limits::{Share, Supply};
+use crate::api::status::{self, StaticStatus};
+
+/// Bytes of a connection that may have arrived without being read.
+pub const CONNECTION_WINDOW: u32 = 8 << 20;
+/// About what TCP sends in its first round trip after a pause.
+const NARROW: usize = 16 << 10;
+/// A request of the default maximum size, 1.5 MiB, arrives without waiting for the window.
+const WIDE: usize = (3 << 19) + NARROW;
+/// Waiting requests keep at most this much of the connection's window from its other streams.
+const WITHHELD_MAX: usize = CONNECTION_WINDOW as usize / 4;
+/// How often a connection checks whether the budget still covers its wide windows.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The next bytes of a body, or `None` at its end.
+pub(super) type Next = Option<Result<Bytes, StaticStatus>>;
+
+/// The windows of one connection. All its users are on one thread.
+#[derive(Debug)]
+pub struct Windows {
+    state: Mutex<State>,
+    connection: AtomicWaker,
+}
+
+#[derive(Debug)]
+struct State {
+    size: usize,
+    /// Covers wide windows while no request with memory arrives.
+    memory: Share,
+    check: Option<Pin<Box<Sleep>>>,
+    /// The requests that have memory and have not fully arrived.
+    arriving: usize,
+    withheld: usize,
+    /// The open streams that have received enough to use up a narrow window.
+    used: HashMap<StreamId, FlowControl>,
+}
+
+impl State {
+    fn cover_or_narrow(&mut self) {
+        if self.arriving > 0 {
+            return;
+        }
+        if self.memory.supply() < Supply::Abundant {
+            self.size = NARROW;
+        }
+        self.memory.resize(self.size - NARROW);
+    }
+}
+
+impl Windows {
+    /// `memory` is an empty share of the kind `Incoming`.
+    pub fn new(memory: Share) -> Arc<Self> {
+        let used = HashMap::new();
+        let mut state = State { size: WIDE, memory, check: None, arriving: 0, withheld: 0, used };
+        state.cover_or_narrow();
+        Arc::new(Self { state: Mutex::new(state), connection: AtomicWaker::new() })
+    }
+
+    /// The window that each stream should have.
+    pub fn size(&self) -> u32 {
+        self.state.lock().size as u32
+    }
+
+    /// Like [`Self::size`], and wakes the task when that changes.
+    pub fn poll_size(&self, cx: &mut Context<'_>) -> u32 {
+        self.connection.register(cx.waker());
+        let mut state = self.state.lock();
+        while state.size > NARROW {
+            let check = state.check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+            if check.as_mut().poll(cx).is_pending() {
+                break;
+            }
+            state.check = None;
+            state.cover_or_narrow();
+        }
+        state.size as u32
+    }
+
+    /// To be called when the client has acknowledged a size. The library delays a window update
+    /// until a third of the window is used, and does not check again when the window shrinks. A
+    /// stream would then wait for ever.
+    pub fn send_due_updates(&self) {
+        self.state.lock().used.values_mut().for_each(|stream| release(stream, 0));
+    }
+
+    /// Widens the windows for a request of `len` bytes that has got its memory.
+    pub(super) fn widen(self: &Arc<Self>, len: usize) -> Widened {
+        self.change(|state| {
+            state.arriving += 1;
+            // The waiting requests of the connection would arrive too.
+            if state.withheld == 0 || state.memory.is_ample() {
+                state.size = state.size.max(len.next_power_of_two().min(WIDE));
+            }
+        });
+        Widened(Arc::clone(self))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        let before = state.size;
+        change(&mut state);
+        if state.size != before {
+            self.connection.wake();
+        }
+    }
+}
+
+/// Keeps the windows wide until it is dropped.
+pub(super) struct Widened(Arc<Windows>);
+
+impl Drop for Widened {
+    fn drop(&mut self) {
+        self.0.change(|state| {
+            state.arriving -= 1;
+            state.cover_or_narrow();
+        });
+    }
+}
+
+/// The body of a request over HTTP/2.
+pub struct Http2Body {
+    pub(super) stream: RecvStream,
+    pub(super) windows: Arc<Windows>,
+    received: usize,
+    is_in_used: bool,
+    /// The last frame, and earlier bytes, that still occupy the window.
+    unreleased: usize,
+    withheld: usize,
+}
+
+impl Http2Body {
+    pub fn new(stream: RecvStream, windows: &Arc<Windows>) -> Self {
+        let windows = Arc::clone(windows);
+        Self { stream, windows, received: 0, is_in_used: false, unreleased: 0, withheld: 0 }
+    }
+
+    /// The next frame. The window opens for a frame only when the one after it is requested,
+    /// because the request may have to wait first.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        self.open_window();
+        self.poll_unreleased(cx)
+    }
+
+    /// The next frame of a request that waits for memory.
+    pub(super) fn poll_withholding(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        let bytes = std::mem::take(&mut self.unreleased);
+        let mut state = self.windows.state.lock();
+        if state.withheld < WITHHELD_MAX {
+            state.withheld += bytes;
+            self.withheld += bytes;
+        } else {
+            release(self.stream.flow_control(), bytes);
+        }
+        drop(state);
+        self.poll_unreleased(cx)
+    }
+
+    fn poll_unreleased(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        self.poll_frame(cx).map_ok(|frame| {
+            self.unreleased = frame.len();
+            frame
+        })
+    }
+
+    /// The next frame. The caller opens the window for it.
+    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        let polled = self.stream.poll_data(cx);
+        if polled.is_pending() && !self.is_in_used && self.received > NARROW / 4 {
+            self.is_in_used = true;
+            let window = self.stream.flow_control().clone();
+            self.windows.state.lock().used.insert(window.stream_id(), window);
+        }
+        polled.map(|frame| match frame? {
+            Ok(bytes) => {
+                self.received += bytes.len();
+                Some(Ok(bytes))
+            }
+            Err(error) if error.reason() == Some(h2::Reason::NO_ERROR) => None,
+            Err(_broken) => Some(Err(status::CANCELLED)),
+        })
+    }
+
+    fn open_window(&mut self) {
+        if self.withheld > 0 {
+            self.windows.state.lock().withheld -= self.withheld;
+        }
+        let bytes = std::mem::take(&mut self.withheld) + std::mem::take(&mut self.unreleased);
+        if bytes > 0 {
+            release(self.stream.flow_control(), bytes);
+        }
+    }
+}
+
+impl Drop for Http2Body {
+    fn drop(&mut self) {
+        self.open_window();
+        if self.is_in_used {
+            self.windows.state.lock().used.remove(&self.stream.stream_id());
+        }
+    }
+}
+
+pub(super) fn release(window: &mut FlowControl, bytes: usize) {
+    // Fails only if the stream is closed, and then its window is free.
+    drop(window.release_capacity(bytes));
+}

@@ -1,0 +1,350 @@
+//! Counts the bytes of the budget, and gives freed bytes to the calls that wait.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::queue::{Queue, Turn};
+use super::rules::{
+    ByKind, CALL_BYTES, Held, SMALL_MESSAGE_BYTES, Supply, Usage, connection_bytes,
+};
+
+/// A call waits for memory at most this long.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A kind stays contended for this time after a call has begun to wait.
+const CONTENDED_FOR: Duration = Duration::from_secs(1);
+/// A response that is being made grows in steps of this length.
+const STEP: usize = 16 << 10;
+
+/// The bytes that one client holds.
+#[derive(Debug, Default)]
+pub struct Holdings {
+    held: ByKind<AtomicUsize>,
+}
+
+/// The memory that all clients of a member share.
+#[derive(Debug, Default)]
+pub struct Budget {
+    total: usize,
+    used: ByKind<AtomicUsize>,
+    /// The part of `used` that small messages hold.
+    small: ByKind<AtomicUsize>,
+    waiting: ByKind<Waiting>,
+}
+
+/// The calls that wait for one kind. Each is itself charged as a call, which bounds their number.
+#[derive(Debug, Default)]
+struct Waiting {
+    count: AtomicUsize,
+    queue: Mutex<Queue<Waiter>>,
+    last_arrival: Mutex<Option<Instant>>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    /// It is empty until it is granted.
+    share: Share,
+    bytes: usize,
+    granted: oneshot::Sender<Share>,
+}
+
+/// Leaves the queue when it is dropped.
+struct Ticket<'w>(&'w Waiting, u64);
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.0.queue.lock().remove(self.1);
+        self.0.count.fetch_sub(1, SeqCst);
+    }
+}
+
+impl Budget {
+    pub fn new(total: usize) -> Arc<Self> {
+        Arc::new(Self { total, ..Self::default() })
+    }
+
+    /// A new share of this client. It has no bytes yet.
+    pub fn share(self: &Arc<Self>, kind: Held, client: &Arc<Holdings>) -> Share {
+        let mut share = self.common_share(kind);
+        share.client = Some(Arc::clone(client));
+        share
+    }
+
+    /// A new share that counts for no client.
+    pub fn common_share(self: &Arc<Self>, kind: Held) -> Share {
+        Share {
+            budget: Arc::clone(self),
+            kind,
+            client: None,
+            is_small: false,
+            is_for_watch: false,
+            bytes: 0,
+        }
+    }
+
+    pub fn total(&self) -> usize {
+        self.total
+    }
+
+    pub fn used(&self, kind: Held) -> usize {
+        self.used[kind].load(SeqCst)
+    }
+
+    /// The number of calls that wait for memory.
+    pub fn waiting(&self, kind: Held) -> usize {
+        self.waiting[kind].count.load(SeqCst)
+    }
+
+    /// The connections that fit if each has one stream.
+    pub fn connections_max(&self) -> usize {
+        self.usage().long_lived_max() / (connection_bytes(false) + CALL_BYTES)
+    }
+
+    /// Whether memory that could not be refused has exceeded the whole budget.
+    pub fn is_overdrawn(&self) -> bool {
+        self.usage().sum() > self.total
+    }
+
+    /// Whether others wait for memory that a stalled stream of this client may hold.
+    pub fn needs_memory_of(&self, client: &Holdings, has_watch: bool) -> bool {
+        let usage = self.usage();
+        // A call that waits only because of its own client's share needs nothing of other clients.
+        let is_needed = |kind| {
+            self.is_contended(kind)
+                && usage.supply(kind, client.held[kind].load(Relaxed)) <= Supply::Scarce
+        };
+        usage.supply(Held::Buffers, 0) == Supply::Exhausted
+            || has_watch && self.is_contended(Held::Events)
+            || [Held::Buffers, Held::Responses].into_iter().any(is_needed)
+            || is_needed(Held::Requests) && client.held[Held::Requests].load(Relaxed) > 0
+    }
+
+    /// Serves the calls whose limit has grown because other kinds have freed memory. To be called
+    /// each second.
+    pub fn tick(&self) {
+        Held::ALL.into_iter().for_each(|kind| self.grant(kind));
+    }
+
+    fn is_contended(&self, kind: Held) -> bool {
+        let last_arrival = *self.waiting[kind].last_arrival.lock();
+        self.waiting(kind) > 0 || last_arrival.is_some_and(|at| at.elapsed() < CONTENDED_FOR)
+    }
+
+    fn usage(&self) -> Usage {
+        Usage { total: self.total, used: ByKind(Held::ALL.map(|kind| self.used(kind))) }
+    }
+
+    fn grant(&self, kind: Held) {
+        if self.waiting(kind) == 0 {
+            return;
+        }
+        let mut queue = self.waiting[kind].queue.lock();
+        loop {
+            let usage = self.usage();
+            let free = usage.limit(kind).saturating_sub(usage.used[kind]);
+            let has_reserve = usage.admits_small(kind, self.small[kind].load(SeqCst));
+            // This is `Usage::admits`, without computing the limit for each waiter.
+            let fits = |Waiter { share, .. }: &Waiter| {
+                share.is_small && has_reserve || free > 0 && share.own() < free
+            };
+            let Some(Waiter { mut share, bytes, granted }) = queue.pop(fits) else { return };
+            share.add(bytes);
+            if let Err(mut unwanted) = granted.send(share) {
+                // Dropping the bytes with the share would lock the queue again.
+                unwanted.subtract(bytes);
+            }
+        }
+    }
+}
+
+/// A part of the budget. Its bytes are free again when this is dropped.
+#[derive(Debug)]
+pub struct Share {
+    budget: Arc<Budget>,
+    kind: Held,
+    client: Option<Arc<Holdings>>,
+    /// It may use the reserve for small messages.
+    is_small: bool,
+    /// It waits for memory without a timeout.
+    is_for_watch: bool,
+    bytes: usize,
+}
+
+impl Share {
+    /// An empty share like this one.
+    pub fn another(&self) -> Self {
+        Self { budget: Arc::clone(&self.budget), client: self.client.clone(), bytes: 0, ..*self }
+    }
+
+    /// An empty share of the same client.
+    pub fn of_kind(&self, kind: Held) -> Self {
+        let mut share = self.another();
+        share.kind = kind;
+        share.is_small = false;
+        share
+    }
+
+    /// An empty share for a whole message of `len` bytes. If that is small, it may use the reserve.
+    pub fn for_message(&self, len: usize) -> Self {
+        let mut share = self.another();
+        share.is_small = len <= SMALL_MESSAGE_BYTES;
+        share
+    }
+
+    /// This share for a watch, which lags for as long as it gets no memory, and does not fail.
+    pub fn for_watch(mut self) -> Self {
+        self.is_for_watch = true;
+        self
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn supply(&self) -> Supply {
+        self.supply_of(self.kind)
+    }
+
+    /// The supply of another kind for the same client.
+    pub fn supply_of(&self, kind: Held) -> Supply {
+        let own = self.client.as_ref().map_or(0, |client| client.held[kind].load(SeqCst));
+        self.budget.usage().supply(kind, own)
+    }
+
+    pub fn is_ample(&self) -> bool {
+        self.supply() >= Supply::Ample
+    }
+
+    /// Whether others wait for the memory of this share.
+    pub fn is_needed(&self) -> bool {
+        self.budget.is_contended(self.kind) && self.supply() <= Supply::Scarce
+    }
+
+    /// Whether [`Self::grow`] would succeed.
+    pub fn can_grow(&self, bytes: usize) -> bool {
+        let usage = self.budget.usage();
+        usage.admits(self.kind, self.own(), bytes)
+            || self.is_small
+                && usage.admits_small(self.kind, self.budget.small[self.kind].load(SeqCst))
+    }
+
+    /// Takes more bytes. Returns `false`, and takes nothing, if they do not fit.
+    pub fn grow(&mut self, bytes: usize) -> bool {
+        self.add_if(self.can_grow(bytes), bytes)
+    }
+
+    /// Like [`Self::grow`], whatever the client already holds.
+    pub fn grow_beyond_share(&mut self, bytes: usize) -> bool {
+        self.add_if(self.budget.usage().admits(self.kind, 0, bytes), bytes)
+    }
+
+    /// Like [`Self::grow`], also beyond the cap of the kind.
+    pub fn grow_essential(&mut self, bytes: usize) -> bool {
+        self.add_if(self.budget.usage().admits_essential(bytes), bytes)
+    }
+
+    /// This share with `bytes` more, if they fit.
+    pub fn take(mut self, bytes: usize) -> Option<Self> {
+        self.grow(bytes).then_some(self)
+    }
+
+    /// Grows this share to at least `bytes`. Beyond one part, it grows only while memory is ample.
+    pub fn reach(&mut self, bytes: usize) -> bool {
+        let missing = bytes.saturating_sub(self.bytes);
+        missing == 0
+            || (self.is_ample() || self.bytes < self.supply().part_bytes())
+                && self.grow(missing.next_multiple_of(STEP))
+    }
+
+    /// Gives this share exactly `bytes`, even beyond the limit: the memory is in use already.
+    pub fn resize(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.add(bytes - self.bytes);
+        } else if bytes < self.bytes {
+            self.subtract(self.bytes - bytes);
+            self.budget.grant(self.kind);
+        }
+    }
+
+    /// Waits for a share like this one with `bytes`. Returns `None` after a minute. The caller must
+    /// not keep memory of the same kind meanwhile, or all holders could wait for each other.
+    pub async fn wait_for(mut self, bytes: usize, turn: Turn) -> Option<Self> {
+        if bytes == 0 || self.grow(bytes) {
+            return Some(self);
+        }
+        let waiting = &self.budget.waiting[self.kind];
+        let (granted, grant) = oneshot::channel();
+        *waiting.last_arrival.lock() = Some(Instant::now());
+        waiting.count.fetch_add(1, SeqCst);
+        let waiter = Waiter { share: self.another(), bytes, granted };
+        let _ticket = Ticket(waiting, waiting.queue.lock().push(turn, waiter));
+        // Memory may have become free before the call was queued.
+        if self.can_grow(bytes) {
+            self.budget.grant(self.kind);
+        }
+        if self.is_for_watch {
+            return grant.await.ok();
+        }
+        timeout(WAIT_MAX, grant).await.ok()?.ok()
+    }
+
+    /// Keeps this share until the last slice of `bytes` is dropped, so shared bytes count once.
+    pub fn attach(self, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        guarded(bytes, self)
+    }
+
+    /// The bytes of this kind that the client holds.
+    fn own(&self) -> usize {
+        self.client.as_ref().map_or(0, |client| client.held[self.kind].load(SeqCst))
+    }
+
+    fn counters(&self) -> impl Iterator<Item = &AtomicUsize> {
+        let own = self.client.as_ref().map(|client| &client.held[self.kind]);
+        let small = self.is_small.then(|| &self.budget.small[self.kind]);
+        own.into_iter().chain(small).chain([&self.budget.used[self.kind]])
+    }
+
+    /// Threads that check at the same time can each exceed a limit by one share.
+    fn add_if(&mut self, fits: bool, bytes: usize) -> bool {
+        if fits {
+            self.add(bytes);
+        }
+        fits
+    }
+
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        self.counters().for_each(|counter| _ = counter.fetch_add(bytes, SeqCst));
+    }
+
+    fn subtract(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.counters().for_each(|counter| _ = counter.fetch_sub(bytes, SeqCst));
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// Returns `bytes`, and drops `guard` with the last slice of them.
+pub fn guarded(bytes: impl AsRef<[u8]> + Send + 'static, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<B, G> {
+        bytes: B,
+        _guard: G,
+    }
+    impl<B: AsRef<[u8]>, G> AsRef<[u8]> for Guarded<B, G> {
+        fn as_ref(&self) -> &[u8] {
+            self.bytes.as_ref()
+        }
+    }
+    Bytes::from_owner(Guarded { bytes, _guard: guard })
+}

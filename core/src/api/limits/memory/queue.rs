@@ -1,0 +1,64 @@
+//! The order in which waiting calls get memory.
+//!
+//! The oldest and the newest call alternate. In the order of arrival alone, a client that reads
+//! would wait until each of thousands before it had taken memory, stalled, and been reset.
+
+use std::collections::BTreeMap;
+
+/// Whether a call that waits has just used memory of the same kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    /// Its client has read the previous part, and gets the next one before other calls.
+    Continues,
+    Begins,
+}
+
+#[derive(Debug)]
+pub(super) struct Queue<W> {
+    /// Both are ordered by arrival.
+    continuing: BTreeMap<u64, W>,
+    beginning: BTreeMap<u64, W>,
+    last_ticket: u64,
+    is_newest_next: bool,
+}
+
+impl<W> Default for Queue<W> {
+    fn default() -> Self {
+        Self {
+            continuing: BTreeMap::new(),
+            beginning: BTreeMap::new(),
+            last_ticket: 0,
+            is_newest_next: false,
+        }
+    }
+}
+
+impl<W> Queue<W> {
+    /// Returns the ticket with which the waiter can be removed.
+    pub(super) fn push(&mut self, turn: Turn, waiter: W) -> u64 {
+        self.last_ticket += 1;
+        match turn {
+            Turn::Continues => self.continuing.insert(self.last_ticket, waiter),
+            Turn::Begins => self.beginning.insert(self.last_ticket, waiter),
+        };
+        self.last_ticket
+    }
+
+    pub(super) fn remove(&mut self, ticket: u64) -> Option<W> {
+        self.continuing.remove(&ticket).or_else(|| self.beginning.remove(&ticket))
+    }
+
+    /// Removes the next waiter that `fits`.
+    pub(super) fn pop(&mut self, mut fits: impl FnMut(&W) -> bool) -> Option<W> {
+        let mut fitting = |(ticket, waiter): (&u64, &W)| fits(waiter).then_some(*ticket);
+        if let Some(ticket) = self.continuing.iter().find_map(&mut fitting) {
+            return self.remove(ticket);
+        }
+        let ticket = match self.is_newest_next {
+            true => self.beginning.iter().rev().find_map(fitting)?,
+            false => self.beginning.iter().find_map(fitting)?,
+        };
+        self.is_newest_next = !self.is_newest_next;
+        self.remove(ticket)
+    }
+}

@@ -1,0 +1,131 @@
+//! The rules of the budget, without load.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep};
+
+use super::queue::Queue;
+use super::*;
+
+const MIB: usize = 1 << 20;
+/// The budget of a member with 512 MiB, and its limit for responses while nothing else is held.
+const TOTAL: usize = 320 * MIB;
+const RESPONSES: usize = 48 * MIB;
+const MESSAGES: [Held; 5] =
+    [Held::Buffers, Held::Incoming, Held::Requests, Held::Responses, Held::Events];
+
+fn client() -> Arc<Holdings> {
+    Arc::default()
+}
+
+/// Grows the share until it is refused.
+fn filled(mut share: Share) -> Share {
+    while share.grow(MIB / 16) {}
+    share
+}
+
+#[test]
+fn all_kinds_together_stay_within_the_budget() {
+    for connections in [0, 100 * MIB, 280 * MIB] {
+        let budget = Budget::new(TOTAL);
+        let _open = budget.common_share(Held::Connections).take(connections).unwrap();
+        let _long = MESSAGES.map(|kind| filled(budget.common_share(kind)));
+        let _small = MESSAGES.map(|kind| filled(budget.common_share(kind).for_message(1)));
+        let _calls = [Held::Streams, Held::Calls].map(|kind| filled(budget.common_share(kind)));
+        assert!(!budget.is_overdrawn(), "{budget:?}");
+    }
+}
+
+#[test]
+fn long_lived_holders_leave_memory_for_calls_and_each_kind_of_message() {
+    let budget = Budget::new(TOTAL);
+    let streams = filled(budget.common_share(Held::Streams));
+    assert_eq!(streams.bytes(), 280 * MIB);
+    assert!(!budget.common_share(Held::Connections).grow(1));
+    let calls = filled(budget.common_share(Held::Calls));
+    assert_eq!(calls.bytes(), 20 * MIB);
+    let messages = MESSAGES.map(|kind| filled(budget.common_share(kind)));
+    assert!(messages.iter().all(|share| share.bytes() > MIB));
+    assert!(calls.another().grow_essential(CALL_BYTES));
+    assert!(!calls.another().grow_essential(21 * MIB));
+}
+
+#[test]
+fn a_client_gets_half_and_leaves_memory_for_others() {
+    let budget = Budget::new(TOTAL);
+    for (kind, limit) in [(Held::Responses, RESPONSES), (Held::Streams, 280 * MIB)] {
+        let shares = [(); 2].map(|()| filled(budget.share(kind, &client())));
+        assert_eq!(shares.each_ref().map(Share::bytes), [limit / 2, limit / 4]);
+    }
+    assert_eq!(Held::ALL.map(|kind| budget.used(kind)), [0; 9]);
+}
+
+#[test]
+fn a_message_beyond_the_limit_is_admitted_and_leaves_the_reserve_for_small_ones() {
+    let huge = Budget::new(TOTAL).share(Held::Responses, &client()).take(2 * RESPONSES).unwrap();
+    assert!(!huge.for_message(SMALL_MESSAGE_BYTES + 1).grow(1));
+    assert_eq!(filled(huge.for_message(SMALL_MESSAGE_BYTES)).bytes(), RESPONSES / 8);
+}
+
+#[test]
+fn shared_bytes_count_once_until_their_last_slice_is_dropped() {
+    let budget = Budget::new(TOTAL);
+    let mut slices =
+        vec![budget.common_share(Held::Events).take(100).unwrap().attach([0; 100]).slice(..1); 9];
+    while !slices.is_empty() {
+        assert_eq!(budget.used(Held::Events), 100);
+        slices.pop();
+    }
+    assert_eq!(budget.used(Held::Events), 0);
+}
+
+#[test]
+fn a_continuing_call_comes_first_and_then_the_oldest_and_the_newest_alternate() {
+    let mut queue = Queue::default();
+    (1..=5).for_each(|number| _ = queue.push(Turn::Begins, number));
+    queue.push(Turn::Continues, 6);
+    let order: Vec<_> = std::iter::from_fn(|| queue.pop(|number| *number != 2)).collect();
+    assert_eq!(order, [6, 1, 5, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn freed_memory_goes_to_a_waiting_call_and_a_cancelled_one_keeps_none() {
+    let budget = Budget::new(TOTAL);
+    let mut all = filled(budget.common_share(Held::Responses));
+    let mut waits = [(); 3].map(|()| Box::pin(all.another().wait_for(MIB, Turn::Begins)));
+    assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
+    all.resize(RESPONSES - MIB);
+    assert!(!all.grow(1), "the call that has freed it does not take it again");
+    let [granted, last, waiting] = waits;
+    drop((waiting, granted));
+    assert_eq!(last.await.unwrap().bytes(), MIB);
+    assert_eq!((budget.used(Held::Responses), budget.waiting(Held::Responses)), (all.bytes(), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_ends_after_a_minute_and_needs_only_the_memory_that_blocks_it() {
+    let budget = Budget::new(TOTAL);
+    let [greedy, other] = [client(), client()];
+    let held = filled(budget.share(Held::Responses, &greedy));
+    assert!(!budget.needs_memory_of(&greedy, true), "no call waits");
+    let began = Instant::now();
+    let (granted, needed) = tokio::join!(held.another().wait_for(MIB, Turn::Begins), async {
+        sleep(Duration::from_secs(30)).await;
+        [&greedy, &other].map(|client| budget.needs_memory_of(client, true))
+    });
+    assert!(granted.is_none());
+    assert_eq!((began.elapsed().as_secs(), needed), (60, [true, false]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_ends_after_five_seconds_and_only_when_its_memory_is_needed() {
+    for (needed_from, expected) in [(0, 5), (100, 100)] {
+        let mut timer = StallTimer::default();
+        let began = Instant::now();
+        poll_fn(|cx| timer.poll(cx, |stalled| stalled.as_secs() >= needed_from)).await;
+        assert_eq!(began.elapsed().as_secs(), expected);
+    }
+}

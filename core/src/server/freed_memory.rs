@@ -1,0 +1,60 @@
+//! Makes the allocators return freed memory at once while core is near its memory limit.
+//!
+//! They keep it for reuse, which saves page faults. Under a crowd, that is a hundred megabytes
+//! which no budget sees.
+#![expect(unsafe_code, reason = "there are no safe calls that tune the allocators")]
+
+use std::ffi::{c_int, c_long};
+use std::time::Duration;
+
+// This links the functions below into programs that use another allocator, such as the tests.
+use mimalloc as _;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::api::admin::resident_bytes;
+
+/// `mi_option_purge_delay`: the milliseconds for which mimalloc keeps freed pages.
+const PURGE_DELAY: c_int = 15;
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Trimming locks RocksDB's heap, so it is done less often.
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+
+// SAFETY: these are the signatures in mimalloc.h and malloc.h. The functions take only numbers.
+unsafe extern "C" {
+    safe fn mi_option_get(option: c_int) -> c_long;
+    safe fn mi_option_set(option: c_int, value: c_long);
+    safe fn mi_collect(force: bool);
+    safe fn malloc_trim(pad: usize) -> c_int;
+}
+
+/// Returns freed memory while more than half of `limit_bytes` is resident. Never returns.
+pub(super) async fn return_near_limit(limit_bytes: u64) {
+    let usual_delay = mi_option_get(PURGE_DELAY);
+    loop {
+        if resident_bytes() < limit_bytes / 2 {
+            mi_option_set(PURGE_DELAY, usual_delay);
+            sleep(CHECK_INTERVAL).await;
+            continue;
+        }
+        let returning = spawn_blocking(|| {
+            // Without a delay, mimalloc no longer looks for pages that were freed earlier.
+            mi_collect(true);
+            mi_option_set(PURGE_DELAY, 0);
+            malloc_trim(0);
+        });
+        // This fails only while core stops.
+        drop(returning.await);
+        sleep(TRIM_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_the_option_is_that_of_the_purge_delay() {
+        assert_eq!(mi_option_get(PURGE_DELAY), 1000, "mimalloc's default");
+    }
+}

@@ -1,0 +1,107 @@
+//! Keeps a response from running ahead of its socket while memory is scarce. The HTTP libraries
+//! would take up to 400 KiB of each response in advance.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use http_body::{Body, Frame, SizeHint};
+use tonic::Status;
+
+use crate::api::limits::{Held, Share, Supply, guarded};
+use crate::api::router::CountedBody;
+
+/// A response with fewer unsent bytes always gets another frame. A shorter frame may be a copy that
+/// nothing else has charged.
+const SHORT_BYTES: usize = 9 << 10;
+/// The libraries' state for a frame.
+const FRAME_BYTES: usize = 400;
+
+pub(super) struct Backpressure {
+    body: CountedBody,
+    /// An empty share of the kind `Buffers`.
+    memory: Arc<Share>,
+    has_begun: bool,
+    /// Most responses have only one frame, and do not need this.
+    unsent: Option<Arc<Unsent>>,
+}
+
+/// The frames that the library has taken and not yet written. One thread uses it.
+#[derive(Default)]
+struct Unsent {
+    bytes: AtomicUsize,
+    task: AtomicWaker,
+}
+
+struct UnsentFrame {
+    unsent: Arc<Unsent>,
+    bytes: usize,
+    _memory: Option<Share>,
+}
+
+impl Drop for UnsentFrame {
+    fn drop(&mut self) {
+        if self.unsent.bytes.fetch_sub(self.bytes, Relaxed) - self.bytes < SHORT_BYTES {
+            self.unsent.task.wake();
+        }
+    }
+}
+
+impl Backpressure {
+    pub(super) fn new(body: CountedBody, memory: Arc<Share>) -> Self {
+        Self { body, memory, has_begun: false, unsent: None }
+    }
+
+    fn may_run_ahead(&self) -> bool {
+        let is_scarce = |kind| self.memory.supply_of(kind) <= Supply::Scarce;
+        self.memory.is_ample() && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
+    }
+
+    fn track(&mut self, frame: Bytes) -> Bytes {
+        let is_short = frame.len() < SHORT_BYTES;
+        if !std::mem::replace(&mut self.has_begun, true) && is_short {
+            return frame;
+        }
+        let unsent = Arc::clone(self.unsent.get_or_insert_default());
+        let bytes = FRAME_BYTES + frame.len();
+        let is_behind_others = unsent.bytes.fetch_add(bytes, Relaxed) > 0;
+        let memory = (is_behind_others && is_short).then(|| {
+            let mut memory = self.memory.another();
+            memory.resize(bytes);
+            memory
+        });
+        guarded(frame, UnsentFrame { unsent, bytes, _memory: memory })
+    }
+}
+
+impl Body for Backpressure {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Some(unsent) = &self.unsent
+            && unsent.bytes.load(Relaxed) >= SHORT_BYTES
+            && !self.may_run_ahead()
+        {
+            unsent.task.register(cx.waker());
+            return Poll::Pending;
+        }
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        polled.map_ok(|frame| frame.map_data(|bytes| self.track(bytes)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

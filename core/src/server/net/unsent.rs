@@ -1,0 +1,148 @@
+//! Bounds and charges the bytes that wait in and before a client's socket. cgroup v2 counts those
+//! in the kernel as the container's memory too.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::coalescing::BUFFER_BYTES;
+use crate::api;
+use crate::api::auth::Remote;
+use crate::api::limits::{Held, Share, StallTimer};
+use crate::tls::{Connection, Socket};
+
+/// The longest write while memory is scarce: one frame of HTTP/2, and some short ones.
+const SCARCE_WRITE_BYTES: usize = 17 << 10;
+
+/// The longest write. A full socket keeps one such write in each buffer on the way.
+pub(super) fn write_bytes(buffers: &Share) -> usize {
+    if buffers.is_ample() { BUFFER_BYTES } else { SCARCE_WRITE_BYTES }
+}
+
+/// A client's connection that fails if it stays full while others need its memory.
+pub(super) struct BoundedWrites {
+    pub stream: Connection,
+    context: Arc<api::Context>,
+    remote: Arc<Remote>,
+    /// It is empty unless the socket is full.
+    memory: Share,
+    stall: StallTimer,
+}
+
+impl BoundedWrites {
+    pub(super) fn new(
+        stream: Connection,
+        context: &Arc<api::Context>,
+        remote: &Arc<Remote>,
+    ) -> Self {
+        Self {
+            stream,
+            context: Arc::clone(context),
+            remote: Arc::clone(remote),
+            memory: context.admission.memory.common_share(Held::Buffers),
+            stall: StallTimer::default(),
+        }
+    }
+
+    fn progressed(&mut self) {
+        self.memory.resize(0);
+        self.stall = StallTimer::default();
+    }
+
+    /// Becomes ready with the error that closes a full connection.
+    fn poll_full<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        let Self { stream, context, remote, memory, stall } = self;
+        let budget = &context.admission.memory;
+        if memory.bytes() == 0 {
+            // The kernel, HTTP and TLS each keep a write.
+            let buffers = 2 + usize::from(stream.has_tls());
+            memory.resize(Socket::UNSENT_BYTES + buffers * write_bytes(memory));
+            // Thousands of sockets can fill up long before the usual timeout.
+            if budget.is_overdrawn() {
+                *stall = StallTimer::short();
+            }
+        }
+        ready!(stall.poll(cx, |stalled| remote.must_yield(budget, stalled)));
+        context.telemetry.note_stall(remote.connection.address);
+        stream.discard_unsent_on_close();
+        Poll::Ready(Err(ErrorKind::TimedOut.into()))
+    }
+}
+
+impl AsyncRead for BoundedWrites {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for BoundedWrites {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        // TLS would take several writes although the socket is full.
+        if self.stream.has_tls() {
+            ready!(self.as_mut().poll_flush(cx))?;
+        }
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        let shortened =
+            (len > SCARCE_WRITE_BYTES).then(|| first_bytes(parts, write_bytes(&self.memory)));
+        let written = match shortened.as_deref().unwrap_or(parts) {
+            [bytes] if len <= Socket::JOINED_WRITE_MAX => {
+                Pin::new(&mut self.stream).poll_write(cx, bytes)
+            }
+            parts => Pin::new(&mut self.stream).poll_write_vectored(cx, parts),
+        };
+        if written.is_pending() {
+            return self.poll_full(cx);
+        }
+        self.progressed();
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        if flushed.is_pending() {
+            return self.poll_full(cx);
+        }
+        // Without TLS a flush does nothing, and also succeeds on a full socket.
+        if self.stream.has_tls() {
+            self.progressed();
+        }
+        flushed
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+fn first_bytes<'p>(parts: &'p [IoSlice<'_>], mut left: usize) -> Vec<IoSlice<'p>> {
+    let mut first = Vec::with_capacity(parts.len());
+    for part in parts {
+        let (taken, _rest) = part.split_at(part.len().min(left));
+        left -= taken.len();
+        first.push(IoSlice::new(taken));
+    }
+    first
+}

@@ -53,7 +53,7 @@ async fn a_body_of_many_small_objects_takes_little_memory() {
     assert!(core.peak_bytes() < before + 50 * MIB as u64);
 }
 
-/// Together they may hold 64 MiB.
+/// Together they need more memory than one client gets for requests.
 #[tokio::test]
 async fn unfinished_bodies_and_websocket_messages_share_one_budget() {
     let core = Core::start().await;
@@ -74,7 +74,7 @@ async fn unfinished_bodies_and_websocket_messages_share_one_budget() {
     let mut refusals: FuturesUnordered<_> = sockets.iter_mut().map(Socket::json).collect();
     let error = &refusals.next().await.unwrap()["error"];
     let text = error["message"].as_str().unwrap();
-    assert!(text.contains("more than 64 MiB") || text.contains("for 10 s"), "{error}");
+    assert!(text.contains("need its memory") || text.contains("for 10 s"), "{error}");
     Gateway::connect(&core.address()).await.call("/v3/kv/put", put(MIB)).await;
 }
 

@@ -155,7 +155,7 @@ impl Usage {
             }
             Held::Calls => self.used[kind] + below_cap,
             Held::Buffers => left.max(least_for_messages) / 5,
-            Held::Incoming => rest / 3,
+            Held::Incoming => (rest / 3).min(2 * enough),
             // The Raft log and the store each make a copy of a write.
             Held::Requests => (rest / 100 * 8).min(2 * enough),
             Held::Responses | Held::Events => (rest / 100 * 15).min(enough),

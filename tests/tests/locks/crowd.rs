@@ -61,7 +61,9 @@ async fn ten_thousand_waiters_take_bounded_memory_and_an_unlock_serves_one() {
 
 #[tokio::test]
 async fn a_client_whose_waiters_take_too_much_memory_is_refused() {
-    let core = Core::start().await;
+    // One client may then hold 56 MiB.
+    let mut core = Core::launch_with_memory(320, &[]);
+    core.ready().await;
     let (client, name) = (&core.client(), "n".repeat(400_000));
     let mut waiters = JoinSet::new();
     lock(client, &name, 0).await.unwrap();

@@ -26,7 +26,7 @@ use super::{check, convert};
 use crate::api::forward;
 use crate::api::limits::{Held, Share, Turn};
 use crate::api::status;
-use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse};
+use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
@@ -92,7 +92,7 @@ async fn stream(
             let read = read.await?;
             let uncharged =
                 if sorted.bytes() == 0 && read.1.has_more() { read.1.held_bytes() } else { 0 };
-            if uncharged > 0 && !sorted.grow(uncharged) {
+            if uncharged > UNCOUNTED_BYTES && !sorted.grow(uncharged) {
                 return Err(status::overloaded());
             }
             call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| read)

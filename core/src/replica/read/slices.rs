@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metastore_domain::command::Range;
 use metastore_domain::effects::{Deleted, RangeAt};
-use metastore_domain::kv::key::successor;
+use metastore_domain::kv::key::{detached, successor};
 use metastore_domain::mvcc::compact;
 use metastore_domain::mvcc::range::{self, Summary};
 use metastore_domain::view::Detail;
@@ -24,18 +24,26 @@ static LONG_SORT: Mutex<()> = Mutex::new(());
 pub trait Slices: Clone + Send + 'static {
     fn has_more(&self) -> bool;
 
-    /// Does the work that clones would otherwise each repeat.
+    /// Makes the cursor ready to be kept until a client reads. It sorts, which each clone would
+    /// repeat, and copies its keys, which may be slices of a long entry of the log.
     fn prepare(&mut self) -> Result<(), Unreadable> {
         Ok(())
     }
 
-    /// The bytes of rows that this cursor keeps in memory.
+    /// The bytes of rows and keys that this cursor keeps in memory.
     fn held_bytes(&self) -> usize {
         0
     }
 
     /// Reads the next rows, until `take` stops it.
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable>;
+}
+
+fn detached_range(range: &KeyRange) -> KeyRange {
+    match range.as_single() {
+        Some(key) => KeyRange::single(detached(key)),
+        None => KeyRange::between(detached(range.start()), range.end().map(detached)),
+    }
 }
 
 fn row_bytes(kv: &KeyValue) -> usize {
@@ -248,11 +256,15 @@ impl Listing {
 
 impl Slices for Listing {
     fn prepare(&mut self) -> Result<(), Unreadable> {
+        self.query.range = detached_range(&self.query.range);
+        self.rest = detached_range(&self.rest);
         if range::is_by_key(&self.query) { Ok(()) } else { self.sorted().map(drop) }
     }
 
     fn held_bytes(&self) -> usize {
-        self.sorted.iter().flat_map(|(rows, _)| rows.iter()).map(row_bytes).sum()
+        let keys = [&self.query.range, &self.rest]
+            .map(|range| range.start().len() + range.end().map_or(0, Bytes::len));
+        self.sorted.iter().flat_map(|(rows, _)| rows.iter()).map(row_bytes).chain(keys).sum()
     }
 
     fn has_more(&self) -> bool {
@@ -329,6 +341,11 @@ pub struct Replaced {
 }
 
 impl Slices for Replaced {
+    fn prepare(&mut self) -> Result<(), Unreadable> {
+        self.previous = self.previous.as_ref().map(|kv| RowRef::to_owned(&kv.as_row()));
+        Ok(())
+    }
+
     fn held_bytes(&self) -> usize {
         self.previous.as_ref().map_or(0, row_bytes)
     }

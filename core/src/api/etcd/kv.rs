@@ -72,7 +72,7 @@ fn is_get(query: &Range) -> bool {
         && !query.is_filtered()
 }
 
-/// Reads one key. Returns `None` if the response budget has no memory for the value: the caller
+/// Reads one key. Returns `None` if the budget has no memory for the value: the caller
 /// then uses `list`, which reads the value while it is sent.
 fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
     let context = &call.worker.context;

@@ -150,7 +150,8 @@ mod tests {
     /// The lengths that are asked for while a client takes ten parts. Its other responses hold
     /// `own` bytes, and those of two other clients hold `others` each.
     async fn asked(own: usize, others: usize) -> Vec<usize> {
-        let (clients, budget) = (Clients::default(), Budget::new(1 << 30));
+        let clients = Clients::default();
+        let budget = Budget::new(1 << 30);
         let held = [(1, own), (2, others), (3, others)].map(|(last, bytes)| {
             let connection = clients.connect(([10, 0, 0, last], 1).into(), drop);
             budget.share(Held::Responses, &connection.client.memory).take(bytes).unwrap()

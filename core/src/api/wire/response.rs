@@ -19,11 +19,11 @@ pub struct EncodedResponse {
     pub rest: Vec<Bytes>,
     /// The end of a message that is too long to be kept in memory.
     pub later: Option<Later>,
-    /// This message's share of the response budget.
+    /// This message's share of the budget.
     pub memory: Option<Share>,
 }
 
-/// A response of up to this length is not charged to the response budget: the call itself takes
+/// A response of up to this length is not charged to the budget: the call itself takes
 /// about as much memory.
 pub const UNCOUNTED_BYTES: usize = 4 << 10;
 /// The most bytes of events or keys that are batched into one message of a stream. gRPC clients

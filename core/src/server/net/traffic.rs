@@ -304,7 +304,8 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(2 << 20);
         theirs.write_all(&sent).await.unwrap();
         let turn = tokio::spawn(async move {
-            let (mut metered, mut all) = (Metered::new(ours, Arc::default(), memory()), 0);
+            let mut metered = Metered::new(ours, Arc::default(), memory());
+            let mut all = 0;
             while let Some(read) = metered.read(&mut [0; 8 << 10]).now_or_never() {
                 all += read.unwrap();
             }

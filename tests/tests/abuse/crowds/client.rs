@@ -1,7 +1,7 @@
 //! One client of a crowd, with a connection of its own.
 
 use std::future::pending;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use metastore_tests::client::gateway::Gateway;
 use metastore_tests::client::raw::{Raw, framed};
 use prost::Message;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
@@ -40,19 +40,12 @@ pub(super) enum Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(
-        from: Ipv4Addr,
-        to: SocketAddr,
-        is_json: bool,
-        reading: Reading,
-    ) -> Self {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.bind((from, 0).into()).unwrap();
-        let socket = socket.connect(to).await.unwrap();
-        socket.set_nodelay(true).unwrap();
+    pub(super) async fn open(from: Ipv4Addr, to: &str, is_json: bool, reading: Reading) -> Self {
+        let gateway = Gateway::connect_from(from, to).await;
         if is_json {
-            return Self::Gateway(Gateway::over(socket));
+            return Self::Gateway(gateway);
         }
+        let socket = gateway.stream.into_inner();
         if reading == Reading::Frozen {
             return Self::Frozen(socket);
         }

@@ -108,7 +108,7 @@ async fn every_crowd_is_served_in_512_mib() {
 
 /// Returns how often the clients that read have got each error.
 async fn run(core: &Core, crowd: &Crowd) -> BTreeMap<String, usize> {
-    let server = core.address().parse().unwrap();
+    let server = &core.address();
     let connecting = (0..).zip(&crowd.clients).map(|(number, (_, is_json, reading))| {
         let from = if crowd.has_one_address {
             Ipv4Addr::LOCALHOST

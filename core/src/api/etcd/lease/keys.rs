@@ -1,6 +1,6 @@
 //! The keys in the response to LeaseTimeToLive. A lease may have more keys than fit in memory.
 //!
-//! gRPC sends the length of a message first. So keys for which the response budget has no memory
+//! gRPC sends the length of a message first. So keys for which the budget has no memory
 //! are read twice: once for their length, and again while the client takes them. The store keeps no
 //! history of a lease's keys, so the call fails if the second read finds other keys.
 

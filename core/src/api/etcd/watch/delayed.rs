@@ -86,7 +86,8 @@ mod tests {
     #[test]
     fn the_queue_holds_many_usual_watchers_or_few_large_ones() {
         for (len, expected) in [(100, 50_000..100_000), (1 << 20, 10..20)] {
-            let (mut delayed, mut count) = (empty(), 0);
+            let mut delayed = empty();
+            let mut count = 0;
             while delayed.has_space() {
                 delayed.push(create(0, len));
                 count += 1;

@@ -151,7 +151,7 @@ impl Budget {
             let has_reserve = usage.admits_small(kind, self.small[kind].load(SeqCst));
             // This is `Usage::admits`, without computing the limit for each waiter.
             let fits = |Waiter { share, .. }: &Waiter| {
-                share.is_small && has_reserve || free > 0 && share.own() < free
+                share.is_small && has_reserve || free > 0 && share.own(kind) < free
             };
             let Some(Waiter { mut share, bytes, granted }) = queue.pop(fits) else { return };
             share.add(bytes);
@@ -213,8 +213,7 @@ impl Share {
 
     /// The supply of another kind for the same client.
     pub fn supply_of(&self, kind: Held) -> Supply {
-        let own = self.client.as_ref().map_or(0, |client| client.held[kind].load(SeqCst));
-        self.budget.usage().supply(kind, own)
+        self.budget.usage().supply(kind, self.own(kind))
     }
 
     pub fn is_ample(&self) -> bool {
@@ -229,7 +228,7 @@ impl Share {
     /// Whether [`Self::grow`] would succeed.
     pub fn can_grow(&self, bytes: usize) -> bool {
         let usage = self.budget.usage();
-        usage.admits(self.kind, self.own(), bytes)
+        usage.admits(self.kind, self.own(self.kind), bytes)
             || self.is_small
                 && usage.admits_small(self.kind, self.budget.small[self.kind].load(SeqCst))
     }
@@ -257,9 +256,12 @@ impl Share {
     /// Grows this share to at least `bytes`. Beyond one part, it grows only while memory is ample.
     pub fn reach(&mut self, bytes: usize) -> bool {
         let missing = bytes.saturating_sub(self.bytes);
-        missing == 0
-            || (self.is_ample() || self.bytes < self.supply().part_bytes())
-                && self.grow(missing.next_multiple_of(STEP))
+        if missing == 0 {
+            return true;
+        }
+        let supply = self.supply();
+        (supply >= Supply::Ample || self.bytes < supply.part_bytes())
+            && self.grow(missing.next_multiple_of(STEP))
     }
 
     /// Gives this share exactly `bytes`, even beyond the limit: the memory is in use already.
@@ -299,9 +301,9 @@ impl Share {
         guarded(bytes, self)
     }
 
-    /// The bytes of this kind that the client holds.
-    fn own(&self) -> usize {
-        self.client.as_ref().map_or(0, |client| client.held[self.kind].load(SeqCst))
+    /// The bytes of a kind that the client holds.
+    fn own(&self, kind: Held) -> usize {
+        self.client.as_ref().map_or(0, |client| client.held[kind].load(SeqCst))
     }
 
     fn counters(&self) -> impl Iterator<Item = &AtomicUsize> {

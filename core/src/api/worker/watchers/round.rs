@@ -106,7 +106,9 @@ impl Round<'_> {
     /// The bytes that a stream takes in this round. The last revision may exceed them.
     fn space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
         let space = match supply {
-            Supply::Exhausted if self.fit_reserve(recipients) => SMALL_MESSAGE_BYTES,
+            Supply::Exhausted if self.origin == Origin::Live && self.fit_reserve(recipients) => {
+                SMALL_MESSAGE_BYTES
+            }
             Supply::Exhausted => 0,
             _ => outbox::bytes_for(supply),
         };
@@ -121,7 +123,7 @@ impl Round<'_> {
         for recipient in recipients {
             recipient.offer.pending().take(0, i64::MAX, &mut left);
         }
-        self.origin == Origin::Live && left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
+        left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
     }
 
     fn takes_events(&mut self, id: StreamId, supply: Supply) -> bool {

@@ -40,7 +40,7 @@ where
     };
     handling.map(move |handled| {
         let body = handled.and_then(|(response, admission)| {
-            sent(&record, &admission, response.len());
+            sent(&record, &admission, 1, response.len());
             ResponseBody::of(response)
         });
         record.pass(Stage::Answered);
@@ -59,7 +59,8 @@ where
     let responding = async {
         let (message, admission, _) = only_message(&call, body).await?;
         let responses = handler(call, message).await?;
-        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
+        let count = move |messages, bytes| sent(&record, &admission, messages, bytes);
+        Ok(StreamBody::new(responses, Box::new(count)))
     };
     responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
@@ -79,14 +80,15 @@ where
         // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
         // charged.
         let admission = Admission::default();
-        Ok(StreamBody::new(responses, Box::new(move |bytes| sent(&record, &admission, bytes))))
+        let count = move |messages, bytes| sent(&record, &admission, messages, bytes);
+        Ok(StreamBody::new(responses, Box::new(count)))
     };
     responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
 }
 
-/// Counts a message that goes out: in the metrics, for the client, and against its limits.
-fn sent(record: &CallRecord, admission: &Admission, bytes: usize) {
-    record.rpc.sent(bytes);
+/// Counts messages that go out: in the metrics, for the client, and against its limits.
+fn sent(record: &CallRecord, admission: &Admission, messages: usize, bytes: usize) {
+    record.rpc.sent(messages, bytes);
     record.connection.carried(bytes);
     record.response_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     admission.charge(&record.connection.client, bytes);

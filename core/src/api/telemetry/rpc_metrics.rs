@@ -106,8 +106,8 @@ impl RpcMetrics {
     }
 
     /// Counts a message that is sent, and its length.
-    pub fn sent(&self, bytes: usize) {
-        self.messages_sent.inc();
+    pub fn sent(&self, messages: usize, bytes: usize) {
+        self.messages_sent.inc_by(messages as u64);
         self.bytes_sent.inc_by(bytes as u64);
     }
 

@@ -3,6 +3,7 @@
 //! tonic copies every message into a buffer. Here only short messages are copied, several into one
 //! frame; the parts of a long message go out as they are.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -29,11 +30,17 @@ const FRAME_BYTES: usize = 64 << 10;
 /// holds one such frame, so this matters with thousands of watch streams.
 const JOINED_BYTES: usize = 4 << 10;
 
+thread_local! {
+    /// Collects the short messages of a frame. A frame that grew by itself would be copied several
+    /// times, and take up to twice the memory that it is charged.
+    static JOINED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 /// The messages of a stream to the client.
 pub type ResponseStream = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
 
-/// Is called with the length of each message that goes out.
-pub type Count = Box<dyn Fn(usize) + Send>;
+/// Is called with the number and the total length of messages that go out.
+pub type Count = Box<dyn Fn(usize, usize) + Send>;
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
@@ -105,7 +112,7 @@ impl Parts {
     }
 }
 
-fn put_prefix(out: &mut BytesMut, len: u32) {
+fn put_prefix(out: &mut impl BufMut, len: u32) {
     out.put_u8(0);
     out.put_u32(len);
 }
@@ -157,9 +164,7 @@ impl Body for ResponseBody {
 /// The body of a streaming call: messages as the handler makes them.
 pub struct StreamBody {
     responses: ResponseStream,
-    /// Short messages that go out in one frame.
-    joined: BytesMut,
-    /// A long message that goes out after them.
+    /// A long message that goes out after the short ones before it.
     long: Option<Parts>,
     /// The status of the call, once the handler has ended the stream.
     end: Option<Status>,
@@ -169,12 +174,10 @@ pub struct StreamBody {
 
 impl StreamBody {
     pub fn new(responses: ResponseStream, count: Count) -> Self {
-        let (joined, long) = (BytesMut::new(), None);
-        Self { responses, joined, long, end: None, has_ended: false, count }
+        Self { responses, long: None, end: None, has_ended: false, count }
     }
 
-    fn take(&mut self, response: EncodedResponse) {
-        (self.count)(response.len());
+    fn take(&mut self, response: EncodedResponse, joined: &mut Vec<u8>) {
         if response.len() > COPIED_MAX || response.later.is_some() {
             match Parts::of(response) {
                 Ok(parts) => self.long = Some(parts),
@@ -182,23 +185,37 @@ impl StreamBody {
             }
             return;
         }
-        self.joined.reserve(PREFIX_LEN + response.len());
-        put_prefix(&mut self.joined, response.len() as u32);
-        self.joined.put_slice(&response.head);
-        self.joined.put_slice(&response.body);
-        response.rest.iter().for_each(|part| self.joined.put_slice(part));
+        put_prefix(joined, response.len() as u32);
+        joined.put_slice(&response.head);
+        joined.put_slice(&response.body);
+        response.rest.iter().for_each(|part| joined.put_slice(part));
     }
 
-    /// Takes the messages that are ready, until they fill a frame.
-    fn gather(&mut self, cx: &mut Context<'_>) {
-        while self.long.is_none() && self.end.is_none() && self.joined.len() < JOINED_BYTES {
+    /// Takes the messages that are ready, and returns a frame of the short ones.
+    fn gather(&mut self, cx: &mut Context<'_>) -> Option<Bytes> {
+        let mut joined = JOINED.take();
+        let mut messages = 0;
+        let mut bytes = 0;
+        while self.long.is_none() && self.end.is_none() && joined.len() < JOINED_BYTES {
             match self.responses.as_mut().poll_next(cx) {
-                Poll::Ready(Some(Ok(response))) => self.take(response),
+                Poll::Ready(Some(Ok(response))) => {
+                    messages += 1;
+                    bytes += response.len();
+                    self.take(response, &mut joined);
+                }
                 Poll::Ready(Some(Err(status))) => self.end = Some(status),
                 Poll::Ready(None) => self.end = Some(Status::ok("")),
-                Poll::Pending => return,
+                Poll::Pending => break,
             }
         }
+        // All threads share the counters, so they are updated once for a frame.
+        if messages > 0 {
+            (self.count)(messages, bytes);
+        }
+        let frame = (!joined.is_empty()).then(|| Bytes::copy_from_slice(&joined));
+        joined.clear();
+        JOINED.set(joined);
+        frame
     }
 }
 
@@ -208,10 +225,7 @@ impl Body for StreamBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         loop {
-            self.gather(cx);
-            if !self.joined.is_empty() {
-                // An idle stream keeps no buffer.
-                let joined = std::mem::take(&mut self.joined).freeze();
+            if let Some(joined) = self.gather(cx) {
                 return Poll::Ready(Some(Ok(Frame::data(joined))));
             }
             match self.long.as_mut().map(|long| long.poll_frame(cx)) {

@@ -33,7 +33,7 @@ fn sent(body: impl Body<Data = Bytes, Error = Status>) -> (Vec<usize>, Vec<u8>, 
 }
 
 fn stream(responses: Vec<Result<EncodedResponse, Status>>) -> StreamBody {
-    StreamBody::new(Box::pin(tokio_stream::iter(responses)), Box::new(|_bytes| ()))
+    StreamBody::new(Box::pin(tokio_stream::iter(responses)), Box::new(|_messages, _bytes| ()))
 }
 
 fn response(text: &'static str) -> EncodedResponse {

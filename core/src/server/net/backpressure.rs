@@ -15,8 +15,8 @@ use tonic::Status;
 use crate::api::limits::{Held, Share, Supply, guarded};
 use crate::api::router::CountedBody;
 
-/// A response with fewer unsent bytes always gets another frame. A shorter frame may be a copy that
-/// nothing else has charged.
+/// A shorter frame may be a copy that nothing else has charged. Such frames are charged together
+/// each time that they add up to this length, because a charge for each would slow down watches.
 const SHORT_BYTES: usize = 9 << 10;
 /// The libraries' state for a frame.
 const FRAME_BYTES: usize = 400;
@@ -25,27 +25,27 @@ pub(super) struct Backpressure {
     body: CountedBody,
     /// An empty share of the kind `Buffers`.
     memory: Arc<Share>,
-    has_begun: bool,
+    /// The memory of the short frames since the last charge.
+    uncharged: usize,
     /// Most responses have only one frame, and do not need this.
     unsent: Option<Arc<Unsent>>,
 }
 
-/// The frames that the library has taken and not yet written. One thread uses it.
+/// The guarded frames that the library has taken and not yet written. One thread uses it.
 #[derive(Default)]
 struct Unsent {
-    bytes: AtomicUsize,
+    frames: AtomicUsize,
     task: AtomicWaker,
 }
 
 struct UnsentFrame {
     unsent: Arc<Unsent>,
-    bytes: usize,
     _memory: Option<Share>,
 }
 
 impl Drop for UnsentFrame {
     fn drop(&mut self) {
-        if self.unsent.bytes.fetch_sub(self.bytes, Relaxed) - self.bytes < SHORT_BYTES {
+        if self.unsent.frames.fetch_sub(1, Relaxed) == 1 {
             self.unsent.task.wake();
         }
     }
@@ -53,7 +53,7 @@ impl Drop for UnsentFrame {
 
 impl Backpressure {
     pub(super) fn new(body: CountedBody, memory: Arc<Share>) -> Self {
-        Self { body, memory, has_begun: false, unsent: None }
+        Self { body, memory, uncharged: 0, unsent: None }
     }
 
     fn may_run_ahead(&self) -> bool {
@@ -61,20 +61,19 @@ impl Backpressure {
         self.memory.is_ample() && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
     }
 
+    /// Frames are written in order, so the guard of one also covers the frames before it.
     fn track(&mut self, frame: Bytes) -> Bytes {
-        let is_short = frame.len() < SHORT_BYTES;
-        if !std::mem::replace(&mut self.has_begun, true) && is_short {
-            return frame;
+        let mut memory = None;
+        if frame.len() < SHORT_BYTES {
+            self.uncharged += FRAME_BYTES + frame.len();
+            if self.uncharged < SHORT_BYTES {
+                return frame;
+            }
+            memory.insert(self.memory.another()).resize(std::mem::take(&mut self.uncharged));
         }
         let unsent = Arc::clone(self.unsent.get_or_insert_default());
-        let bytes = FRAME_BYTES + frame.len();
-        let is_behind_others = unsent.bytes.fetch_add(bytes, Relaxed) > 0;
-        let memory = (is_behind_others && is_short).then(|| {
-            let mut memory = self.memory.another();
-            memory.resize(bytes);
-            memory
-        });
-        guarded(frame, UnsentFrame { unsent, bytes, _memory: memory })
+        unsent.frames.fetch_add(1, Relaxed);
+        guarded(frame, UnsentFrame { unsent, _memory: memory })
     }
 }
 
@@ -87,7 +86,7 @@ impl Body for Backpressure {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if let Some(unsent) = &self.unsent
-            && unsent.bytes.load(Relaxed) >= SHORT_BYTES
+            && unsent.frames.load(Relaxed) > 0
             && !self.may_run_ahead()
         {
             unsent.task.register(cx.waker());

@@ -1,5 +1,6 @@
 //! Certificate authorities, their certificates and their revocation lists.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rcgen::{
@@ -7,13 +8,25 @@ use rcgen::{
     DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
     KeyUsagePurpose, RevokedCertParams, SigningKey,
 };
+use rustls::pki_types::CertificateDer;
 use time::{Duration, OffsetDateTime};
+use tokio_rustls::TlsConnector;
 
 /// The names under which tests reach a server.
 pub const LOCAL: &[&str] = &["127.0.0.1", "localhost"];
 
 pub fn in_days(days: i64) -> OffsetDateTime {
     OffsetDateTime::now_utc() + Duration::days(days)
+}
+
+/// Makes TLS connections that trust this CA, and have no certificate of their own.
+pub fn connector(ca: CertificateDer<'static>) -> TlsConnector {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(ca).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into()
 }
 
 /// A certificate with its key, both as PEM.
@@ -48,6 +61,10 @@ impl Authority {
     pub fn renamed(&self, name: &str) -> Self {
         let key = KeyPair::from_pem(&self.0.key().serialize_pem()).unwrap();
         Self(CertifiedIssuer::signed_by(of_authority(name, in_days(1000)), key, &self.0).unwrap())
+    }
+
+    pub fn der(&self) -> CertificateDer<'static> {
+        self.0.der().clone()
     }
 
     pub fn pem(&self) -> String {

@@ -70,8 +70,7 @@ async fn serve(
     let hangups = Hangups::new()?;
     let status = Arc::new(MemberStatus::new());
     let limits = limits::Limits::take(settings)?;
-    let connections_max =
-        limits.connections_max(serving::threads(settings.listen.serving_threads))?;
+    let files_max = limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| limits::warn(&status, it));
     status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
     if let Some(limit_bytes) = limits.memory_bytes {
@@ -111,7 +110,8 @@ async fn serve(
     peers.connect(introduction, Arc::clone(&running.workers.peers));
     spawn_tasks(&admin_worker, &directory, hangups);
     let context = &admin_worker.context;
-    let listen = |it| listener::listen(it, &running.workers.threads, context, connections_max);
+    let threads = &running.workers.threads;
+    let listen = |urls| listener::listen(urls, threads, context, files_max, limits.memory_bytes);
     let (metrics, listen) = (listen(for_metrics)?, || listen(for_clients));
     let ended = tokio::select! {
         fault = leaving::when_duplicate(context, &directory) => Err(fault),

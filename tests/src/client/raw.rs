@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{HeaderName, Request};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tonic::Status;
 
@@ -41,12 +42,15 @@ impl Raw {
 
     /// The server may send `window` bytes of each response before they are read.
     pub async fn connect_with(address: &str, window: u32) -> CallResult<Self> {
-        Self::over(TcpStream::connect(address).await?, window).await
+        Self::over(TcpStream::connect(address).await?, address, window).await
     }
 
     /// The same over a socket that is connected.
-    pub async fn over(socket: TcpStream, window: u32) -> CallResult<Self> {
-        let address = socket.peer_addr()?.to_string();
+    pub async fn over(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        address: &str,
+        window: u32,
+    ) -> CallResult<Self> {
         // A large window: h2 closes a connection that has too many small unread responses.
         let connecting = h2::client::Builder::new()
             .initial_connection_window_size(1 << 30)
@@ -55,7 +59,7 @@ impl Raw {
         let (sender, connection) = connecting.await.map_err(broken)?;
         // Ignore the connection's error: every call on the connection fails with it.
         tokio::spawn(async { connection.await.ok() });
-        Ok(Self { sender, address })
+        Ok(Self { sender, address: address.to_owned() })
     }
 
     /// Begins a call of `/service/Method`.

@@ -102,9 +102,11 @@ async fn at_its_limit_of_connections_a_member_refuses_and_warns_but_stays_ready(
         let warns =
             async || sidecar.probe("/report.json").await.body.contains(reason).then_some(());
         eventually("the status has a warning", TIMEOUT, warns).await;
-        // Silent connections beyond the limit keep no probe out.
-        for _ in 0..100 {
-            idle.push(TcpStream::connect(&address).await.unwrap());
+        // Silent connections and unfinished requests beyond the limit keep no probe out.
+        for sent in ["", "POST /v3/kv/put"].repeat(50) {
+            let mut stream = TcpStream::connect(&address).await.unwrap();
+            stream.write_all(sent.as_bytes()).await.unwrap();
+            idle.push(stream);
         }
         assert_eq!(sidecar.probe("/readiness").await.status, 200);
         assert_eq!(http::get(&address, "/readyz").await.unwrap().status, 200);

@@ -143,7 +143,9 @@ async fn calls(
     request: impl Fn(usize) -> (&'static str, Vec<u8>),
 ) -> Held {
     let mut open = Vec::new();
-    let Ok(raw) = Raw::over(socket(from, address).await, 0).await else { return Box::new(()) };
+    let Ok(raw) = Raw::over(socket(from, address).await, address, 0).await else {
+        return Box::new(());
+    };
     for (path, message) in (0..count).map(request) {
         let Ok(mut call) = raw.call_with(path, metadata).await else { break };
         if path == HEALTH_WATCH || !message.is_empty() {

@@ -2,7 +2,6 @@
 
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::sync::Arc;
 
 use metastore_messages::etcdserverpb::auth_client::AuthClient;
 use metastore_messages::etcdserverpb::{AuthRoleAddRequest, MemberListRequest};
@@ -11,6 +10,7 @@ use metastore_tests::client::{Client, http};
 use metastore_tests::cluster;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Process, START_LIMIT, Sidecar, core_binary};
+use metastore_tests::pki::connector;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -35,14 +35,7 @@ async fn health(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
 }
 
 async fn health_with_tls(stream: impl AsyncRead + AsyncWrite + Unpin, ca: CertificateDer<'static>) {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(ca).unwrap();
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider);
-    let config = config.with_safe_default_protocol_versions().unwrap();
-    let config = config.with_root_certificates(roots).with_no_client_auth();
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    health(connector.connect("localhost".try_into().unwrap(), stream).await.unwrap()).await;
+    health(connector(ca).connect("localhost".try_into().unwrap(), stream).await.unwrap()).await;
 }
 
 fn unix(socket: &Path) -> String {

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::window::Widened;
-use crate::api::limits::{Held, Share, StallTimer, Turn};
+use crate::api::limits::{Held, STALL_TIMEOUT, Share, StallTimer, Turn};
 use crate::api::status::{self, StaticStatus};
 
 /// A request waits for memory at most this long.
@@ -78,7 +78,7 @@ impl RequestMemory {
 
     /// Becomes ready when the request has to give up its memory.
     pub(super) fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.stall.poll(cx, |_stalled| self.granted.is_needed())
+        self.stall.poll(cx, |stalled| stalled >= STALL_TIMEOUT && self.granted.is_needed())
     }
 
     pub(super) fn attach(mut self, message: Bytes) -> Bytes {

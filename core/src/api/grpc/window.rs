@@ -152,6 +152,12 @@ impl Http2Body {
         Self { stream, windows, received: 0, is_in_used: false, unreleased: 0, withheld: 0 }
     }
 
+    /// Whether the library holds a long request's first bytes, and no wide window covers them.
+    pub fn is_uncharged(&mut self) -> bool {
+        let is_covered = self.windows.state.lock().memory.bytes() > 0;
+        !is_covered && self.stream.flow_control().used_capacity() > NARROW / 4
+    }
+
     /// The next frame. The window opens for a frame only when the one after it is requested,
     /// because the request may have to wait first.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {

@@ -11,8 +11,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -31,6 +31,7 @@ const PLAIN_BYTES: usize = 32 << 10;
 const TLS_BYTES: usize = 48 << 10;
 /// A connection that has held at most this much more is small. A login stays below it.
 const SMALL_BYTES: usize = 32 << 10;
+const EVICTED: &str = "connections without a user exceed their budget, so this one was closed";
 
 pub struct UnauthenticatedBudget {
     /// Whether auth is on.
@@ -110,8 +111,16 @@ pub struct ConnectionMemory {
 
 #[derive(Debug, Default)]
 struct Eviction {
-    has_happened: AtomicBool,
+    /// The text for the log.
+    reason: OnceLock<&'static str>,
     notify: Notify,
+}
+
+impl Eviction {
+    fn begin(&self, reason: &'static str) {
+        self.reason.get_or_init(|| reason);
+        self.notify.notify_waiters();
+    }
 }
 
 impl ConnectionMemory {
@@ -120,7 +129,7 @@ impl ConnectionMemory {
         !self.has_user.load(Ordering::Relaxed) && (self.budget.is_enforced)()
     }
 
-    /// A valid user has called. The connection leaves the budget, and is never evicted.
+    /// A valid user has called. The connection leaves this budget for good.
     pub fn note_user(&self) {
         if !self.has_user.load(Ordering::Relaxed) {
             let mut ledger = self.budget.ledger.lock();
@@ -143,14 +152,22 @@ impl ConnectionMemory {
     }
 
     pub fn is_evicted(&self) -> bool {
-        self.eviction.has_happened.load(Ordering::Acquire)
+        self.eviction.reason.get().is_some()
     }
 
-    /// Returns when the connection has to be closed.
-    pub async fn evicted(&self) {
-        let notified = self.eviction.notify.notified();
-        if !self.is_evicted() {
-            notified.await;
+    /// Closes the connection because of another limit.
+    pub fn evict(&self, reason: &'static str) {
+        self.eviction.begin(reason);
+    }
+
+    /// Returns the reason when the connection has to be closed.
+    pub async fn evicted(&self) -> &'static str {
+        loop {
+            let notified = self.eviction.notify.notified();
+            match self.eviction.reason.get() {
+                Some(reason) => return reason,
+                None => notified.await,
+            }
         }
     }
 
@@ -171,8 +188,7 @@ impl ConnectionMemory {
         let entry = Entry { bytes: self.idle_bytes + peak, eviction: Arc::clone(&self.eviction) };
         ledger.insert(self.address, self.rank(), entry);
         while let Some(Entry { eviction, .. }) = ledger.take_victim(self.address) {
-            eviction.has_happened.store(true, Ordering::Release);
-            eviction.notify.notify_waiters();
+            eviction.begin(EVICTED);
         }
     }
 

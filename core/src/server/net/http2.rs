@@ -12,10 +12,12 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use h2::server::{Builder, SendResponse};
 use h2::{Ping, PingPong, Reason, SendStream};
 use http::{Method, Request, Response, header};
 use http_body::Body;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -25,7 +27,7 @@ use super::coalescing::Coalescing;
 use super::traffic::{Metered, Traffic};
 use super::unsent::write_bytes;
 use crate::api::grpc::window::{CONNECTION_WINDOW, Http2Body, Windows};
-use crate::api::limits::{Budget, Held, Share, StallTimer};
+use crate::api::limits::{Budget, Held, STALL_TIMEOUT, Share, StallTimer};
 use crate::api::router::CountedBody;
 
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
@@ -41,6 +43,8 @@ const PONG_WITHIN: Duration = Duration::from_secs(60);
 const IDLE_SHUTDOWN: Duration = Duration::from_millis(10);
 /// Such a connection stays open for this time after the last of them.
 const LINGER: Duration = Duration::from_secs(1);
+/// The stall timeout of a stream whose client reads other streams of the connection.
+const BUSY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the memory of a connection is charged.
 pub(super) struct Accounting {
@@ -51,6 +55,18 @@ pub(super) struct Accounting {
     pub note_buffers: Box<dyn Fn(usize) + Send + Sync>,
     /// Decides whether a stream is reset that has stalled for this time, and records that.
     pub resets_stalled: Box<dyn Fn(Duration) -> bool + Send + Sync>,
+    /// When a stream of the connection last got the capacity for which it had waited.
+    pub last_unblocked: Mutex<Option<Instant>>,
+}
+
+impl Accounting {
+    /// The library does not tell whether a stream waits for its own window, or for its turn on the
+    /// connection. The latter is likely while other streams get their turns.
+    fn resets(&self, stalled: Duration) -> bool {
+        let is_busy = self.last_unblocked.lock().is_some_and(|at| at.elapsed() < STALL_TIMEOUT);
+        let timeout = if is_busy { BUSY_STALL_TIMEOUT } else { STALL_TIMEOUT };
+        stalled >= timeout && (self.resets_stalled)(stalled)
+    }
 }
 
 /// Serves a connection until it ends. After `goes_away`, the calls under way are the last.
@@ -90,8 +106,12 @@ where
                 Err(error) => return Poll::Ready(Err(error)),
             };
             let wants_body = request.method() != Method::HEAD;
-            let response = route(request.map(|body| Http2Body::new(body, &windows)));
-            tokio::spawn(respond(response, reply, wants_body, Arc::clone(&accounting)));
+            let mut request = request.map(|body| Http2Body::new(body, &windows));
+            let is_uncharged = request.body_mut().is_uncharged();
+            start(
+                respond(route(request), reply, wants_body, Arc::clone(&accounting)),
+                is_uncharged,
+            );
         }
         if traffic.take_settings_ack() {
             windows.send_due_updates();
@@ -122,6 +142,19 @@ where
         sleep(LINGER).await;
     }
     ended
+}
+
+/// A call that `is_uncharged` runs at once, until it has charged or dropped its bytes. A new task
+/// would run only after thousands of other connections had read as many.
+fn start(call: impl Future<Output = Option<()>> + Send + 'static, is_uncharged: bool) {
+    if !is_uncharged {
+        tokio::spawn(call);
+        return;
+    }
+    let mut call = Box::pin(call);
+    if call.as_mut().now_or_never().is_none() {
+        tokio::spawn(call);
+    }
 }
 
 fn protocol(streams_max: u32, window: u32) -> Builder {
@@ -236,18 +269,22 @@ fn capacity(
     accounting: &Accounting,
 ) -> impl Future<Output = Option<usize>> {
     stream.reserve_capacity(len);
-    let mut stall = StallTimer::default();
+    let mut stall: Option<StallTimer> = None;
     poll_fn(move |cx| {
         loop {
             if let capacity @ 1.. = stream.capacity() {
+                if stall.is_some() {
+                    *accounting.last_unblocked.lock() = Some(Instant::now());
+                }
                 return Poll::Ready(Some(capacity));
             }
             match stream.poll_capacity(cx) {
                 Poll::Ready(Some(Ok(_changed))) => {}
                 Poll::Ready(_reset) => return Poll::Ready(None),
                 Poll::Pending => {
-                    ready!(stall.poll(cx, &accounting.resets_stalled));
-                    // After this code, etcd's clients resume a watch, and do not repeat a write.
+                    let stall = stall.get_or_insert_default();
+                    ready!(stall.poll(cx, |stalled| accounting.resets(stalled)));
+                    // After this code, etcd's client resumes a watch, and does not repeat a write.
                     stream.send_reset(Reason::INTERNAL_ERROR);
                     return Poll::Ready(None);
                 }
@@ -264,6 +301,29 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
+    /// Others always need the memory of a stalled stream.
+    fn accounting() -> Arc<Accounting> {
+        let budget = Budget::new(1 << 30);
+        Arc::new(Accounting {
+            buffers: Arc::new(budget.common_share(Held::Buffers)),
+            budget,
+            note_buffers: Box::new(drop),
+            resets_stalled: Box::new(|_| true),
+            last_unblocked: None.into(),
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_may_wait_longer_while_other_streams_get_their_turns() {
+        let accounting = accounting();
+        let timeout = || (1..).find(|seconds| accounting.resets(Duration::from_secs(*seconds)));
+        assert_eq!(timeout(), Some(5));
+        *accounting.last_unblocked.lock() = Some(Instant::now());
+        assert_eq!(timeout(), Some(60));
+        sleep(STALL_TIMEOUT).await;
+        assert_eq!(timeout(), Some(5));
+    }
+
     /// The time after which a connection without requests is closed.
     async fn lasts<C>(client: impl FnOnce(DuplexStream) -> C) -> Duration
     where
@@ -272,17 +332,7 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(64 << 10);
         tokio::spawn(client(theirs));
         let since = Instant::now();
-        let budget = Budget::new(1 << 30);
-        let accounting = Accounting {
-            buffers: Arc::new(budget.common_share(Held::Buffers)),
-            budget,
-            note_buffers: Box::new(drop),
-            resets_stalled: Box::new(|_| false),
-        };
-        drop(
-            timeout(HOUR, serve(ours, 8, |_request| pending(), Arc::new(accounting), pending()))
-                .await,
-        );
+        drop(timeout(HOUR, serve(ours, 8, |_request| pending(), accounting(), pending())).await);
         since.elapsed()
     }
 

@@ -2,7 +2,6 @@
 //! fails at once. The metrics URLs answer when the data is open, and the others when the store can
 //! serve.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,31 +9,22 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_settings::{ListenSettings, ListenUrl};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::handshake::{Handshakes, Stage};
+use super::connection_limit::ConnectionLimit;
+use super::handshake::Handshakes;
 use super::serving::{Open, ServingThreads};
 use super::sockets::{self, Bound, Listener, SocketFile};
 use crate::api::Context;
 use crate::api::auth::Serves;
-use crate::api::limits::{Held, connection_bytes};
+use crate::api::limits::ConnectionMemory;
 use crate::tls::{self, Connection, Side};
 
 /// Time until accepting is tried again.
 const RETRY: Duration = Duration::from_millis(50);
 /// Connections in each stage of a TLS handshake, if core may open enough files.
 const HANDSHAKES_MAX: usize = 1024;
-/// The least and the most connections beyond the limit, so that clients keep no probe out. The
-/// client URLs and the metrics URLs each have that many before their request, and as many after it.
-const FOR_PROBES: (usize, usize) = (4, 32);
-/// Such a connection is closed unless it begins a request within this time.
-const PROBE_BEGINS_WITHIN: Duration = Duration::from_secs(1);
-const NO_FILES: &str = "new connections are refused because of the limit of open files; raise \
-    RLIMIT_NOFILE";
-const NO_MEMORY: &str = "new connections are refused because there is no memory for more clients; \
-    raise core's memory limit";
 
 /// The sockets of one variable.
 pub(crate) struct Sockets {
@@ -76,18 +66,12 @@ pub(crate) fn listen(
     threads: &ServingThreads,
     context: &Arc<Context>,
     files_max: usize,
+    memory_limit: Option<u64>,
 ) -> Result<Acceptor, Fault> {
-    let connections_max = files_max.min(context.admission.memory.connections_max());
-    let spare_files = (files_max - connections_max) / 4;
-    let for_probes = spare_files.clamp(FOR_PROBES.0, FOR_PROBES.1);
-    let limit = Arc::new(ConnectionLimit {
-        context: Arc::clone(context),
-        connections_max,
-        files_max,
-        before_request: Stage::new(for_probes),
-        for_probes: Arc::new(Semaphore::new(for_probes)),
-    });
+    let limit = Arc::new(ConnectionLimit::new(context, files_max, memory_limit));
+    let connections_max = limit.connections_max;
     let mut acceptor = Acceptor::default();
+    acceptor.tasks.push(tokio::spawn(Arc::clone(&limit).evict_near_memory_limit()));
     context.replica.status.connections_max.store(connections_max, Ordering::Relaxed);
     threads.unauthenticated.limit_connections(connections_max);
     // Unfinished handshakes take at most half of the connections, and unused ones a quarter.
@@ -131,31 +115,26 @@ impl Intake {
     async fn take(
         self: Arc<Self>,
         mut socket: tls::Socket,
-        mut open: Open,
+        open: Open,
+        memory: Arc<ConnectionMemory>,
         limit: Arc<ConnectionLimit>,
     ) -> Option<()> {
         // A kernel without the option still serves the client.
         drop(socket.limit_unsent());
         let is_probe = open.memory.is_none();
-        let client = socket.address().ip().into();
-        let memory = self.threads.unauthenticated.connect(client, self.handshakes.is_some());
         let opening = async {
             let opening = Box::pin(self.open(socket));
-            if is_probe {
-                timeout(PROBE_BEGINS_WITHIN, limit.before_request.hold(opening)).await.ok()??
-            } else {
-                opening.await
-            }
+            if is_probe { limit.open_probe(opening).await? } else { opening.await }
         };
         let (connection, is_http2) = tokio::select! {
-            () = memory.evicted() => return None,
+            _reason = memory.evicted() => return None,
             opened = opening => opened?,
         };
         if is_probe && (is_http2 || self.serves == Serves::Grpc) {
             return None;
         }
         if is_probe {
-            open.permit = Some(Arc::clone(&limit.for_probes).try_acquire_owned().ok()?);
+            limit.admit_probe(&memory);
         }
         self.threads.take(connection, is_http2, self.serves, open, memory).await;
         Some(())
@@ -173,37 +152,6 @@ impl Intake {
     }
 }
 
-/// The number of connections for which there are memory and file descriptors.
-struct ConnectionLimit {
-    context: Arc<Context>,
-    connections_max: usize,
-    files_max: usize,
-    /// The connections beyond the limit, before and after their first bytes.
-    before_request: Stage,
-    for_probes: Arc<Semaphore>,
-}
-
-impl ConnectionLimit {
-    /// A connection without memory serves only a probe. The member stays ready, or a crowd would
-    /// take one pod after another out of the Service.
-    fn admit(&self, client: SocketAddr, has_tls: bool) -> Open {
-        let Context { replica, admission, telemetry, readiness, .. } = &*self.context;
-        let others = replica.status.connections.load(Ordering::Relaxed);
-        let mut open = Open::count(&replica.status.connections);
-        if others < self.connections_max {
-            open.memory =
-                admission.memory.common_share(Held::Connections).take(connection_bytes(has_tls));
-        }
-        if open.memory.is_none() {
-            let reason = if others >= self.files_max { NO_FILES } else { NO_MEMORY };
-            readiness.note_refusal(reason);
-            telemetry.abuse.log(client, reason);
-            telemetry.metrics.memory.refused_connections.inc();
-        }
-        open
-    }
-}
-
 /// Gives each connection to a serving thread, or closes it so that its client goes elsewhere.
 async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLimit>) {
     // Connections without a request. They are closed when core stops, because this is dropped.
@@ -218,10 +166,12 @@ async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLi
                 continue;
             }
         };
-        let open = limit.admit(socket.address(), intake.handshakes.is_some());
+        let has_tls = intake.handshakes.is_some();
+        let memory = intake.threads.unauthenticated.connect(socket.address().ip().into(), has_tls);
+        let open = limit.admit(socket.address(), has_tls, &memory);
         let is_beyond_limit = open.memory.is_none();
-        silent.spawn(Arc::clone(&intake).take(socket, open, Arc::clone(&limit)));
-        if intake.handshakes.is_some() || is_beyond_limit {
+        silent.spawn(Arc::clone(&intake).take(socket, open, memory, Arc::clone(&limit)));
+        if has_tls || is_beyond_limit {
             // Handshakes under way come first: a crowd waits in the kernel, and displaces none.
             tokio::task::yield_now().await;
         }

@@ -3,6 +3,7 @@
 pub(super) mod authority;
 mod backpressure;
 mod coalescing;
+mod connection_limit;
 pub(super) mod handshake;
 mod http1;
 mod http2;

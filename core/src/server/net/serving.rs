@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::Request;
 use metastore_domain::Fault;
 use tokio::runtime::Runtime;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::http1::Http1;
 use super::http2::{self, Accounting};
@@ -28,7 +28,6 @@ use crate::tls::Connection;
 const QUEUE: usize = 256;
 /// A connection beyond the limit of connections is closed after this time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-const EVICTED: &str = "connections without a user exceed their budget, so this one was closed";
 /// A thread that stops checks at this interval whether calls are under way. It ends when its
 /// connections are closed, after `QUIET_ROUNDS` rounds if it saw no call, or `SENDING_ROUNDS`
 /// rounds after the last call.
@@ -87,15 +86,14 @@ type Moved = (Http1, [Open; 2]);
 /// Counts a connection until it is dropped.
 pub(crate) struct Open {
     counter: Arc<AtomicUsize>,
+    /// A connection beyond the limit of connections has none.
     pub(super) memory: Option<Share>,
-    /// A connection beyond the limit has this in place of memory.
-    pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Open {
     pub(super) fn count(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
-        Self { counter: Arc::clone(counter), memory: None, permit: None }
+        Self { counter: Arc::clone(counter), memory: None }
     }
 }
 
@@ -232,7 +230,7 @@ impl Thread {
             let context = &self.worker.context;
             let mut remote = Remote::new(&context.admission.rates, client, common_name, memory);
             remote.note_certificate(&context.replica.status.auth());
-            remote.is_beyond_limit = counted.iter().any(|open| open.permit.is_some());
+            remote.is_beyond_limit = counted.iter().all(|open| open.memory.is_none());
             remote.has_tls = stream.has_tls();
             let (thread, remote) = (Arc::clone(&self), Arc::new(remote.served_only(serves)));
             if is_http2 {
@@ -282,7 +280,7 @@ impl Thread {
         }
     }
 
-    /// `None`: the connection was closed to make room for other unauthenticated callers.
+    /// `None`: the connection was closed to make room for others.
     async fn unless_evicted<T>(
         &self,
         remote: &Remote,
@@ -290,8 +288,8 @@ impl Thread {
     ) -> Option<T> {
         tokio::select! {
             biased;
-            () = remote.memory.evicted() => {
-                self.worker.context.telemetry.abuse.log(remote.connection.address, EVICTED);
+            reason = remote.memory.evicted() => {
+                self.worker.context.telemetry.abuse.log(remote.connection.address, reason);
                 None
             }
             served = serving => Some(served),
@@ -334,7 +332,13 @@ fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
         }
         is_needed
     });
-    Arc::new(Accounting { budget, buffers, note_buffers, resets_stalled })
+    Arc::new(Accounting {
+        budget,
+        buffers,
+        note_buffers,
+        resets_stalled,
+        last_unblocked: None.into(),
+    })
 }
 
 async fn notify_progress(worker: Arc<Worker>, interval: Duration) {

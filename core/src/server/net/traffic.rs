@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
-use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply};
+use crate::api::limits::{SMALL_MESSAGE_BYTES, STALL_TIMEOUT, Share, StallTimer, Supply};
 
 const PREFACE_LEN: usize = 24;
 const FRAME_HEAD_LEN: usize = 9;
@@ -103,11 +103,16 @@ fn add(counter: &AtomicUsize, more: usize) {
 }
 
 /// Finds the heads of frames, however the bytes are cut.
+#[derive(Default)]
 struct Frames {
     /// Bytes until the next head.
     skip: usize,
     head: u128,
     head_len: usize,
+    /// The frame that is arriving is the last of a header block.
+    ends_headers: bool,
+    /// Runs while a header block is unfinished.
+    header_stall: StallTimer,
 }
 
 impl Frames {
@@ -117,6 +122,10 @@ impl Frames {
         loop {
             let skipped = self.skip.min(bytes.len());
             self.skip -= skipped;
+            if self.skip == 0 && std::mem::take(&mut self.ends_headers) {
+                traffic.header_block.store(0, Relaxed);
+                self.header_stall = StallTimer::default();
+            }
             let Some([byte, rest @ ..]) = bytes.get(skipped..) else { return frames };
             bytes = rest;
             self.head = (self.head << 8) | u128::from(*byte);
@@ -128,10 +137,8 @@ impl Frames {
             (self.skip, self.head_len) = (u32::from_be_bytes([0, high, middle, low]) as usize, 0);
             match kind {
                 HEADERS | CONTINUATION => {
-                    let len = traffic.header_block.load(Relaxed).saturating_add(self.skip);
-                    traffic
-                        .header_block
-                        .store(if flags & END_HEADERS == 0 { len } else { 0 }, Relaxed);
+                    add(&traffic.header_block, self.skip);
+                    self.ends_headers = flags & END_HEADERS != 0;
                 }
                 SETTINGS if flags & ACK != 0 => traffic.has_settings_ack.store(true, Relaxed),
                 _ => {}
@@ -164,7 +171,7 @@ pub(super) struct Metered<S> {
 
 impl<S> Metered<S> {
     pub(super) fn new(stream: S, traffic: Arc<Traffic>, memory: Arc<Share>) -> Self {
-        let frames = Frames { skip: PREFACE_LEN, head: 0, head_len: 0 };
+        let frames = Frames { skip: PREFACE_LEN, ..Frames::default() };
         Self { stream, traffic, frames, is_paused: false, has_written: false, memory }
     }
 
@@ -195,7 +202,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
             *is_paused = true;
             return Poll::Pending;
         }
-        if traffic.header_block.load(Relaxed) > SMALL_MESSAGE_BYTES && is_exhausted() {
+        let header_block = traffic.header_block.load(Relaxed);
+        let is_over = |stalled| stalled >= STALL_TIMEOUT && is_exhausted();
+        if header_block > SMALL_MESSAGE_BYTES && is_exhausted()
+            || header_block > 0 && frames.header_stall.poll(cx, is_over).is_ready()
+        {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
         }
         if traffic.burst.load(Relaxed) > SHORT_BURST_BYTES && !memory.is_ample() {
@@ -318,6 +329,24 @@ mod tests {
     #[tokio::test]
     async fn a_turn_reads_more_of_large_requests_than_of_small_ones_and_can_still_write() {
         assert_eq!([read_in_a_turn(40).await, read_in_a_turn(10_000).await], [32, 256]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_header_block_counts_until_its_last_byte_and_cannot_keep_needed_memory() {
+        for (payload, is_unfinished) in [(&b"ab"[..], true), (b"abc", false)] {
+            let head = [0, 0, 3, HEADERS, END_HEADERS, 0, 0, 0, 1];
+            let (ours, mut theirs) = tokio::io::duplex(100);
+            theirs.write_all(&[&[0; PREFACE_LEN][..], &head, payload].concat()).await.unwrap();
+            let mut metered = Metered::new(ours, Arc::default(), memory());
+            let mut others = metered.memory.another();
+            for (held, is_closed) in [(0, false), (1 << 30, is_unfinished)] {
+                others.resize(held);
+                let mut bytes = Vec::new();
+                let read = tokio::time::timeout(2 * STALL_TIMEOUT, metered.read_to_end(&mut bytes));
+                assert_eq!(read.await.is_ok_and(|read| read.is_err()), is_closed);
+                assert_eq!(metered.traffic.header_block.load(Relaxed) > 0, is_unfinished);
+            }
+        }
     }
 
     #[test]

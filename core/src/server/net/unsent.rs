@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::coalescing::BUFFER_BYTES;
 use crate::api;
 use crate::api::auth::Remote;
-use crate::api::limits::{Held, Share, StallTimer};
+use crate::api::limits::{Held, STALL_TIMEOUT, Share, StallTimer};
 use crate::tls::{Connection, Socket};
 
 /// The longest write while memory is scarce: one frame of HTTP/2, and some short ones.
@@ -60,12 +60,10 @@ impl BoundedWrites {
             // The kernel, HTTP and TLS each keep a write.
             let buffers = 2 + usize::from(stream.has_tls());
             memory.resize(Socket::UNSENT_BYTES + buffers * write_bytes(memory));
-            // Thousands of sockets can fill up long before the usual timeout.
-            if budget.is_overdrawn() {
-                *stall = StallTimer::short();
-            }
         }
-        ready!(stall.poll(cx, |stalled| remote.must_yield(budget, stalled)));
+        // Thousands of sockets can fill up and exceed the budget long before the timeout.
+        let is_due = |stalled| stalled >= STALL_TIMEOUT || budget.is_overdrawn();
+        ready!(stall.poll(cx, |stalled| is_due(stalled) && remote.must_yield(budget, stalled)));
         context.telemetry.note_stall(remote.connection.address);
         stream.discard_unsent_on_close();
         Poll::Ready(Err(ErrorKind::TimedOut.into()))

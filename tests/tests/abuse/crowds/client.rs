@@ -1,23 +1,24 @@
 //! One client of a crowd, with a connection of its own.
 
 use std::future::pending;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt};
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::CallResult;
 use metastore_tests::client::gateway::Gateway;
 use metastore_tests::client::raw::{Raw, framed};
 use prost::Message;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
+use tokio_tungstenite::{client_async, tungstenite};
 use tonic::{Code, Status};
 
 use super::table::{Call, EVENT_BYTES, Goal, LIVE_EVENTS};
+use super::target::Socket;
 use crate::gzip::GZIP;
 
 /// A slow client takes this long for [`EVENT_BYTES`].
@@ -33,29 +34,48 @@ pub(super) enum Reading {
     Frozen,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Grpc,
+    Gateway,
+    Websocket,
+}
+
 pub(super) enum Connection {
     Grpc(Raw),
-    Frozen(TcpStream),
-    Gateway(Gateway),
+    Frozen(Socket),
+    Gateway(Gateway<Socket>),
+    Websocket(Socket),
 }
 
 impl Connection {
-    pub(super) async fn open(from: Ipv4Addr, to: &str, is_json: bool, reading: Reading) -> Self {
-        let gateway = Gateway::connect_from(from, to).await;
-        if is_json {
-            return Self::Gateway(gateway);
+    pub(super) async fn open(mut socket: Socket, protocol: Protocol, reading: Reading) -> Self {
+        match protocol {
+            Protocol::Gateway => Self::Gateway(used_once(socket).await),
+            Protocol::Websocket => Self::Websocket(used_once(socket).await.stream.into_inner()),
+            Protocol::Grpc if reading == Reading::Frozen => {
+                socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+                Self::Frozen(socket)
+            }
+            Protocol::Grpc => Self::Grpc(with_settings(socket).await),
         }
-        let socket = gateway.stream.into_inner();
-        if reading == Reading::Frozen {
-            return Self::Frozen(socket);
-        }
-        // Like grpc-go, the client knows the server's settings before it sends a long request.
-        let raw = Raw::over(socket, 65_535).await.unwrap();
-        let mut check = raw.call("/grpc.health.v1.Health/Check").await.unwrap();
-        check.send_last(framed([])).unwrap();
-        assert_eq!(check.status().await.code(), Code::Ok);
-        Self::Grpc(raw)
     }
+}
+
+/// Core keeps only a limited number of TLS connections that have sent no request.
+async fn used_once(socket: Socket) -> Gateway<Socket> {
+    let mut gateway = Gateway::over(socket);
+    gateway.call("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
+    gateway
+}
+
+/// Like grpc-go, the client knows the server's settings before it sends a long request.
+async fn with_settings(socket: Socket) -> Raw {
+    let raw = Raw::over(socket, "localhost", 65_535).await.unwrap();
+    let mut check = raw.call("/grpc.health.v1.Health/Check").await.unwrap();
+    check.send_last(framed([])).unwrap();
+    assert_eq!(check.status().await.code(), Code::Ok);
+    raw
 }
 
 pub(super) struct Caller {
@@ -79,6 +99,7 @@ impl Caller {
         match connection {
             Connection::Grpc(raw) => self.grpc(raw, &path).await?,
             Connection::Gateway(gateway) => self.json(gateway).await?,
+            Connection::Websocket(socket) => self.websocket(socket).await?,
             Connection::Frozen(socket) => {
                 socket.write_all(&frames(&path, &self.call.message)).await?;
                 pending::<()>().await;
@@ -145,13 +166,14 @@ impl Caller {
         Ok(())
     }
 
-    async fn json(&mut self, gateway: &mut Gateway) -> CallResult<()> {
+    async fn json(&mut self, gateway: &mut Gateway<Socket>) -> CallResult<()> {
         let (path, body) = self.call.json.clone().unwrap();
         let head = format!(
             "POST /v3/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
         gateway.stream.write_all_buf(&mut bytes::Buf::chain(head.as_bytes(), body)).await?;
+        gateway.stream.flush().await?;
         if !self.reads() {
             return pending().await;
         }
@@ -170,28 +192,63 @@ impl Caller {
         }
         let mut message = String::new();
         while self.wants_more() {
-            if gateway.stream.fill_buf().await?.is_empty() {
-                return Err(Status::unavailable("the connection was closed"));
-            }
-            let Some(chunk) = gateway.chunk().await else { break };
-            self.took(chunk.len()).await;
+            let Some(chunk) = self.chunk(gateway).await? else { break };
             if self.is_watch() {
                 message += &chunk;
             }
-            // An unoptimised parser of JSON would be the bottleneck.
             if message.ends_with('\n') {
-                let fields =
-                    message.split(',').filter_map(|field| field.strip_prefix(r#""mod_revision":"#));
-                self.revisions
-                    .extend(fields.map(|text| text.trim_matches('"').parse::<i64>().unwrap()));
-                message = String::new();
+                self.note_revisions(&std::mem::take(&mut message));
             }
         }
         Ok(())
     }
+
+    /// A slow client reads a long chunk steadily. If it paused for all of it at once, it would stall.
+    async fn chunk(&mut self, gateway: &mut Gateway<Socket>) -> CallResult<Option<String>> {
+        let mut line = String::new();
+        gateway.stream.read_line(&mut line).await?;
+        let len = usize::from_str_radix(line.trim(), 16);
+        let mut chunk = vec![0; len.map_err(|_| Status::unavailable("the connection was closed"))?];
+        for part in chunk.chunks_mut(64 << 10) {
+            gateway.stream.read_exact(part).await?;
+            self.took(part.len()).await;
+        }
+        gateway.stream.read_line(&mut line).await?;
+        Ok((!chunk.is_empty()).then(|| String::from_utf8(chunk).unwrap()))
+    }
+
+    async fn websocket(&mut self, socket: &mut Socket) -> CallResult<()> {
+        let (path, body) = self.call.json.clone().unwrap();
+        let broken = |error: tungstenite::Error| Status::unavailable(error.to_string());
+        let opened = client_async(format!("ws://localhost/v3/{path}"), socket).await;
+        let mut socket = opened.map_err(broken)?.0;
+        socket.send(tungstenite::Message::Binary(body)).await.map_err(broken)?;
+        if !self.reads() {
+            return pending().await;
+        }
+        while self.wants_more()
+            && let Some(message) = socket.next().await
+            && let tungstenite::Message::Text(text) = message.map_err(broken)?
+        {
+            if !text.starts_with(r#"{"result""#) && !text.starts_with(r#"{"header""#) {
+                return Err(Status::unknown(text.as_str()));
+            }
+            self.took(text.len()).await;
+            if self.is_watch() {
+                self.note_revisions(&text);
+            }
+        }
+        Ok(())
+    }
+
+    /// An unoptimised parser of JSON would be the bottleneck.
+    fn note_revisions(&mut self, json: &str) {
+        let fields = json.split(',').filter_map(|field| field.strip_prefix(r#""mod_revision":"#));
+        self.revisions.extend(fields.map(|text| text.trim_matches('"').parse::<i64>().unwrap()));
+    }
 }
 
-/// A connection of HTTP/2 with wide windows and one call. Of a long request, it contains what the
+/// The frames of HTTP/2 for wide windows and one call. Of a long request, it contains what the
 /// server's narrowest window admits.
 fn frames(path: &str, message: &Bytes) -> Vec<u8> {
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
@@ -212,6 +269,5 @@ fn frames(path: &str, message: &Bytes) -> Vec<u8> {
     let window_update = frame(8, 0, 0, &[0x10, 0, 0, 0]);
     let headers = frame(1, 4, 1, &fields.concat());
     let data = frame(0, 0, 1, &message[..message.len().min(16 << 10)]);
-    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), initial_window, window_update, headers, data]
-        .concat()
+    [initial_window, window_update, headers, data].concat()
 }

@@ -1,4 +1,4 @@
-//! Runs each crowd beside a bystander, and measures the memory of core and its sockets.
+//! Runs each crowd beside a bystander, and checks what each client gets.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -8,15 +8,17 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use metastore_tests::client::requests::prefix;
-use metastore_tests::client::{Client, TIMEOUT, http, numbered};
+use metastore_tests::client::{Client, http, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, raise_file_limit};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
 
-use super::client::{Caller, Connection, Reading};
-use super::table::{Call, EVENT_BYTES, Goal, LIVE_EVENTS, Row, prepare};
+use super::client::{Caller, Connection, Protocol, Reading};
+use super::table::{Call, EVENT_BYTES, Goal, LIVE_EVENTS, Row, prepare, refill};
+use super::target::{Peak, Target};
 
 const MEMORY_MAX: u64 = 450 << 20;
 const GRPC_CLIENTS: usize = 3_000;
@@ -29,61 +31,76 @@ const REFUSAL: &str = "etcdserver: too many requests";
 
 struct Crowd {
     name: String,
-    /// The call of each client, whether it uses the gateway, and how it reads.
-    clients: Vec<(Call, bool, Reading)>,
+    clients: Vec<(Call, Protocol, Reading)>,
     has_one_address: bool,
 }
 
-fn crowds(rows: &[Row]) -> Vec<Crowd> {
-    let mut crowds = Vec::new();
-    for Row { name, calls } in rows {
-        for (protocol, is_json, count) in
-            [("gRPC", false, GRPC_CLIENTS), ("gateway", true, GATEWAY_CLIENTS)]
-        {
-            for reading in READINGS {
-                let is_repeated = is_json && reading == Reading::Frozen
-                    || matches!(calls[0].goal, Goal::Nothing) && reading != Reading::Never;
-                if is_repeated || is_json && calls[0].json.is_none() {
-                    continue;
-                }
-                let count = if reading == Reading::Slow { GATEWAY_CLIENTS } else { count };
-                let calls = calls.iter().cycle().take(count);
-                let clients = calls.map(|call| (call.clone(), is_json, reading)).collect();
-                crowds.push(Crowd {
-                    name: format!("{name}, {protocol}, {reading:?}"),
-                    clients,
-                    has_one_address: false,
-                });
-            }
-        }
-    }
-    let mixed = (0..GRPC_CLIENTS)
-        .map(|number| crowds[number % crowds.len()].clients[number / crowds.len()].clone());
-    let mixed: Vec<_> = mixed.collect();
-    for (name, has_one_address) in [("mixed", false), ("mixed, one address", true)] {
-        crowds.push(Crowd { name: name.to_owned(), clients: mixed.clone(), has_one_address });
-    }
-    crowds
+/// Whether a crowd can make the call in this way, and would not repeat another crowd.
+fn is_tried(call: &Call, protocol: Protocol, reading: Reading) -> bool {
+    let is_json = call.json.is_some() && reading != Reading::Frozen;
+    let is_possible = match protocol {
+        Protocol::Grpc => true,
+        Protocol::Gateway => is_json,
+        Protocol::Websocket => is_json && ["Watch", "Put"].contains(&call.rpc.method),
+    };
+    is_possible && (reading == Reading::Never || !matches!(call.goal, Goal::Nothing))
 }
 
-/// `METASTORE_TESTS_CROWDS=put, gRPC;mixed` selects the crowds whose names contain either text.
+fn crowds(rows: &[Row]) -> Vec<Crowd> {
+    let mut kinds = Vec::new();
+    for row in rows {
+        for protocol in [Protocol::Grpc, Protocol::Gateway, Protocol::Websocket] {
+            kinds.extend(READINGS.map(|reading| (row, protocol, reading)));
+        }
+    }
+    kinds.retain(|(row, protocol, reading)| is_tried(&row.calls[0], *protocol, *reading));
+    let crowd = |name, kinds: &[(&Row, Protocol, Reading)], count, has_one_address| {
+        let clients = (0..count).map(|number: usize| {
+            let (row, protocol, reading) = kinds[number % kinds.len()];
+            (row.calls[number % row.calls.len()].clone(), protocol, reading)
+        });
+        Crowd { name, clients: clients.collect(), has_one_address }
+    };
+    let alike = kinds.iter().map(|kind @ (row, protocol, reading)| {
+        let is_cheap = *protocol == Protocol::Grpc && *reading != Reading::Slow;
+        let count = if is_cheap { GRPC_CLIENTS } else { GATEWAY_CLIENTS };
+        crowd(format!("{}, {protocol:?}, {reading:?}", row.name), &[*kind], count, false)
+    });
+    let mixed = [("mixed", false), ("mixed, one address", true)].map(|(name, has_one_address)| {
+        crowd(name.to_owned(), &kinds, GRPC_CLIENTS, has_one_address)
+    });
+    alike.chain(mixed).collect()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_crowd_is_served_in_512_mib() {
+    run_all(&Target::single_member().await, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn crowds_are_served_by_a_follower_with_tls() {
+    let selected = "resumed watch, Grpc, Frozen;put, Grpc, Fast;txn, Grpc, Never;mixed";
+    run_all(&Target::follower_with_tls().await, selected).await;
+}
+
+/// Runs the crowds whose names contain one of the `selected` texts, which `METASTORE_TESTS_CROWDS`
+/// overrides.
+async fn run_all(target: &Target, selected: &str) {
     assert!(raise_file_limit() > 2 * GRPC_CLIENTS as u64, "too few files may be open here");
-    let selected = std::env::var("METASTORE_TESTS_CROWDS").unwrap_or_default();
-    let mut core = Core::launch_with_memory(512, &[("METASTORE_QUOTA_BACKEND_BYTES", "16GiB")]);
-    core.ready().await;
+    let selected = std::env::var("METASTORE_TESTS_CROWDS").unwrap_or(selected.to_owned());
+    let core = &target.core;
     let mut crowds = crowds(&prepare(&core.client()).await);
     crowds.retain(|crowd| selected.split(';').any(|text| crowd.name.contains(text)));
     assert!(!crowds.is_empty(), "no crowd is named {selected}");
     let mut failed = Vec::new();
     for crowd in crowds {
+        refill(&core.client(), crowd.clients.iter().map(|(call, ..)| call)).await;
         let began = Instant::now();
         let (mut peak, mut slowest) = Default::default();
         let errors = tokio::select! {
-            errors = timeout(LIMIT, run(&core, &crowd)) => errors.expect(&crowd.name),
-            () = measure(&core, &mut peak) => unreachable!(),
-            () = stand_by(&core, &mut slowest) => unreachable!(),
+            errors = timeout(LIMIT, run(target, &crowd)) => errors.expect(&crowd.name),
+            () = target.measure(&mut peak) => unreachable!(),
+            () = stand_by(core, &mut slowest) => unreachable!(),
         };
         let Peak { all, sockets } = peak;
         eprintln!(
@@ -93,37 +110,39 @@ async fn every_crowd_is_served_in_512_mib() {
             all >> 20,
             sockets >> 20
         );
-        let is_documented = errors.keys().all(|text| text.contains(REFUSAL));
+        let is_documented = errors.keys().all(|text| text == REFUSAL);
         if all >= MEMORY_MAX
             || !is_documented
             || errors.values().sum::<usize>() == crowd.clients.len()
         {
             failed.push(crowd.name);
         }
-        until_memory_is_returned(&core).await;
+        target.until_budget_is_free().await;
     }
     assert!(failed.is_empty(), "these crowds have failed: {failed:?}");
-    assert!(core.peak_bytes() < MEMORY_MAX, "core has used {} MiB", core.peak_bytes() >> 20);
+    for peak in target.others.iter().chain([core]).map(Core::peak_bytes) {
+        assert!(peak < MEMORY_MAX, "a member has used {} MiB", peak >> 20);
+    }
 }
 
 /// Returns how often the clients that read have got each error.
-async fn run(core: &Core, crowd: &Crowd) -> BTreeMap<String, usize> {
-    let server = &core.address();
-    let connecting = (0..).zip(&crowd.clients).map(|(number, (_, is_json, reading))| {
+async fn run(target: &Target, crowd: &Crowd) -> BTreeMap<String, usize> {
+    let connecting = (0..).zip(&crowd.clients).map(async |(number, (_, protocol, reading))| {
         let from = if crowd.has_one_address {
             Ipv4Addr::LOCALHOST
         } else {
             Ipv4Addr::from_bits(0x7f01_0001 + number)
         };
-        Connection::open(from, server, *is_json, *reading)
+        Connection::open(target.connect(from).await, *protocol, *reading).await
     });
     let connections: Vec<_> = stream::iter(connecting).buffered(100).collect().await;
     let watching = Arc::<AtomicUsize>::default();
     let [mut readers, mut others] = [JoinSet::new(), JoinSet::new()];
     let mut live_readers = None;
-    for (mut connection, (call, _, reading)) in
+    for (mut connection, (call, protocol, reading)) in
         connections.into_iter().zip(crowd.clients.iter().cloned())
     {
+        let method = call.rpc.method;
         let caller = Caller {
             call,
             reading,
@@ -135,9 +154,15 @@ async fn run(core: &Core, crowd: &Crowd) -> BTreeMap<String, usize> {
             *live_readers.get_or_insert(0) += usize::from(caller.reads());
         }
         let tasks = if caller.reads() { &mut readers } else { &mut others };
-        tasks.spawn(async move { (caller.run(&mut connection).await, connection) });
+        let describe = move |error: Status| match error.message() {
+            text if text.contains(REFUSAL) => REFUSAL.to_owned(),
+            text => format!("{method}, {protocol:?}, {reading:?}: {text}"),
+        };
+        tasks.spawn(
+            async move { (caller.run(&mut connection).await.map_err(describe), connection) },
+        );
     }
-    let client = core.client();
+    let client = target.core.client();
     if let Some(count) = live_readers {
         sleep(STAY / 2).await;
         eventually("all watch", LIMIT, async || {
@@ -153,7 +178,7 @@ async fn run(core: &Core, crowd: &Crowd) -> BTreeMap<String, usize> {
     }
     let mut errors = BTreeMap::new();
     for error in readers.join_all().await.into_iter().filter_map(|(outcome, _)| outcome.err()) {
-        *errors.entry(error.message().to_owned()).or_default() += 1;
+        *errors.entry(error).or_default() += 1;
     }
     errors
 }
@@ -180,40 +205,4 @@ async fn stand_by(core: &Core, slowest: &mut Duration) {
         assert_eq!(probe.status, 200, "{probe:?}");
         sleep(Duration::from_millis(100)).await;
     }
-}
-
-#[derive(Default, PartialEq, Eq, PartialOrd, Ord, Clone, Copy)]
-struct Peak {
-    all: u64,
-    sockets: u64,
-}
-
-async fn measure(core: &Core, peak: &mut Peak) {
-    let port = core.port();
-    loop {
-        let sockets = spawn_blocking(move || socket_bytes(port)).await.unwrap();
-        *peak = Peak { all: core.rss_bytes() + sockets, sockets }.max(*peak);
-        sleep(Duration::from_millis(200)).await;
-    }
-}
-
-/// The memory of the receive and send queues, which cgroup v2 charges to the container.
-fn socket_bytes(port: u16) -> u64 {
-    let listed =
-        std::process::Command::new("ss").args(["-tmnH", &format!("sport = :{port}")]).output();
-    let listed = String::from_utf8(listed.expect("iproute2 is installed").stdout).unwrap();
-    let fields = listed.split('(').flat_map(|socket| socket.split(',').step_by(5).take(2));
-    fields.filter_map(|field| field.strip_prefix(['r', 'w'])?.parse::<u64>().ok()).sum()
-}
-
-async fn until_memory_is_returned(core: &Core) {
-    eventually("the crowd's memory is free again", TIMEOUT, async || {
-        let metrics = http::get(&core.address(), "/metrics").await.unwrap().body;
-        let kinds =
-            metrics.lines().filter(|line| line.starts_with("metastore_client_memory_bytes"));
-        let used: Vec<u64> =
-            kinds.map(|line| line.split(' ').nth(1).unwrap().parse().unwrap()).collect();
-        (!used.is_empty() && used.iter().sum::<u64>() < 100_000).then_some(())
-    })
-    .await;
 }

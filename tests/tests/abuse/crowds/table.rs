@@ -4,12 +4,13 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use metastore_messages::rpcs::{RPCS, Rpc};
-use metastore_messages::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use metastore_messages::{authpb, etcdserverpb as pb, v3electionpb, v3lockpb};
 use metastore_tests::client::gateway::base64;
 use metastore_tests::client::raw::framed;
 use metastore_tests::client::requests::{
-    Operation, delete, key, prefix, prefix_end, put, txn, watch_create, watch_prefix,
+    Operation, delete, delete_span, key, prefix, prefix_end, put, txn, watch_create, watch_prefix,
 };
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::data::Values;
@@ -76,13 +77,19 @@ fn json_prefix(name: &str, mut more: Value) -> Value {
     more
 }
 
-/// Writes the data, and returns the table. Each RPC is in a row.
-pub(super) async fn prepare(client: &Client) -> Vec<Row> {
-    // The memtables and the block cache are full in production.
+/// The memtables and the block cache are full in production.
+pub(super) async fn fill_caches(client: &Client) {
     Values::of(2_000).fill(client, "old/", 0..40_000, |_| 0).await;
     client.range(pb::RangeRequest { keys_only: true, ..prefix("old/") }).await.unwrap();
+}
+
+/// Writes the data, and returns the table. Each RPC is in a row.
+pub(super) async fn prepare(client: &Client) -> Vec<Row> {
+    fill_caches(client).await;
     let mut rows = watches(client).await;
+    rows.push(long_revision(client).await);
     rows.extend(reads(client).await);
+    rows.push(role(client).await);
     rows.extend(writes(client).await);
     rows.extend(leases_and_locks(client).await);
     let is_listed = |rpc: &&Rpc| rows.iter().any(|row| std::ptr::eq(row.calls[0].rpc, *rpc));
@@ -119,6 +126,49 @@ async fn watches(client: &Client) -> Vec<Row> {
     ]
 }
 
+/// Each client watches its own part of a delete that is too long to be kept in memory.
+async fn long_revision(client: &Client) -> Row {
+    Values::of(3_000).fill(client, "gone/", 0..7_000, |_| 0).await;
+    client.delete(delete_span("gone/", "gone0")).await.unwrap();
+    let start_revision = client.revision().await;
+    let calls = (0..3_000).map(|number| {
+        let create = pb::WatchCreateRequest {
+            key: numbered("gone/", number),
+            range_end: numbered("gone/", number + 100),
+            start_revision,
+            prev_kv: true,
+            fragment: number % 2 == 0,
+            ..Default::default()
+        };
+        call("Watch", &watch_create(create), Goal::Bytes(300_000))
+    });
+    Row { name: "long revision", calls: calls.collect() }
+}
+
+async fn role(client: &Client) -> Row {
+    let mut auth = pb::auth_client::AuthClient::new(client.channel());
+    auth.role_add(pb::AuthRoleAddRequest { name: "role".into() }).await.unwrap();
+    for number in 0..200 {
+        let key = numbered(&"k".repeat(1_000), number);
+        let perm = Some(authpb::Permission { key, ..Default::default() });
+        let grant = pb::AuthRoleGrantPermissionRequest { name: "role".into(), perm };
+        auth.role_grant_permission(grant).await.unwrap();
+    }
+    call("RoleGet", &pb::AuthRoleGetRequest { role: "role".into() }, Goal::Response(200_000))
+        .or("auth/role/get", json!({"role": "role"}))
+        .row("role")
+}
+
+/// Writes the values that these calls delete.
+pub(super) async fn refill(client: &Client, calls: impl Iterator<Item = &Call>) {
+    stream::iter(calls.filter(|call| call.rpc.method == "DeleteRange"))
+        .for_each_concurrent(10, async |call| {
+            let request = pb::DeleteRangeRequest::decode(&call.message[5..]).unwrap();
+            client.set(request.key, vec![7; LARGE / 4]).await;
+        })
+        .await;
+}
+
 async fn reads(client: &Client) -> Vec<Row> {
     client.set("large", Values::of(LARGE).get(0)).await;
     Values::of(3_000).fill(client, "list/", 0..200, |_| 0).await;
@@ -146,6 +196,11 @@ async fn writes(client: &Client) -> Vec<Row> {
     let replacing = pb::PutRequest { prev_kv: true, ..put("replaced", vec![7; LARGE / 4]) };
     client.put(replacing.clone()).await.unwrap();
     let json_txn = json!({"success": [{"request_put": json_put(&replacing)}]});
+    let deletes = (0..3_000).map(|number| {
+        let request = pb::DeleteRangeRequest { prev_kv: true, ..delete(numbered("own/", number)) };
+        call("DeleteRange", &request, Goal::Response(LARGE / 4))
+            .or("kv/deleterange", json!({"key": base64(&request.key), "prev_kv": true}))
+    });
     vec![
         call("Put", &large, done()).or("kv/put", json_put(&large)).row("put"),
         Call { message: compressed(&put("put", vec![7; LARGE / 4])), ..call("Put", &(), done()) }
@@ -153,9 +208,7 @@ async fn writes(client: &Client) -> Vec<Row> {
         call("Txn", &txn([replacing.op()]), Goal::Response(LARGE / 4))
             .or("kv/txn", json_txn)
             .row("txn"),
-        call("DeleteRange", &delete("none"), done())
-            .or("kv/deleterange", json!({"key": base64("none")}))
-            .row("delete"),
+        Row { name: "delete", calls: deletes.collect() },
     ]
 }
 

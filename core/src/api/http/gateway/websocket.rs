@@ -71,7 +71,7 @@ pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
     tokio::spawn(async move {
         if let Ok(socket) = upgrade.await {
             tokio::select! {
-                () = memory.evicted() => {}
+                _reason = memory.evicted() => {}
                 () = converse(TokioIo::new(socket), exchange) => {}
             }
         }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::queue::{Queue, Turn};
 use super::rules::{
-    ByKind, CALL_BYTES, Held, SMALL_MESSAGE_BYTES, Supply, Usage, connection_bytes,
+    ByKind, CALL_BYTES, Held, Overcommit, SMALL_MESSAGE_BYTES, Supply, Usage, connection_bytes,
 };
 
 /// A call waits for memory at most this long.
@@ -104,6 +104,11 @@ impl Budget {
     /// The connections that fit if each has one stream.
     pub fn connections_max(&self) -> usize {
         self.usage().long_lived_max() / (connection_bytes(false) + CALL_BYTES)
+    }
+
+    /// `free` measures how far the process is below its memory limit.
+    pub fn overcommit(&self, free: impl FnOnce() -> usize) -> Overcommit {
+        self.usage().overcommit(free)
     }
 
     /// Whether memory that could not be refused has exceeded the whole budget.
@@ -265,6 +270,7 @@ impl Share {
     }
 
     /// Gives this share exactly `bytes`, even beyond the limit: the memory is in use already.
+    #[inline]
     pub fn resize(&mut self, bytes: usize) {
         if bytes > self.bytes {
             self.add(bytes - self.bytes);

@@ -18,7 +18,11 @@ const ENOUGH_BYTES: usize = 64 << 20;
 /// A large budget serves more threads, so a sixty-fourth of it is enough if that is more.
 const ENOUGH_DIVISOR: usize = 64;
 
-/// The memory of an idle connection.
+/// The memory of a connection with a few streams, once it has used all of its buffers.
+const BUSY_CONNECTION_BYTES: usize = 56 << 10;
+
+/// The charge of a connection. Most use only a part of their buffers, and [`Overcommit`] covers the
+/// case that they use more.
 pub const fn connection_bytes(has_tls: bool) -> usize {
     if has_tls { 26 << 10 } else { 16 << 10 }
 }
@@ -113,6 +117,18 @@ impl Supply {
     }
 }
 
+/// Whether there are more connections than would fit if each used all of its buffers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Overcommit {
+    None,
+    /// There are, but the process has free memory.
+    Fits,
+    /// No further connection is admitted.
+    Full,
+    /// This many connections have to be closed.
+    Excess(usize),
+}
+
 /// The use of a budget at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
@@ -124,6 +140,20 @@ impl Usage {
     /// The most that connections and streams hold together. The rest keeps calls moving.
     pub(super) fn long_lived_max(&self) -> usize {
         self.total / 8 * 7
+    }
+
+    /// `free` measures how far the process is below its memory limit. The kernel needs some of that
+    /// for the sockets and the program's pages, and memory grows until connections are closed.
+    pub(super) fn overcommit(&self, free: impl FnOnce() -> usize) -> Overcommit {
+        if self.used[Held::Connections] <= self.total / 4 {
+            return Overcommit::None;
+        }
+        let free = free();
+        match (self.total / 8 * 3).saturating_sub(free) {
+            0 if free > self.total / 5 * 2 => Overcommit::Fits,
+            0 => Overcommit::Full,
+            missing => Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES)),
+        }
     }
 
     pub(super) fn sum(&self) -> usize {
@@ -158,7 +188,9 @@ impl Usage {
             Held::Incoming => (rest / 3).min(2 * enough),
             // The Raft log and the store each make a copy of a write.
             Held::Requests => (rest / 100 * 8).min(2 * enough),
-            Held::Responses | Held::Events => (rest / 100 * 15).min(enough),
+            Held::Responses => (rest / 100 * 15).min(enough),
+            // Each stream has its own queue, so thousands of them would lag at a fixed cap.
+            Held::Events => (rest / 100 * 15).min(enough + 2 * self.used[Held::Streams]),
         }
     }
 

@@ -54,6 +54,14 @@ fn long_lived_holders_leave_memory_for_calls_and_each_kind_of_message() {
 }
 
 #[test]
+fn on_a_large_machine_the_cap_of_events_grows_with_the_streams() {
+    for (streams, events) in [(0, 64 * MIB), (50 * MIB, 164 * MIB)] {
+        let open = Budget::new(4096 * MIB).common_share(Held::Streams).take(streams).unwrap();
+        assert_eq!(filled(open.of_kind(Held::Events)).bytes(), events);
+    }
+}
+
+#[test]
 fn a_client_gets_half_and_leaves_memory_for_others() {
     let budget = Budget::new(TOTAL);
     for (kind, limit) in [(Held::Responses, RESPONSES), (Held::Streams, 280 * MIB)] {
@@ -121,11 +129,46 @@ async fn a_wait_ends_after_a_minute_and_needs_only_the_memory_that_blocks_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stall_ends_after_five_seconds_and_only_when_its_memory_is_needed() {
-    for (needed_from, expected) in [(0, 5), (100, 100)] {
+async fn a_watch_waits_for_memory_without_a_timeout() {
+    let held = filled(Budget::new(TOTAL).common_share(Held::Events));
+    let wait = held.another().for_watch().wait_for(MIB, Turn::Begins);
+    let (granted, ()) = tokio::join!(wait, async {
+        sleep(Duration::from_secs(3600)).await;
+        drop(held);
+    });
+    assert_eq!(granted.unwrap().bytes(), MIB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_client_with_a_watch_is_reset_for_events() {
+    let budget = Budget::new(TOTAL);
+    let held = filled(budget.common_share(Held::Events));
+    assert!(held.another().wait_for(MIB, Turn::Begins).now_or_never().is_none());
+    let needed = [true, false].map(|has_watch| budget.needs_memory_of(&client(), has_watch));
+    assert_eq!(needed, [true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delay_of_core_does_not_count_as_a_stall_of_its_client() {
+    for (delay, expected) in [(0, 5), (20, 24)] {
         let mut timer = StallTimer::default();
         let began = Instant::now();
-        poll_fn(|cx| timer.poll(cx, |stalled| stalled.as_secs() >= needed_from)).await;
+        let mut stall = poll_fn(|cx| timer.poll(cx, |stalled| stalled >= STALL_TIMEOUT));
+        assert!((&mut stall).now_or_never().is_none());
+        sleep(Duration::from_secs(delay)).await;
+        stall.await;
         assert_eq!(began.elapsed().as_secs(), expected);
     }
+}
+
+#[test]
+fn connections_beyond_a_quarter_of_the_budget_depend_on_free_memory() {
+    let budget = Budget::new(TOTAL);
+    let mut connections = budget.common_share(Held::Connections).take(80 * MIB).unwrap();
+    assert_eq!(budget.overcommit(|| 0), Overcommit::None);
+    assert!(connections.grow(1));
+    assert_eq!(
+        [129, 128, 120, 113].map(|free| budget.overcommit(|| free * MIB)),
+        [Overcommit::Fits, Overcommit::Full, Overcommit::Full, Overcommit::Excess(128)]
+    );
 }

@@ -1,0 +1,156 @@
+//! Admits as many connections as there are memory and file descriptors for. The member stays ready
+//! at that limit, or a crowd would take one pod after another out of the Service.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::handshake::Stage;
+use super::serving::Open;
+use crate::api::Context;
+use crate::api::admin::resident_bytes;
+use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};
+
+/// The least and the most connections beyond the limit, so that clients keep no probe out. The
+/// client URLs and the metrics URLs each have that many before their request, and as many after it.
+const FOR_PROBES: (usize, usize) = (4, 32);
+/// Such a connection is closed unless it begins a request within this time.
+const PROBE_BEGINS_WITHIN: Duration = Duration::from_secs(1);
+/// How often the resident memory is checked while connections are overcommitted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const NO_FILES: &str = "new connections are refused because of the limit of open files; raise \
+    RLIMIT_NOFILE";
+const NO_MEMORY: &str = "new connections are refused because there is no memory for more clients; \
+    raise core's memory limit";
+const CLOSED_FOR_MEMORY: &str = "its connection was closed because core is near its memory limit; \
+    raise that limit";
+const CLOSED_FOR_PROBE: &str =
+    "its connection was beyond the limit, and was closed for a newer one";
+
+/// Connections, the oldest first. Some may have ended.
+type Connections = Mutex<VecDeque<Weak<ConnectionMemory>>>;
+
+pub(super) struct ConnectionLimit {
+    pub context: Arc<Context>,
+    pub connections_max: usize,
+    files_max: usize,
+    memory_limit: Option<u64>,
+    overcommitted: Connections,
+    has_overcommitted: Notify,
+    /// The connections beyond the limit, before and after their first bytes.
+    before_request: Stage,
+    probes: Connections,
+    probes_max: usize,
+}
+
+impl ConnectionLimit {
+    /// `files_max` is the number of connections that the limit of open files allows.
+    pub(super) fn new(context: &Arc<Context>, files_max: usize, memory_limit: Option<u64>) -> Self {
+        let connections_max = files_max.min(context.admission.memory.connections_max());
+        let spare_files = (files_max - connections_max) / 4;
+        let probes_max = spare_files.clamp(FOR_PROBES.0, FOR_PROBES.1);
+        Self {
+            context: Arc::clone(context),
+            connections_max,
+            files_max,
+            memory_limit,
+            overcommitted: Mutex::default(),
+            has_overcommitted: Notify::new(),
+            before_request: Stage::new(probes_max),
+            probes: Mutex::default(),
+            probes_max,
+        }
+    }
+
+    /// A connection without memory serves only a probe.
+    pub(super) fn admit(
+        &self,
+        client: SocketAddr,
+        has_tls: bool,
+        connection: &Arc<ConnectionMemory>,
+    ) -> Open {
+        let connections = &self.context.replica.status.connections;
+        let others = connections.load(Ordering::Relaxed);
+        let mut open = Open::count(connections);
+        if others < self.connections_max {
+            open.memory = self.charge(has_tls, connection);
+        }
+        if open.memory.is_none() {
+            let reason = if others >= self.files_max { NO_FILES } else { NO_MEMORY };
+            self.note_refusal(reason);
+            self.context.telemetry.abuse.log(client, reason);
+        }
+        open
+    }
+
+    /// Waits for the first bytes of a connection beyond the limit.
+    pub(super) async fn open_probe<T>(&self, opening: impl Future<Output = T>) -> Option<T> {
+        timeout(PROBE_BEGINS_WITHIN, self.before_request.hold(opening)).await.ok()?
+    }
+
+    /// Makes room for its request. A probe is short, so the oldest connection is hardly one.
+    pub(super) fn admit_probe(&self, connection: &Arc<ConnectionMemory>) {
+        let mut probes = self.probes.lock();
+        probes.retain(|probe| probe.strong_count() > 0);
+        if probes.len() >= self.probes_max
+            && let Some(oldest) = probes.pop_front().and_then(|probe| probe.upgrade())
+        {
+            oldest.evict(CLOSED_FOR_PROBE);
+        }
+        probes.push_back(Arc::downgrade(connection));
+    }
+
+    /// Closes the newest overcommitted connections before the kernel would kill the process. Never
+    /// returns.
+    pub(super) async fn evict_near_memory_limit(self: Arc<Self>) {
+        loop {
+            match self.overcommit() {
+                Overcommit::None => self.has_overcommitted.notified().await,
+                Overcommit::Fits | Overcommit::Full => {}
+                Overcommit::Excess(count) => {
+                    let mut overcommitted = self.overcommitted.lock();
+                    let newest = std::iter::from_fn(|| overcommitted.pop_back());
+                    for connection in newest.filter_map(|weak| weak.upgrade()).take(count) {
+                        connection.evict(CLOSED_FOR_MEMORY);
+                        self.note_refusal(NO_MEMORY);
+                    }
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn charge(&self, has_tls: bool, connection: &Arc<ConnectionMemory>) -> Option<Share> {
+        let share = self.context.admission.memory.common_share(Held::Connections);
+        let share = share.take(connection_bytes(has_tls))?;
+        match self.overcommit() {
+            Overcommit::None => {}
+            Overcommit::Fits => {
+                let mut overcommitted = self.overcommitted.lock();
+                if overcommitted.len() == overcommitted.capacity() {
+                    overcommitted.retain(|weak| weak.strong_count() > 0);
+                }
+                overcommitted.push_back(Arc::downgrade(connection));
+                self.has_overcommitted.notify_one();
+            }
+            Overcommit::Full | Overcommit::Excess(_) => return None,
+        }
+        Some(share)
+    }
+
+    fn overcommit(&self) -> Overcommit {
+        let Some(limit) = self.memory_limit else { return Overcommit::None };
+        self.context.admission.memory.overcommit(|| limit.saturating_sub(resident_bytes()) as usize)
+    }
+
+    fn note_refusal(&self, reason: &'static str) {
+        self.context.readiness.note_refusal(reason);
+        self.context.telemetry.metrics.memory.refused_connections.inc();
+    }
+}

@@ -79,6 +79,11 @@ impl Windows {
         self.state.lock().size as u32
     }
 
+    /// Whether the budget is charged in advance for what the windows admit.
+    pub fn are_covered(&self) -> bool {
+        self.state.lock().memory.bytes() > 0
+    }
+
     /// Like [`Self::size`], and wakes the task when that changes.
     pub fn poll_size(&self, cx: &mut Context<'_>) -> u32 {
         self.connection.register(cx.waker());
@@ -150,12 +155,6 @@ impl Http2Body {
     pub fn new(stream: RecvStream, windows: &Arc<Windows>) -> Self {
         let windows = Arc::clone(windows);
         Self { stream, windows, received: 0, is_in_used: false, unreleased: 0, withheld: 0 }
-    }
-
-    /// Whether the library holds a long request's first bytes, and no wide window covers them.
-    pub fn is_uncharged(&mut self) -> bool {
-        let is_covered = self.windows.state.lock().memory.bytes() > 0;
-        !is_covered && self.stream.flow_control().used_capacity() > NARROW / 4
     }
 
     /// The next frame. The window opens for a frame only when the one after it is requested,

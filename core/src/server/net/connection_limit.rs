@@ -53,7 +53,7 @@ impl ConnectionLimit {
     /// `files_max` is the number of connections that the limit of open files allows.
     pub(super) fn new(context: &Arc<Context>, files_max: usize, memory_limit: Option<u64>) -> Self {
         let connections_max = files_max.min(context.admission.memory.connections_max());
-        let spare_files = (files_max - connections_max) / 4;
+        let spare_files = (files_max - connections_max) / 6;
         let probes_max = spare_files.clamp(FOR_PROBES.0, FOR_PROBES.1);
         Self {
             context: Arc::clone(context),
@@ -94,16 +94,18 @@ impl ConnectionLimit {
         timeout(PROBE_BEGINS_WITHIN, self.before_request.hold(opening)).await.ok()?
     }
 
-    /// Makes room for its request. A probe is short, so the oldest connection is hardly one.
-    pub(super) fn admit_probe(&self, connection: &Arc<ConnectionMemory>) {
+    /// Makes room for its request: a probe is short, so the oldest connection is hardly one.
+    /// Returns `false` while too many evicted connections still have their file descriptors.
+    pub(super) fn admit_probe(&self, connection: &Arc<ConnectionMemory>) -> bool {
         let mut probes = self.probes.lock();
         probes.retain(|probe| probe.strong_count() > 0);
-        if probes.len() >= self.probes_max
-            && let Some(oldest) = probes.pop_front().and_then(|probe| probe.upgrade())
-        {
-            oldest.evict(CLOSED_FOR_PROBE);
+        if probes.len() >= 2 * self.probes_max {
+            return false;
         }
         probes.push_back(Arc::downgrade(connection));
+        let oldest = probes.iter().rev().skip(self.probes_max).filter_map(Weak::upgrade);
+        oldest.for_each(|probe| probe.evict(CLOSED_FOR_PROBE));
+        true
     }
 
     /// Closes the newest overcommitted connections before the kernel would kill the process. Never

@@ -106,12 +106,11 @@ where
                 Err(error) => return Poll::Ready(Err(error)),
             };
             let wants_body = request.method() != Method::HEAD;
-            let mut request = request.map(|body| Http2Body::new(body, &windows));
-            let is_uncharged = request.body_mut().is_uncharged();
-            start(
-                respond(route(request), reply, wants_body, Arc::clone(&accounting)),
-                is_uncharged,
-            );
+            let response = route(request.map(|body| Http2Body::new(body, &windows)));
+            // This applies to the short calls of the burst too, so that all start in their order.
+            let is_uncharged =
+                traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_covered();
+            start(respond(response, reply, wants_body, Arc::clone(&accounting)), is_uncharged);
         }
         if traffic.take_settings_ack() {
             windows.send_due_updates();

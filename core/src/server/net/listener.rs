@@ -130,11 +130,8 @@ impl Intake {
             _reason = memory.evicted() => return None,
             opened = opening => opened?,
         };
-        if is_probe && (is_http2 || self.serves == Serves::Grpc) {
+        if is_probe && (is_http2 || self.serves == Serves::Grpc || !limit.admit_probe(&memory)) {
             return None;
-        }
-        if is_probe {
-            limit.admit_probe(&memory);
         }
         self.threads.take(connection, is_http2, self.serves, open, memory).await;
         Some(())

@@ -15,7 +15,9 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
-use crate::api::limits::{SMALL_MESSAGE_BYTES, STALL_TIMEOUT, Share, StallTimer, Supply};
+use crate::api::limits::{
+    CALL_BYTES, SMALL_MESSAGE_BYTES, STALL_TIMEOUT, Share, StallTimer, Supply,
+};
 
 const PREFACE_LEN: usize = 24;
 const FRAME_HEAD_LEN: usize = 9;
@@ -57,6 +59,8 @@ pub(super) struct Traffic {
     is_blocked: AtomicBool,
     /// The bytes that were read since the task last yielded.
     burst: AtomicUsize,
+    /// They include a frame of data that is longer than the charge of a call.
+    pub has_long_data: AtomicBool,
     /// The length of the unfinished header block.
     header_block: AtomicUsize,
     has_settings_ack: AtomicBool,
@@ -78,6 +82,7 @@ impl Traffic {
     pub(super) fn charge(&self, cx: &Context<'_>, memory: &mut Share) {
         let burst = self.burst.load(Relaxed).saturating_sub(SHORT_BURST_BYTES);
         self.burst.store(0, Relaxed);
+        self.has_long_data.store(false, Relaxed);
         if burst > 0 {
             // The task then runs again after the handlers, and frees the charge.
             cx.waker().wake_by_ref();
@@ -140,6 +145,7 @@ impl Frames {
                     add(&traffic.header_block, self.skip);
                     self.ends_headers = flags & END_HEADERS != 0;
                 }
+                DATA if self.skip > CALL_BYTES => traffic.has_long_data.store(true, Relaxed),
                 SETTINGS if flags & ACK != 0 => traffic.has_settings_ack.store(true, Relaxed),
                 _ => {}
             }

@@ -145,14 +145,18 @@ impl Usage {
     /// `free` measures how far the process is below its memory limit. The kernel needs some of that
     /// for the sockets and the program's pages, and memory grows until connections are closed.
     pub(super) fn overcommit(&self, free: impl FnOnce() -> usize) -> Overcommit {
-        if self.used[Held::Connections] <= self.total / 4 {
+        let beyond = self.used[Held::Connections].saturating_sub(self.total / 4);
+        if beyond == 0 {
             return Overcommit::None;
         }
         let free = free();
         match (self.total / 8 * 3).saturating_sub(free) {
             0 if free > self.total / 5 * 2 => Overcommit::Fits,
             0 => Overcommit::Full,
-            missing => Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES)),
+            missing => {
+                let most = beyond.div_ceil(connection_bytes(true));
+                Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES).min(most))
+            }
         }
     }
 

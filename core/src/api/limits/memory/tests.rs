@@ -167,6 +167,8 @@ fn connections_beyond_a_quarter_of_the_budget_depend_on_free_memory() {
     let mut connections = budget.common_share(Held::Connections).take(80 * MIB).unwrap();
     assert_eq!(budget.overcommit(|| 0), Overcommit::None);
     assert!(connections.grow(1));
+    assert_eq!(budget.overcommit(|| 0), Overcommit::Excess(1));
+    assert!(connections.grow(80 * MIB));
     assert_eq!(
         [129, 128, 120, 113].map(|free| budget.overcommit(|| free * MIB)),
         [Overcommit::Fits, Overcommit::Full, Overcommit::Full, Overcommit::Excess(128)]

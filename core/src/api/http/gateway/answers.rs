@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -21,6 +22,9 @@ use crate::api::wire::response::UNCOUNTED_BYTES;
 /// A piece of a long message goes out when it has this many bytes.
 const PIECE_BYTES: usize = 64 << 10;
 const SCARCE_PIECE_BYTES: usize = 12 << 10;
+/// Other tasks run after this much JSON. Otherwise a thousand clients that read fast would delay
+/// each small call of their thread by seconds.
+const TURN_BYTES: usize = 32 << 10;
 /// A message with more JSON than this is not joined.
 const JOINED_MAX: usize = 16 << 20;
 /// JSON takes up to five times the bytes of protobuf, for the events of deleted short keys.
@@ -50,6 +54,8 @@ pub(super) struct Answers {
     memory: Option<Share>,
     /// Each message should be one piece.
     joins: bool,
+    /// The bytes of JSON since the task last yielded.
+    in_turn: usize,
 }
 
 impl Answers {
@@ -70,11 +76,16 @@ impl Answers {
             interruption,
             memory,
             joins,
+            in_turn: 0,
         }
     }
 
     /// `None`: the call has ended well. Must not be called again after that, or after an error.
     pub(super) async fn next(&mut self) -> Result<Option<Piece>, Status> {
+        if self.in_turn >= TURN_BYTES {
+            self.in_turn = 0;
+            yield_now().await;
+        }
         let (mut json, mut joined) = (Vec::new(), None);
         let mut has_begun = self.is_inside_message;
         let is_last = loop {
@@ -109,6 +120,7 @@ impl Answers {
             (false, _) => {}
         }
         self.is_inside_message = !is_last;
+        self.in_turn += json.len();
         Ok(Some(Piece { json: self.charged(json, joined), is_last }))
     }
 

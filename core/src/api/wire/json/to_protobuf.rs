@@ -133,7 +133,9 @@ impl Value<'_> {
 
     fn base64<E: Error>(mut self, text: &str) -> Result<(), E> {
         // The tool `base64` breaks lines, and Go skips the breaks.
-        let joined = text.contains(['\r', '\n']).then(|| text.replace(['\r', '\n'], ""));
+        // Two searches for one character are much faster than one for either.
+        let has_breaks = text.contains('\r') || text.contains('\n');
+        let joined = has_breaks.then(|| text.replace(['\r', '\n'], ""));
         let text = joined.as_deref().unwrap_or(text);
         let digits = text.trim_end_matches('=').len();
         self.begin_bytes(digits * 3 / 4);

@@ -8,6 +8,7 @@ use metastore_tests::client::raw::{Raw, Responses, framed};
 use metastore_tests::client::requests::{
     key, put, watch, watch_cancel, watch_create, watch_progress,
 };
+use metastore_tests::member::Core;
 use metastore_tests::store::Store;
 use prost::Message;
 use tonic::{Code, Request};
@@ -167,4 +168,25 @@ async fn metadata_may_be_as_large_as_tokens_are() {
         request.metadata_mut().insert("token", "t".repeat(len).parse().unwrap());
         store.client.kv().range(request).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_long_put_does_not_overtake_the_short_one_before_it() {
+    let core = Core::start().await;
+    // They take the memory for wide windows, so a long request starts in its connection's task.
+    let others: Vec<_> = (0..100).map(|_| core.client()).collect();
+    for other in &others {
+        other.get("a").await;
+    }
+    let raw = Raw::connect(&core.address()).await.unwrap();
+    let mut calls = Vec::new();
+    for len in [1, 6_000] {
+        let mut call = raw.call("/etcdserverpb.KV/Put").await.unwrap();
+        call.send_last(framed(put("a", vec![7; len]).encode_to_vec())).unwrap();
+        calls.push(call);
+    }
+    for call in calls {
+        assert_eq!(call.status().await.code(), Code::Ok);
+    }
+    assert_eq!(others[0].value("a").await.len(), 6_000);
 }

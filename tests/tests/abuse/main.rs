@@ -21,6 +21,7 @@ mod lists;
 mod long_entries;
 mod mix;
 mod requests;
+mod stalls;
 mod streams;
 mod threads;
 mod unauthenticated;

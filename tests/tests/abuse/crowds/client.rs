@@ -203,7 +203,7 @@ impl Caller {
         Ok(())
     }
 
-    /// A slow client reads a long chunk steadily. If it paused for all of it at once, it would stall.
+    /// A slow client reads a long chunk steadily. One pause for all of it would be a stall.
     async fn chunk(&mut self, gateway: &mut Gateway<Socket>) -> CallResult<Option<String>> {
         let mut line = String::new();
         gateway.stream.read_line(&mut line).await?;

@@ -105,7 +105,7 @@ impl RpcMetrics {
         self.messages_received.inc();
     }
 
-    /// Counts a message that is sent, and its length.
+    /// Counts messages that are sent, and their total length.
     pub fn sent(&self, messages: usize, bytes: usize) {
         self.messages_sent.inc_by(messages as u64);
         self.bytes_sent.inc_by(bytes as u64);

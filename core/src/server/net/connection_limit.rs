@@ -53,6 +53,7 @@ impl ConnectionLimit {
     /// `files_max` is the number of connections that the limit of open files allows.
     pub(super) fn new(context: &Arc<Context>, files_max: usize, memory_limit: Option<u64>) -> Self {
         let connections_max = files_max.min(context.admission.memory.connections_max());
+        // Both kinds of URLs have probes before their request, after it, and after their eviction.
         let spare_files = (files_max - connections_max) / 6;
         let probes_max = spare_files.clamp(FOR_PROBES.0, FOR_PROBES.1);
         Self {

@@ -213,7 +213,7 @@ impl Caller {
             gateway.stream.read_exact(part).await?;
             self.took(part.len()).await;
         }
-        gateway.stream.read_line(&mut line).await?;
+        assert_eq!(&gateway.stream.read_u16().await?.to_be_bytes(), b"\r\n");
         Ok((!chunk.is_empty()).then(|| String::from_utf8(chunk).unwrap()))
     }
 

@@ -15,7 +15,7 @@ use super::table::fill_caches;
 use super::target::Target;
 
 /// This includes about 50 MiB of the debug program's pages, which the kernel can reclaim.
-const MEMORY_MAX: u64 = 500 << 20;
+const MEMORY_MAX: u64 = 480 << 20;
 
 /// Makes a call, and waits for its first response.
 async fn call(raw: &Raw, method: &str, request: &impl Message) -> CallResult<Responses> {

@@ -7,6 +7,7 @@ mod admission;
 mod busiest;
 mod capacity;
 mod clients;
+mod eviction;
 mod lanes;
 mod limiter;
 mod memory;

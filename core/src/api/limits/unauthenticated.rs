@@ -11,12 +11,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
+use super::eviction::Eviction;
 use super::memory::{Share, connection_bytes};
 use super::names::Address;
 
@@ -109,20 +109,6 @@ pub struct ConnectionMemory {
     eviction: Arc<Eviction>,
 }
 
-#[derive(Debug, Default)]
-struct Eviction {
-    /// The text for the log.
-    reason: OnceLock<&'static str>,
-    notify: Notify,
-}
-
-impl Eviction {
-    fn begin(&self, reason: &'static str) {
-        self.reason.get_or_init(|| reason);
-        self.notify.notify_waiters();
-    }
-}
-
 impl ConnectionMemory {
     /// Whether the connection counts against the budget.
     pub fn is_limited(&self) -> bool {
@@ -152,7 +138,7 @@ impl ConnectionMemory {
     }
 
     pub fn is_evicted(&self) -> bool {
-        self.eviction.reason.get().is_some()
+        self.eviction.has_begun()
     }
 
     /// Closes the connection because of another limit.
@@ -162,13 +148,7 @@ impl ConnectionMemory {
 
     /// Returns the reason when the connection has to be closed.
     pub async fn evicted(&self) -> &'static str {
-        loop {
-            let notified = self.eviction.notify.notified();
-            match self.eviction.reason.get() {
-                Some(reason) => return reason,
-                None => notified.await,
-            }
-        }
+        self.eviction.begun().await
     }
 
     fn raise_peak(&self) {

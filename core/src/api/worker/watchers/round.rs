@@ -5,7 +5,8 @@
 //! them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use metastore_domain::Event;
@@ -47,7 +48,7 @@ pub(super) struct Round<'r> {
     pub now: Moment<'r>,
     pub hub: &'r mut WatchHub,
     pub owners: &'r mut BTreeMap<WatcherId, Owner>,
-    pub streams: &'r mut HashMap<StreamId, Stream>,
+    pub streams: &'r mut BTreeMap<StreamId, Stream>,
     pub gathering: &'r mut BTreeSet<WatcherId>,
     pub origin: Origin,
     /// An empty share that may use the reserve for small messages.
@@ -60,6 +61,8 @@ struct Offer<'e> {
     encoded: RefCell<Option<Chunk>>,
     /// The space of the last stream that had only this offer. Others can take as much for free.
     shared_space: Cell<usize>,
+    /// The events that all its watchers have taken.
+    taken: Cell<usize>,
 }
 
 /// A watcher that has events in this round.
@@ -73,7 +76,12 @@ struct Recipient<'r> {
 impl Round<'_> {
     pub(super) fn send<'e>(mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
         let offers: Vec<_> = deliveries
-            .map(|delivery| Offer { delivery, encoded: None.into(), shared_space: 0.into() })
+            .map(|delivery| Offer {
+                delivery,
+                encoded: None.into(),
+                shared_space: 0.into(),
+                taken: 0.into(),
+            })
             .collect();
         let mut recipients = Vec::new();
         for offer in &offers {
@@ -98,8 +106,13 @@ impl Round<'_> {
             let mut space =
                 if self.takes_events(stream, supply) { self.space(of_stream, supply) } else { 0 };
             // Joined revisions come last, because their header is the newest of the round.
-            self.send_each(stream, each, &mut space);
+            self.send_each(each, &mut space);
             joined.iter().for_each(|recipient| self.send_joined(recipient, &mut space));
+        }
+        // All threads share the counter, so it is updated once for a round.
+        let taken: usize = offers.iter().map(|offer| offer.taken.get()).sum();
+        if taken > 0 {
+            self.now.context.telemetry.metrics.events.inc_by(taken as u64);
         }
     }
 
@@ -142,8 +155,13 @@ impl Round<'_> {
         stream.outbox.has_space(supply)
     }
 
-    fn send_each(&mut self, stream: StreamId, recipients: &[Recipient<'_>], space: &mut usize) {
-        let now = self.now;
+    fn send_each(&mut self, recipients: &[Recipient<'_>], space: &mut usize) {
+        // The usual case requires no allocation.
+        if let [only] = recipients {
+            let count = only.offer.pending().take(0, i64::MAX, space);
+            self.send_run(only, 0..count, count);
+            return self.finish_each(only, count);
+        }
         let pending: Vec<_> = recipients.iter().map(|it| it.offer.pending()).collect();
         let runs = interleave(&pending, space);
         let mut taken = vec![0; recipients.len()];
@@ -151,19 +169,28 @@ impl Round<'_> {
             taken.get_mut(run.watcher).into_iter().for_each(|it| *it = run.events.end);
         }
         for Run { watcher, events } in runs {
-            if let Some((recipient, count)) = recipients.get(watcher).zip(taken.get(watcher))
-                && let Some(owner) = self.owners.get_mut(&recipient.id)
-            {
-                owner.got_events = true;
-                owner.send_each(now, recipient.offer.first(now, *count).slice(events));
+            if let Some((recipient, count)) = recipients.get(watcher).zip(taken.get(watcher)) {
+                self.send_run(recipient, events, *count);
             }
         }
         for (recipient, count) in recipients.iter().zip(taken) {
-            if self.finish(recipient, count).is_some()
-                && let Some(stream) = self.streams.get_mut(&stream)
-            {
-                stream.has_overflowed = true;
-            }
+            self.finish_each(recipient, count);
+        }
+    }
+
+    /// Sends some of the `count` events that the watcher takes in this round.
+    fn send_run(&mut self, recipient: &Recipient<'_>, events: Range<usize>, count: usize) {
+        if let Some(owner) = self.owners.get_mut(&recipient.id).filter(|_| count > 0) {
+            owner.got_events = true;
+            owner.send_each(self.now, recipient.offer.first(self.now, count).slice(events));
+        }
+    }
+
+    fn finish_each(&mut self, recipient: &Recipient<'_>, count: usize) {
+        if self.finish(recipient, count).is_some()
+            && let Some(stream) = self.streams.get_mut(&recipient.stream)
+        {
+            stream.has_overflowed = true;
         }
     }
 
@@ -186,7 +213,7 @@ impl Round<'_> {
     /// Records that the watcher has taken `count` events. If others remain, it lags, and this
     /// returns the revision that it needs next.
     fn finish(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
-        self.now.context.telemetry.metrics.events.inc_by(count as u64);
+        recipient.offer.taken.update(|taken| taken + count);
         let next = recipient.offer.revision_at(count)?;
         self.hub.lag(recipient.id, next);
         Some(next)

@@ -1,6 +1,6 @@
 //! The watchers of one worker, and the streams to which they belong.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -51,7 +51,7 @@ struct Inner {
     reserve: Share,
     hub: WatchHub,
     owners: BTreeMap<WatcherId, Owner>,
-    streams: HashMap<StreamId, Stream>,
+    streams: BTreeMap<StreamId, Stream>,
     pacing: Pacing,
     /// All open streams, also those without watchers. They are ended when the member stops.
     outboxes: Vec<Weak<Outbox>>,
@@ -95,7 +95,7 @@ impl Watching {
             context: Arc::clone(context),
             hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
             owners: BTreeMap::new(),
-            streams: HashMap::new(),
+            streams: BTreeMap::new(),
             pacing: Pacing::default(),
             outboxes: Vec::new(),
             last_stream: StreamId(0),

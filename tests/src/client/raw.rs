@@ -120,7 +120,7 @@ impl RawCall {
         let (head, body) = self.response.await.map_err(broken)?.into_parts();
         match Status::from_header_map(&head.headers) {
             Some(status) => Err(status),
-            None => Ok(Responses { body, unread: BytesMut::new(), _requests: self.body }),
+            None => Ok(Responses { body, unread: BytesMut::new(), requests: self.body }),
         }
     }
 }
@@ -130,10 +130,15 @@ impl RawCall {
 pub struct Responses {
     body: RecvStream,
     unread: BytesMut,
-    _requests: SendStream<Bytes>,
+    requests: SendStream<Bytes>,
 }
 
 impl Responses {
+    /// Sends more on the same call.
+    pub fn send(&mut self, bytes: Bytes) -> CallResult<()> {
+        self.requests.send_data(bytes, false).map_err(broken)
+    }
+
     /// The next message, or how the call ended.
     pub async fn next(&mut self) -> CallResult<Bytes> {
         loop {

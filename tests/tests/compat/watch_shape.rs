@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::checkers::watches::Headers;
+use metastore_tests::client::raw::{Raw, Responses, framed};
 use metastore_tests::client::requests::{watch_create, watch_prefix};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, numbered, revision};
@@ -12,6 +13,7 @@ use metastore_tests::etcd::site::Site;
 use metastore_tests::member::Core;
 use metastore_tests::relay::Relays;
 use metastore_tests::store::Store;
+use pb::watch_request::RequestUnion;
 use prost::Message;
 
 use crate::watch_loads::{Together, read_history, revisions};
@@ -58,6 +60,38 @@ async fn a_burst_of_large_values_is_not_joined_because_of_another_watch() {
             let response = stream.next().await;
             assert_eq!(revisions(&response), [revision(&response.header)]);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_creation_or_cancellation_does_not_join_the_events_of_a_full_stream() {
+    const REVISIONS: usize = 6;
+    let core = Core::start().await;
+    let value = Values::of(600_000).get(0);
+    let next = async |stream: &mut Responses| {
+        pb::WatchResponse::decode(stream.next().await.unwrap()).unwrap()
+    };
+    let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 });
+    for request in
+        [watch_create(watch_prefix("c/")), pb::WatchRequest { request_union: Some(cancel) }]
+    {
+        let raw = Raw::connect(&core.address()).await.unwrap();
+        let call = raw.call("/etcdserverpb.Watch/Watch").await.unwrap();
+        let mut stream = call.responses().await.unwrap();
+        for prefix in ["a/", "b/"] {
+            stream.send(framed(watch_create(watch_prefix(prefix)).encode_to_vec())).unwrap();
+            assert!(next(&mut stream).await.created);
+        }
+        for number in 0..REVISIONS {
+            core.client().set(numbered("a", number), &value).await;
+        }
+        stream.send(framed(request.encode_to_vec())).unwrap();
+        for _ in 0..REVISIONS {
+            let response = next(&mut stream).await;
+            assert_eq!(revisions(&response), [revision(&response.header)]);
+        }
+        let last = next(&mut stream).await;
+        assert!(last.created || last.canceled, "{last:?}");
     }
 }
 

@@ -118,7 +118,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Requests that have already arrived are taken together, up to about this many bytes.
 const GROUP_BYTES: usize = 16 << 10;
 /// A creation or a cancellation waits at most this long for the events of visible writes to reach
-/// its thread.
+/// its stream.
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a stream of requests yields. `None` is its end.
@@ -206,7 +206,10 @@ impl StreamReader {
         let worker = &self.worker;
         let visible = worker.context.replica.status.visible_revision();
         self.visible_at_arrival = visible;
-        let dispatched = worker.until_revision(visible, || worker.watching.revision());
+        let dispatched = async {
+            worker.until_revision(visible, || worker.watching.revision()).await;
+            worker.watching.wait_for_overflowed(&self.outbox).await;
+        };
         // After the timeout, those events get the header of the creation.
         let _late = timeout(DISPATCH_TIMEOUT, dispatched).await;
     }

@@ -46,6 +46,8 @@ pub(crate) struct Outbox {
     id: StreamId,
     inner: Mutex<Inner>,
     drained: Notify,
+    /// A watcher of the stream may have stopped lagging.
+    pub(super) caught_up: Notify,
     /// The highest revision in a header so far. Only the thread of the stream's worker uses it.
     revision: AtomicI64,
     /// The events in all outboxes of the worker.
@@ -170,8 +172,8 @@ impl Outbox {
             waker: None,
             end: None,
         });
-        let (drained, revision) = Default::default();
-        Self { id, inner, drained, revision, pending_events }
+        let (drained, caught_up, revision) = Default::default();
+        Self { id, inner, drained, caught_up, revision, pending_events }
     }
 
     /// The highest revision in a header so far.

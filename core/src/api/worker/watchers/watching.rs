@@ -137,6 +137,19 @@ impl Watching {
         self.inner.lock().hub.revision()
     }
 
+    /// Waits for the watchers that lag only because their stream was full. After a newer header,
+    /// they could no longer get each revision in its own response.
+    pub(crate) async fn wait_for_overflowed(&self, outbox: &Outbox) {
+        let has_overflowed = || {
+            let Inner { hub, streams, .. } = &*self.inner.lock();
+            streams.get(&outbox.id()).is_some_and(|stream| stream.has_overflowed)
+                && hub.lags_within(outbox.id(), outbox.revision()..=hub.revision())
+        };
+        while has_overflowed() {
+            outbox.caught_up.notified().await;
+        }
+    }
+
     /// Starts a watcher. The response to its creation must already be in the outbox: clients expect
     /// it before the first event.
     pub(crate) fn start(&self, outbox: &Arc<Outbox>, request: Request) -> WatcherId {
@@ -316,6 +329,7 @@ impl Inner {
     fn remove(&mut self, id: WatcherId) -> Option<Owner> {
         let owner = self.owners.remove(&id)?;
         self.gathering.remove(&id);
+        owner.outbox.caught_up.notify_one();
         let stream = owner.outbox.id();
         if let Some(Stream { watchers: watchers @ 2.., .. }) = self.streams.get_mut(&stream) {
             *watchers -= 1;
@@ -366,7 +380,10 @@ impl Inner {
             owner.outbox.push(encode::compacted(header, owner.watch_id, *compacted));
         }
         self.deliver(Origin::Pass { until: caught.revision }, caught.deliveries());
-        caught.live.iter().for_each(|id| self.send_gathered_if_due(*id));
+        for id in &caught.live {
+            self.send_gathered_if_due(*id);
+            self.notify_caught_up(*id);
+        }
         if self.gathering_checked.elapsed() >= GATHERED_CHECK_INTERVAL {
             self.gathering_checked = Instant::now();
             self.gathering.clone().into_iter().for_each(|id| self.send_gathered_if_due(id));
@@ -435,6 +452,7 @@ impl Inner {
         for id in &measuring.watchers {
             if !self.in_fragments.contains_key(id) {
                 self.hub.passed(*id, revision);
+                self.notify_caught_up(*id);
                 self.send_gathered_if_due(*id);
             }
         }
@@ -445,7 +463,10 @@ impl Inner {
     fn continue_after_fragments(&mut self) {
         for (id, (revision, mut outcome)) in std::mem::take(&mut self.in_fragments) {
             match outcome.try_recv() {
-                Ok(()) => self.hub.passed(id, revision),
+                Ok(()) => {
+                    self.hub.passed(id, revision);
+                    self.notify_caught_up(id);
+                }
                 Err(TryRecvError::Empty) => _ = self.in_fragments.insert(id, (revision, outcome)),
                 Err(TryRecvError::Closed) => {
                     self.hub.cancel(id);
@@ -469,6 +490,12 @@ impl Inner {
         let Self { context, hub, owners, streams, gathering, memory, reserve, .. } = self;
         let now = Moment { context, memory, newest: hub.revision() };
         Round { now, hub, owners, streams, gathering, origin, reserve }.send(deliveries);
+    }
+
+    fn notify_caught_up(&self, id: WatcherId) {
+        if let Some(owner) = self.owners.get(&id) {
+            owner.outbox.caught_up.notify_one();
+        }
     }
 
     fn send_gathered_if_due(&mut self, id: WatcherId) {

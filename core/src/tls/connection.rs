@@ -238,11 +238,20 @@ impl Connection {
         }
     }
 
+    /// `None` for a Unix socket.
+    pub fn tcp_socket(&self) -> Option<SockRef<'_>> {
+        match self.socket() {
+            Socket { attached: Some(Attached::Tcp(stream)), .. } => Some(stream.into()),
+            Socket { detached: Some(Detached::Tcp(stream)), .. } => Some(stream.into()),
+            _ => None,
+        }
+    }
+
     /// Makes the close a reset. Otherwise the kernel would keep the unsent bytes for minutes.
     pub fn discard_unsent_on_close(&self) {
-        if let Some(Attached::Tcp(stream)) = &self.socket().attached {
+        if let Some(socket) = self.tcp_socket() {
             // This fails only for a connection that has ended.
-            drop(SockRef::from(stream).set_linger(Some(Duration::ZERO)));
+            drop(socket.set_linger(Some(Duration::ZERO)));
         }
     }
 

@@ -8,6 +8,7 @@ use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use serde_json::{Value, json};
+use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
 
 use crate::websocket::Socket;
@@ -179,4 +180,44 @@ async fn unread_answers_over_http2_are_charged_to_their_client() {
     assert!(grown < 160 * MIB as u64, "the memory has grown by {grown} bytes");
     let mut other = Gateway::connect_from([127, 0, 0, 2].into(), &core.address()).await;
     assert_eq!(other.call("/v3/kv/range", json!({"key": "YQ=="})).await["count"], "1");
+}
+
+#[tokio::test]
+async fn an_error_before_the_end_of_a_body_says_whether_the_connection_ends() {
+    let core = Core::start().await;
+    for path in ["/v3/nope", "/v3/kv/put", "/version"] {
+        for len in [10, 13_000, 40_000, 1_000_000] {
+            let mut gateway = Gateway::connect(&core.address()).await;
+            let response = gateway.post(path, "x".repeat(len)).await;
+            assert!(response.status >= 400, "{response:?}");
+            if response.header("connection") != Some("close") {
+                gateway.call("/v3/kv/range", json!({"key": base64("a")})).await;
+            }
+        }
+    }
+}
+
+/// The kernel grows each buffer by a different amount, but at least to 128 KiB.
+#[tokio::test]
+async fn idle_connections_keep_only_part_of_the_memory_for_receive_buffers() {
+    let mut core = Core::launch_with_memory(320, &[]);
+    core.ready().await;
+    let mut idle = Vec::new();
+    let put = json!({"key": base64("a"), "value": base64(vec![7; 400_000]), "prev_kv": true});
+    loop {
+        let mut gateway = Gateway::connect(&core.address()).await;
+        gateway.send("POST", "/v3/kv/put", &put).await;
+        // Bytes that core does not read must not cost the response.
+        gateway.stream.fill_buf().await.unwrap();
+        gateway.send("POST", "/v3/kv/range", " ".repeat(20_000)).await;
+        let response = gateway.response().await;
+        assert!(response.json()["header"].is_object());
+        if response.header("connection") == Some("close") {
+            break;
+        }
+        idle.push(gateway);
+        assert!(idle.len() <= 64, "the buffers exceed half of their 16 MiB");
+    }
+    let incoming = core.metric::<u64>(r#"metastore_client_memory_bytes{kind="incoming"}"#).await;
+    assert!(incoming.unwrap() < 4 << 20, "the buffers narrow the windows of gRPC");
 }

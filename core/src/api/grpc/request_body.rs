@@ -22,7 +22,9 @@ use super::call_memory::{CallMemory, INCLUDED_BYTES};
 use super::read_ahead::ReadAhead;
 use super::request_memory::RequestMemory;
 use super::window::{Http2Body, Next};
-use crate::api::limits::{Connection, Held, READING_TXN, SMALL_MESSAGE_BYTES, Share};
+use crate::api::limits::{
+    Connection, Held, READING_TXN, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Share,
+};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::fields::fields;
@@ -34,7 +36,7 @@ use crate::api::worker::state::Worker;
 /// A request of up to this length never waits for memory.
 pub(super) const SHORT_BYTES: usize = 4 << 10;
 /// What the kernel and the HTTP library take in of a request that waits without a window of HTTP/2.
-const SOCKET_BYTES: usize = 160 << 10;
+const SOCKET_BYTES: usize = 2 * RECEIVE_BUFFER_BYTES;
 /// A request whose body stops arriving is refused after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -206,7 +208,10 @@ impl RequestBody {
         if refusal != status::CANCELLED {
             rest.worker.context.telemetry.abuse.log(rest.connection.address, refusal.text);
         }
-        status::no_memory(&rest.connection.client, refusal)
+        let status = status::no_memory(&rest.connection.client, refusal);
+        // A lingering close empties the socket sooner than the HTTP library would.
+        self.rest.take_if(|rest| self.is_due && matches!(rest.source, BodySource::Http1(_)));
+        status
     }
 
     /// The next message, if it is complete and has its memory.

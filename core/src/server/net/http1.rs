@@ -7,37 +7,42 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, header};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Sleep, Timer};
 use hyper::server::conn::http1::{Builder, UpgradeableConnection};
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use metastore_messages::web::LINGER;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
 use super::backpressure::Backpressure;
+use super::linger::Linger;
+use super::receive_buffer::ReceiveBuffer;
 use super::traffic::BLOCKED_BYTES;
 use super::unsent::BoundedWrites;
 use crate::api::Worker;
 use crate::api::auth::Remote;
 use crate::api::grpc::request_body::BodySource;
 use crate::api::http::gateway::is_gateway_path;
-use crate::api::limits::{Held, Share};
+use crate::api::limits::{Held, RECEIVE_BUFFER_BYTES, Share};
 use crate::api::router;
 use crate::tls::Connection;
 
 /// The longest head of a request, and the most that a connection buffers in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
 /// The library doubles its read buffer whenever a read fills it, and keeps it while it is idle.
-const READ_BYTES: u64 = (16 << 10) - 1;
+const READ_BYTES: u64 = (8 << 10) - 1;
+/// The same for a connection that has got memory for long requests.
+const LONG_READ_BYTES: u64 = (32 << 10) - 1;
 /// A connection of the gateway may be idle for this time, besides the HTTP library's 30 s. Clients
 /// should close it first: they cannot repeat a write that has crossed the server's close.
 const IDLE_BETWEEN_CALLS: Duration = Duration::from_secs(600);
@@ -65,12 +70,17 @@ struct Place {
     is_handling: AtomicBool,
     /// The newest request may have been answered before the end of its body.
     has_unread_body: AtomicBool,
+    /// The next response is the last, because others need the memory of the receive buffer.
+    has_to_close: AtomicBool,
 }
 
 impl Http1 {
     pub(super) fn new(stream: Connection, first: Arc<Worker>, remote: Arc<Remote>) -> Self {
         let (serving, wants_to_move, outlives_close, is_handling, has_unread_body) =
             Default::default();
+        let memory = first.context.admission.memory.common_share(Held::Sockets);
+        let receive_buffer =
+            stream.tcp_socket().and_then(|socket| ReceiveBuffer::limit(&socket, memory).ok());
         let stream = BoundedWrites::new(stream, &first.context, &remote);
         let buffers =
             first.context.admission.memory.share(Held::Buffers, &remote.connection.client.memory);
@@ -83,10 +93,12 @@ impl Http1 {
             outlives_close,
             is_handling,
             has_unread_body,
+            has_to_close: AtomicBool::new(false),
         });
         let (open, closed) = oneshot::channel();
         let socket = Socket {
             stream,
+            receive_buffer,
             place: Arc::clone(&place),
             has_moved: false,
             unanswered: 0,
@@ -175,9 +187,19 @@ impl Service<Request<Incoming>> for Requests {
             });
             let (worker, remote) = (worker.await, Arc::clone(&place.remote));
             let has_body = !request.body().is_end_stream();
-            let response = router::serve(worker, remote, request.map(BodySource::Http1)).await?;
+            let mut response =
+                router::serve(worker, remote, request.map(BodySource::Http1)).await?;
+            if place.has_to_close.load(Ordering::Relaxed) {
+                // The upgrade to a websocket keeps its own value.
+                let connection = response.headers_mut().entry(header::CONNECTION);
+                connection.or_insert(HeaderValue::from_static("close"));
+            }
             let is_read = is_json && response.status().is_success();
             place.has_unread_body.store(has_body && !is_read, Ordering::Relaxed);
+            if has_body && !is_read {
+                // The library then notices a dropped body, and announces its close in the response.
+                tokio::task::yield_now().await;
+            }
             place.is_handling.store(false, Ordering::Relaxed);
             Ok(response.map(|body| Backpressure::new(body, Arc::clone(&place.buffers))))
         })
@@ -187,6 +209,7 @@ impl Service<Request<Incoming>> for Requests {
 /// Joins the runtime of the serving thread when it is first used there.
 struct Socket {
     stream: BoundedWrites,
+    receive_buffer: Option<ReceiveBuffer>,
     place: Arc<Place>,
     has_moved: bool,
     /// Bytes that were read since the last write. The HTTP library may have them in its buffer.
@@ -195,8 +218,7 @@ struct Socket {
     is_writing: bool,
     /// The client has closed its sending half, and the HTTP library has not been told.
     hides_close: bool,
-    /// The timeout of a lingering close.
-    linger: Option<Pin<Box<dyn Sleep>>>,
+    linger: Option<Linger>,
     _open: oneshot::Sender<Infallible>,
 }
 
@@ -212,6 +234,45 @@ impl Socket {
     fn owes_response(&self) -> bool {
         self.place.outlives_close.load(Ordering::Relaxed)
             && (self.is_writing || self.place.is_handling.load(Ordering::Relaxed))
+    }
+
+    fn receive_buffer(&mut self) -> Option<(&mut ReceiveBuffer, SockRef<'_>)> {
+        self.receive_buffer.as_mut().zip(self.stream.stream.tcp_socket())
+    }
+
+    /// Reads up to `limit` bytes.
+    fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &mut ReadBuf<'_>,
+        limit: u64,
+    ) -> Poll<io::Result<()>> {
+        let is_wanted = self.linger.is_none() && !self.place.remote.memory.is_limited();
+        let request_bytes = if self.linger.is_some() { usize::MAX } else { self.unanswered };
+        if let Some((buffer, socket)) = self.receive_buffer() {
+            buffer.before_read(&socket, request_bytes, is_wanted)?;
+        }
+        let polled = Pin::new(&mut self.stream()?.take(limit)).poll_read(cx, bytes);
+        if let Some((buffer, socket)) = self.receive_buffer() {
+            buffer.after_read(&socket)?;
+            if buffer.is_needed() {
+                self.place.has_to_close.store(true, Ordering::Relaxed);
+            }
+        }
+        polled
+    }
+
+    /// `None`: the client sends no more, or there is no memory for the rest of its request.
+    fn begin_linger(&self) -> Option<Linger> {
+        let Place { first, remote, has_unread_body, has_to_close, .. } = &*self.place;
+        let mut memory = first.context.admission.memory.common_share(Held::Calls);
+        let lingers = if has_unread_body.load(Ordering::Relaxed) {
+            // Callers without a user have their own limits.
+            remote.memory.is_limited() || memory.grow(RECEIVE_BUFFER_BYTES)
+        } else {
+            has_to_close.load(Ordering::Relaxed)
+        };
+        lingers.then(|| Linger::begin(memory))
     }
 
     fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
@@ -230,15 +291,17 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream()?.take(READ_BYTES)).poll_read(cx, buffer))?;
+        let has_grown = self.receive_buffer.as_ref().is_some_and(ReceiveBuffer::has_grown);
+        let limit = if has_grown { LONG_READ_BYTES } else { READ_BYTES };
+        ready!(self.poll_receive(cx, buffer, limit))?;
         let len = buffer.filled().len() - before;
         if len == 0 && self.owes_response() {
             // `poll_flush` wakes the task.
             self.hides_close = true;
             return Poll::Pending;
         }
-        self.unanswered = BUFFER_BYTES.min(self.unanswered + len);
-        self.place.remote.memory.note_buffers(2 * self.unanswered);
+        self.unanswered = self.unanswered.saturating_add(len);
+        self.place.remote.memory.note_buffers(2 * self.unanswered.min(BUFFER_BYTES));
         Poll::Ready(Ok(()))
     }
 }
@@ -278,14 +341,17 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.linger.is_none() {
             ready!(self.stream()?.poll_shutdown(cx))?;
-            let lingers = self.place.has_unread_body.load(Ordering::Relaxed);
-            self.linger = lingers.then(|| TokioTimer::new().sleep(LINGER));
+            self.linger = self.begin_linger();
         }
-        let mut bytes = [0; 8 << 10];
-        while self.linger.as_mut().is_some_and(|timeout| timeout.as_mut().poll(cx).is_pending()) {
-            let mut discarded = ReadBuf::new(&mut bytes);
-            ready!(self.stream()?.poll_read(cx, &mut discarded))?;
-            if discarded.filled().is_empty() {
+        let mut bytes = [MaybeUninit::uninit(); RECEIVE_BUFFER_BYTES];
+        while self.linger.is_some() {
+            let mut discarded = ReadBuf::uninit(&mut bytes);
+            let polled = self.poll_receive(cx, &mut discarded, u64::MAX)?;
+            let Some(linger) = &mut self.linger else { break };
+            if polled.is_pending() {
+                return linger.poll_timeout(cx).map(Ok);
+            }
+            if discarded.filled().is_empty() || !linger.extend() {
                 break;
             }
         }

@@ -1,7 +1,5 @@
 //! As many clients as the member admits, which first are idle and then use all of their buffers.
 
-use std::net::Ipv4Addr;
-
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use metastore_messages::etcdserverpb as pb;
@@ -12,7 +10,7 @@ use metastore_tests::member::raise_file_limit;
 use prost::Message;
 
 use super::table::fill_caches;
-use super::target::Target;
+use super::target::{Target, own_address};
 
 /// This includes about 50 MiB of the debug program's pages, which the kernel can reclaim.
 const MEMORY_MAX: u64 = 480 << 20;
@@ -40,7 +38,7 @@ async fn ten_thousand_idle_clients_fit_and_only_the_newest_are_closed_when_they_
     let client = core.client();
     let id = client.granted(3_600).await;
     let connect = async |number: u32| {
-        let socket = target.connect(Ipv4Addr::from_bits(0x7f01_0001 + number)).await;
+        let socket = target.connect(own_address(number)).await;
         let raw = Raw::over(socket, "localhost", 65_535).await?;
         let watch = call(&raw, "Watch/Watch", &watch_create(watch("event"))).await?;
         let renewals =

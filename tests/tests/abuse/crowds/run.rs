@@ -18,16 +18,17 @@ use tonic::Status;
 
 use super::client::{Caller, Connection, Protocol, Reading};
 use super::table::{Call, EVENT_BYTES, Goal, LIVE_EVENTS, Row, prepare, refill};
-use super::target::{Peak, Target};
+use super::target::{Peak, Target, own_address};
 
-const MEMORY_MAX: u64 = 450 << 20;
-const GRPC_CLIENTS: usize = 3_000;
-const GATEWAY_CLIENTS: usize = 1_000;
+pub(super) const MEMORY_MAX: u64 = 450 << 20;
+const CLIENTS: usize = 3_000;
+/// For the crowds that would take too long otherwise.
+const FEWER_CLIENTS: usize = 1_000;
 const READINGS: [Reading; 4] = [Reading::Fast, Reading::Slow, Reading::Never, Reading::Frozen];
 /// Clients that do not read stay at least this long.
 const STAY: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(180);
-const REFUSAL: &str = "etcdserver: too many requests";
+pub(super) const REFUSAL: &str = "etcdserver: too many requests";
 
 struct Crowd {
     name: String,
@@ -62,13 +63,14 @@ fn crowds(rows: &[Row]) -> Vec<Crowd> {
         Crowd { name, clients: clients.collect(), has_one_address }
     };
     let alike = kinds.iter().map(|kind @ (row, protocol, reading)| {
-        let is_cheap = *protocol == Protocol::Grpc && *reading != Reading::Slow;
-        let count = if is_cheap { GRPC_CLIENTS } else { GATEWAY_CLIENTS };
+        let is_cheap = (*protocol == Protocol::Grpc
+            || *protocol == Protocol::Gateway && row.name == "put")
+            && *reading != Reading::Slow;
+        let count = if is_cheap { CLIENTS } else { FEWER_CLIENTS };
         crowd(format!("{}, {protocol:?}, {reading:?}", row.name), &[*kind], count, false)
     });
-    let mixed = [("mixed", false), ("mixed, one address", true)].map(|(name, has_one_address)| {
-        crowd(name.to_owned(), &kinds, GRPC_CLIENTS, has_one_address)
-    });
+    let mixed = [("mixed", false), ("mixed, one address", true)]
+        .map(|(name, has_one_address)| crowd(name.to_owned(), &kinds, CLIENTS, has_one_address));
     alike.chain(mixed).collect()
 }
 
@@ -86,7 +88,7 @@ async fn crowds_are_served_by_a_follower_with_tls() {
 /// Runs the crowds whose names contain one of the `selected` texts, which `METASTORE_TESTS_CROWDS`
 /// overrides.
 async fn run_all(target: &Target, selected: &str) {
-    assert!(raise_file_limit() > 2 * GRPC_CLIENTS as u64, "too few files may be open here");
+    assert!(raise_file_limit() > 2 * CLIENTS as u64, "too few files may be open here");
     let selected = std::env::var("METASTORE_TESTS_CROWDS").unwrap_or(selected.to_owned());
     let core = &target.core;
     let mut crowds = crowds(&prepare(&core.client()).await);
@@ -128,11 +130,7 @@ async fn run_all(target: &Target, selected: &str) {
 /// Returns how often the clients that read have got each error.
 async fn run(target: &Target, crowd: &Crowd) -> BTreeMap<String, usize> {
     let connecting = (0..).zip(&crowd.clients).map(async |(number, (_, protocol, reading))| {
-        let from = if crowd.has_one_address {
-            Ipv4Addr::LOCALHOST
-        } else {
-            Ipv4Addr::from_bits(0x7f01_0001 + number)
-        };
+        let from = if crowd.has_one_address { Ipv4Addr::LOCALHOST } else { own_address(number) };
         Connection::open(target.connect(from).await, *protocol, *reading).await
     });
     let connections: Vec<_> = stream::iter(connecting).buffered(100).collect().await;

@@ -101,6 +101,11 @@ impl Target {
     }
 }
 
+/// Core counts each address as another client.
+pub(super) fn own_address(client: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(0x7f01_0001 + client)
+}
+
 /// The memory of the receive and send queues, which cgroup v2 charges to the container.
 fn socket_bytes(port: u16) -> u64 {
     let listed =

@@ -12,5 +12,8 @@ mod tests;
 
 pub use budget::{Budget, Holdings, Share, guarded};
 pub use queue::Turn;
-pub use rules::{CALL_BYTES, Held, Overcommit, SMALL_MESSAGE_BYTES, Supply, connection_bytes};
+pub use rules::{
+    CALL_BYTES, Held, Overcommit, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Supply,
+    connection_bytes,
+};
 pub use stall::{STALL_TIMEOUT, StallTimer};

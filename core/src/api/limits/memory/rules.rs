@@ -10,6 +10,8 @@ use std::ops::Index;
 pub const CALL_BYTES: usize = 5 << 10;
 /// A message of up to this length may use the reserve of its kind.
 pub const SMALL_MESSAGE_BYTES: usize = 64 << 10;
+/// The first size of an HTTP/1 connection's receive buffer. It is TCP's initial window.
+pub const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 /// The reserve is an eighth of the kind's limit, in addition to that limit.
 const RESERVE_DIVISOR: usize = 8;
 /// More memory than this for responses or events would not send them faster. The kernel has a
@@ -41,6 +43,8 @@ pub enum Held {
     Buffers,
     /// The first bytes of requests that wait for memory, and the wide windows of HTTP/2.
     Incoming,
+    /// The receive buffers of HTTP/1 that have grown.
+    Sockets,
     Requests,
     Responses,
     /// Encoded watch events, and the queues of watch streams.
@@ -48,13 +52,14 @@ pub enum Held {
 }
 
 impl Held {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Connections,
         Self::Streams,
         Self::Calls,
         Self::Unauthenticated,
         Self::Buffers,
         Self::Incoming,
+        Self::Sockets,
         Self::Requests,
         Self::Responses,
         Self::Events,
@@ -69,6 +74,7 @@ impl Held {
             Self::Unauthenticated => "unauthenticated",
             Self::Buffers => "buffers",
             Self::Incoming => "incoming",
+            Self::Sockets => "sockets",
             Self::Requests => "requests",
             Self::Responses => "responses",
             Self::Events => "events",
@@ -190,6 +196,7 @@ impl Usage {
             Held::Calls => self.used[kind] + below_cap,
             Held::Buffers => left.max(least_for_messages) / 5,
             Held::Incoming => (rest / 3).min(2 * enough),
+            Held::Sockets => (rest / 8).min(2 * enough),
             // The Raft log and the store each make a copy of a write.
             Held::Requests => (rest / 100 * 8).min(2 * enough),
             Held::Responses => (rest / 100 * 15).min(enough),

@@ -14,8 +14,8 @@ const MIB: usize = 1 << 20;
 /// The budget of a member with 512 MiB, and its limit for responses while nothing else is held.
 const TOTAL: usize = 320 * MIB;
 const RESPONSES: usize = 48 * MIB;
-const MESSAGES: [Held; 5] =
-    [Held::Buffers, Held::Incoming, Held::Requests, Held::Responses, Held::Events];
+const MESSAGES: [Held; 6] =
+    [Held::Buffers, Held::Incoming, Held::Sockets, Held::Requests, Held::Responses, Held::Events];
 
 fn client() -> Arc<Holdings> {
     Arc::default()
@@ -68,7 +68,7 @@ fn a_client_gets_half_and_leaves_memory_for_others() {
         let shares = [(); 2].map(|()| filled(budget.share(kind, &client())));
         assert_eq!(shares.each_ref().map(Share::bytes), [limit / 2, limit / 4]);
     }
-    assert_eq!(Held::ALL.map(|kind| budget.used(kind)), [0; 9]);
+    assert_eq!(Held::ALL.map(|kind| budget.used(kind)), [0; Held::ALL.len()]);
 }
 
 #[test]

@@ -1,0 +1,168 @@
+//! Bounds and charges the kernel's receive buffer of an HTTP/1 connection. HTTP/1 has no flow
+//! control of its own, so a request that waits fills that buffer, and autotuning grows it to
+//! megabytes.
+//!
+//! Autotuning happens during a read, so it is turned off only for that time. While it is off, the
+//! kernel drops segments whose overhead exceeds the buffer, although TCP's window admitted them.
+
+use std::ffi::c_int;
+use std::io;
+use std::os::fd::AsRawFd;
+
+use socket2::SockRef;
+
+use crate::api::limits::{RECEIVE_BUFFER_BYTES, Share, Supply};
+
+/// Requests of up to this length do not make the kernel grow a buffer.
+const SHORT_REQUEST_BYTES: usize = 4 << 10;
+/// A request that waits for memory stops before this many of its bytes are read.
+const WAITING_REQUEST_BYTES: usize = 32 << 10;
+/// A longer request gains more from a large buffer than a new connection costs afterwards.
+const LONG_REQUEST_BYTES: usize = 256 << 10;
+/// The kernel's default size. Autotuning may never start from a smaller one, and the overhead of
+/// segments alone can grow a buffer to this size.
+const TUNED_BYTES_MIN: usize = 128 << 10;
+/// Autotuning is slow to resume within a request. `net.core.rmem_max` usually allows this.
+const LONG_TUNED_BYTES_MIN: usize = 416 << 10;
+/// This takes a request of the default maximum size in one round trip.
+const TUNED_BYTES_MAX: usize = 3 << 20;
+/// The bit of `SO_BUF_LOCK` that turns autotuning off.
+const SOCK_RCVBUF_LOCK: u32 = 2;
+
+pub(super) struct ReceiveBuffer {
+    /// The size of the buffer, once it has grown.
+    memory: Share,
+    has_only_short_requests: bool,
+    is_locked: bool,
+}
+
+impl ReceiveBuffer {
+    /// Makes the buffer small. `memory` is an empty share of the kind `Sockets`. This fails before
+    /// Linux 5.15, where autotuning could not be turned on again.
+    pub(super) fn limit(socket: &SockRef<'_>, memory: Share) -> io::Result<Self> {
+        set_autotuning(socket, true)?;
+        set_size(socket, RECEIVE_BUFFER_BYTES)?;
+        Ok(Self { memory, has_only_short_requests: true, is_locked: false })
+    }
+
+    /// `request_bytes` have been read of the request. `is_wanted` says whether the rest may take
+    /// memory to arrive sooner.
+    pub(super) fn before_read(
+        &mut self,
+        socket: &SockRef<'_>,
+        request_bytes: usize,
+        is_wanted: bool,
+    ) -> io::Result<()> {
+        self.has_only_short_requests &= request_bytes <= SHORT_REQUEST_BYTES;
+        if self.has_only_short_requests {
+            return Ok(());
+        }
+        self.is_locked = !(is_wanted && self.may_grow(request_bytes));
+        if self.is_locked {
+            return set_autotuning(socket, false);
+        }
+        let is_long = request_bytes > LONG_REQUEST_BYTES;
+        let least = if is_long { LONG_TUNED_BYTES_MIN } else { TUNED_BYTES_MIN };
+        if self.memory.bytes() < least {
+            set_size(socket, least)?;
+            set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, least as u32)?;
+            self.memory.resize(least);
+        }
+        Ok(())
+    }
+
+    pub(super) fn after_read(&mut self, socket: &SockRef<'_>) -> io::Result<()> {
+        if self.has_only_short_requests {
+            return Ok(());
+        }
+        if self.is_locked {
+            set_autotuning(socket, true)?;
+        }
+        let size = socket.recv_buffer_size()?;
+        if size > TUNED_BYTES_MIN.max(self.memory.bytes()) {
+            self.memory.resize(size);
+        }
+        Ok(())
+    }
+
+    fn may_grow(&self, request_bytes: usize) -> bool {
+        let least =
+            if request_bytes > LONG_REQUEST_BYTES { Supply::Scarce } else { Supply::Abundant };
+        (self.has_grown() || request_bytes > WAITING_REQUEST_BYTES)
+            && self.memory.bytes() < TUNED_BYTES_MAX
+            && self.memory.supply() >= least
+    }
+
+    pub(super) fn has_grown(&self) -> bool {
+        self.memory.bytes() > 0
+    }
+
+    /// Whether the connection should end after its response. Nothing else frees the buffer, because
+    /// TCP cannot take back its window.
+    pub(super) fn is_needed(&self) -> bool {
+        self.has_grown() && !self.memory.is_ample()
+    }
+}
+
+fn set_size(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
+    // The kernel doubles the value, and turns autotuning off.
+    socket.set_recv_buffer_size(bytes / 2)?;
+    set_autotuning(socket, true)
+}
+
+fn set_autotuning(socket: &SockRef<'_>, is_on: bool) -> io::Result<()> {
+    let locks = if is_on { 0 } else { SOCK_RCVBUF_LOCK };
+    set_option(socket, libc::SOL_SOCKET, libc::SO_BUF_LOCK, locks)
+}
+
+#[expect(unsafe_code, reason = "neither socket2 nor rustix has these options")]
+fn set_option(socket: &SockRef<'_>, level: c_int, name: c_int, value: u32) -> io::Result<()> {
+    let len = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the socket is open, and the kernel reads only the `len` bytes of `value`.
+    let result = unsafe {
+        libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), len)
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::api::limits::{Budget, Held};
+
+    #[test]
+    fn a_buffer_grows_only_for_a_long_request_and_only_while_the_budget_covers_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, _address) = listener.accept().unwrap();
+        let socket = SockRef::from(&stream);
+        let mut others = Budget::new(1 << 30).common_share(Held::Sockets);
+        let mut buffer = ReceiveBuffer::limit(&socket, others.another()).unwrap();
+        let mut receive = |len: usize| {
+            std::thread::scope(|threads| {
+                threads.spawn(|| (&client).write_all(&vec![0; len]).unwrap());
+                let mut read = 0;
+                while read < len {
+                    buffer.before_read(&socket, read, true).unwrap();
+                    read += (&stream).read(&mut [0; 8 << 10]).unwrap();
+                    buffer.after_read(&socket).unwrap();
+                }
+            });
+            let charged = buffer.memory.bytes();
+            assert!(socket.recv_buffer_size().unwrap() <= charged.max(TUNED_BYTES_MIN));
+            (charged, buffer.is_needed())
+        };
+        assert_eq!(receive(WAITING_REQUEST_BYTES), (0, false));
+        others.resize(1 << 30);
+        assert_eq!(receive(1 << 20), (0, false));
+        // This is half of the kind's limit.
+        others.resize(64 << 20);
+        assert_eq!(receive(LONG_REQUEST_BYTES), (0, false));
+        assert!(matches!(receive(1 << 20), (1.., true)));
+        others.resize(0);
+        assert!(matches!(receive(1 << 20), (1.., false)));
+    }
+}

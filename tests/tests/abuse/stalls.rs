@@ -11,8 +11,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use prost::Message;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const VALUE_BYTES: usize = 100_000;
@@ -45,11 +44,13 @@ async fn responses_that_wait_for_their_turn_on_a_slow_connection_all_arrive() {
     let socket = TcpStream::connect(core.address()).await.unwrap();
     socket.set_nodelay(true).unwrap();
     // Unlike `Raw`, this client has a narrow window for the whole connection.
-    let handshake = h2::client::Builder::new().data_frame_budget(1 << 20).handshake(socket);
+    let handshake = h2::client::Builder::new()
+        .initial_window_size(4 << 20)
+        .data_frame_budget(1 << 20)
+        .handshake(socket);
     let (sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
-    let slow_until = Instant::now() + Duration::from_secs(14);
-    let link = Mutex::new(());
+    let began = Instant::now();
     let get = async |_number| {
         let head =
             http::Request::post(core.url() + RANGE).header("content-type", "application/grpc");
@@ -59,19 +60,20 @@ async fn responses_that_wait_for_their_turn_on_a_slow_connection_all_arrive() {
         let mut body = response.await?.into_body();
         let mut len = 0;
         while let Some(bytes) = body.data().await.transpose()? {
-            if Instant::now() < slow_until {
-                let _turn = link.lock().await;
-                sleep(Duration::from_micros(10 * bytes.len() as u64)).await;
+            // The window opens once a second. Many short updates would give each stream a turn.
+            if let seconds @ ..10 = began.elapsed().as_secs() {
+                sleep_until(began + Duration::from_secs(seconds + 1)).await;
             }
             len += bytes.len();
             body.flow_control().release_capacity(bytes.len())?;
         }
         Ok::<_, h2::Error>(len)
     };
-    let (lens, ()) = tokio::join!(join_all((0..200).map(get)), async {
-        let _unread = exhaust_memory(&core).await;
-        sleep_until(slow_until).await;
-    });
+    // The responses exceed the client's share, so its later calls wait for the memory of the first.
+    let waiting = r#"metastore_client_memory_waiting{kind="responses"}"#;
+    let is_short = async || core.metric::<usize>(waiting).await.filter(|calls| *calls > 0);
+    let (lens, _calls) =
+        tokio::join!(join_all((0..400).map(get)), eventually("calls wait", TIMEOUT, is_short));
     for len in lens {
         assert!(len.unwrap() > VALUE_BYTES);
     }

@@ -221,3 +221,18 @@ async fn idle_connections_keep_only_part_of_the_memory_for_receive_buffers() {
     let incoming = core.metric::<u64>(r#"metastore_client_memory_bytes{kind="incoming"}"#).await;
     assert!(incoming.unwrap() < 4 << 20, "the buffers narrow the windows of gRPC");
 }
+
+/// The budget of 64 MiB would cover 64 KiB for fewer than 800 such connections.
+#[tokio::test]
+async fn refused_requests_whose_bodies_are_still_due_keep_no_new_client_out() {
+    let mut core = Core::launch_with_memory(256, &[]);
+    core.ready().await;
+    let mut lingering = Vec::new();
+    for _ in 0..850 {
+        let mut gateway = Gateway::connect(&core.address()).await;
+        gateway.begin("/v3/nope").await;
+        assert_eq!(gateway.response().await.status, 404);
+        lingering.push(gateway);
+    }
+    Gateway::connect(&core.address()).await.watch(json!({"key": base64("a")})).await;
+}

@@ -262,17 +262,16 @@ impl Socket {
         polled
     }
 
-    /// `None`: the client sends no more, or there is no memory for the rest of its request.
+    /// `None`: the client sends no more.
     fn begin_linger(&self) -> Option<Linger> {
         let Place { first, remote, has_unread_body, has_to_close, .. } = &*self.place;
+        let has_unread_body = has_unread_body.load(Ordering::Relaxed);
         let mut memory = first.context.admission.memory.common_share(Held::Calls);
-        let lingers = if has_unread_body.load(Ordering::Relaxed) {
-            // Callers without a user have their own limits.
-            remote.memory.is_limited() || memory.grow(RECEIVE_BUFFER_BYTES)
-        } else {
-            has_to_close.load(Ordering::Relaxed)
-        };
-        lingers.then(|| Linger::begin(memory))
+        // The socket of a slow client is nearly empty, so its charge must not keep new clients out.
+        if has_unread_body && !remote.memory.is_limited() && memory.is_ample() {
+            memory.grow(RECEIVE_BUFFER_BYTES);
+        }
+        (has_unread_body || has_to_close.load(Ordering::Relaxed)).then(|| Linger::begin(memory))
     }
 
     fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {

@@ -11,6 +11,8 @@ use super::run::{MEMORY_MAX, REFUSAL};
 use super::target::{Peak, Socket, Target, own_address};
 
 const CLIENTS: u32 = 1_000;
+/// The first size of each buffer, all of the kind `sockets`, and the overhead of segments.
+const SOCKETS_MAX: u64 = 128 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_clients_send_long_requests_at_once_again_and_again() {
@@ -30,14 +32,14 @@ async fn gateway_clients_send_long_requests_at_once_again_and_again() {
         usize::from(response.status == 200)
     };
     let mut pool = join_all((0..CLIENTS).map(&connect)).await;
-    for _round in 0..3 {
+    for _round in 0..4 {
         let mut peak = Peak::default();
         let served: usize = tokio::select! {
             served = join_all((0..).zip(&mut pool).map(&put)) => served.iter().sum(),
             () = target.measure(&mut peak) => unreachable!(),
         };
         eprintln!("{} MiB with {} in sockets, {served} served", peak.all >> 20, peak.sockets >> 20);
-        assert!(peak.all < MEMORY_MAX && served > 0);
+        assert!(peak.all < MEMORY_MAX && peak.sockets < SOCKETS_MAX && served > 0);
     }
     drop(pool);
     target.until_budget_is_free().await;

@@ -22,8 +22,6 @@ const LONG_REQUEST_BYTES: usize = 256 << 10;
 /// The kernel's default size. Autotuning may never start from a smaller one, and the overhead of
 /// segments alone can grow a buffer to this size.
 const TUNED_BYTES_MIN: usize = 128 << 10;
-/// Autotuning is slow to resume within a request. `net.core.rmem_max` usually allows this.
-const LONG_TUNED_BYTES_MIN: usize = 416 << 10;
 /// This takes a request of the default maximum size in one round trip.
 const TUNED_BYTES_MAX: usize = 3 << 20;
 /// The bit of `SO_BUF_LOCK` that turns autotuning off.
@@ -61,12 +59,10 @@ impl ReceiveBuffer {
         if self.is_locked {
             return set_autotuning(socket, false);
         }
-        let is_long = request_bytes > LONG_REQUEST_BYTES;
-        let least = if is_long { LONG_TUNED_BYTES_MIN } else { TUNED_BYTES_MIN };
-        if self.memory.bytes() < least {
-            set_size(socket, least)?;
-            set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, least as u32)?;
-            self.memory.resize(least);
+        if !self.has_grown() {
+            set_size(socket, TUNED_BYTES_MIN)?;
+            set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, TUNED_BYTES_MIN as u32)?;
+            self.memory.resize(TUNED_BYTES_MIN);
         }
         Ok(())
     }
@@ -79,7 +75,7 @@ impl ReceiveBuffer {
             set_autotuning(socket, true)?;
         }
         let size = socket.recv_buffer_size()?;
-        if size > TUNED_BYTES_MIN.max(self.memory.bytes()) {
+        if size > TUNED_BYTES_MIN {
             self.memory.resize(size);
         }
         Ok(())

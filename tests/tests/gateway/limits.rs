@@ -161,9 +161,11 @@ async fn unread_answers_over_http2_are_charged_to_their_client() {
     let core = Core::start().await;
     core.client().set("a", "v".repeat(60_000)).await;
     let stream = TcpStream::connect(core.address()).await.unwrap();
-    let connecting = h2::client::Builder::new().initial_window_size(1).handshake(stream);
+    // By default, h2 closes a connection that has a few hundred unread frames of one byte.
+    let connecting =
+        h2::client::Builder::new().initial_window_size(1).data_frame_budget(MIB).handshake(stream);
     let (mut sender, connection) = connecting.await.unwrap();
-    tokio::spawn(connection);
+    let connection = tokio::spawn(connection);
     let (before, mut calls) = (core.rss_bytes(), Vec::new());
     for _ in 0..CALLS {
         sender = sender.ready().await.unwrap();
@@ -178,6 +180,7 @@ async fn unread_answers_over_http2_are_charged_to_their_client() {
     .await;
     let grown = core.rss_bytes().saturating_sub(before);
     assert!(grown < 160 * MIB as u64, "the memory has grown by {grown} bytes");
+    assert!(!connection.is_finished());
     let mut other = Gateway::connect_from([127, 0, 0, 2].into(), &core.address()).await;
     assert_eq!(other.call("/v3/kv/range", json!({"key": "YQ=="})).await["count"], "1");
 }

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::routes::Route;
 use crate::api::grpc::counted::CountedBody;
-use crate::api::limits::{Share, Turn};
+use crate::api::limits::{Held, Share, Turn};
 use crate::api::wire::json::responses::{JsonResponses, Progress, SHORT_MAX};
 use crate::api::wire::response::UNCOUNTED_BYTES;
 
@@ -128,9 +128,17 @@ impl Answers {
     /// for that: the client's next responses do.
     fn charged(&self, mut json: Vec<u8>, joined: Option<Share>) -> Bytes {
         let client = self.memory.as_ref().filter(|_| json.len() > UNCOUNTED_BYTES);
-        let Some(mut memory) = joined.or_else(|| client.map(Share::another)) else {
-            return json.into();
+        // Until the last piece, the call's remaining frames make other responses wait. That piece
+        // also counts for the reserve, which would otherwise admit one response after another.
+        let has_ended = !self.is_stream && !self.is_inside_message;
+        let share = |client: &Share| {
+            if has_ended {
+                client.of_kind(Held::Responses).for_message(0)
+            } else {
+                client.another()
+            }
         };
+        let Some(mut memory) = joined.or_else(|| client.map(share)) else { return json.into() };
         json.shrink_to_fit();
         memory.resize(json.len());
         memory.attach(json)

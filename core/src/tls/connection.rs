@@ -84,7 +84,7 @@ impl Socket {
     }
 
     /// Keeps the kernel from buffering megabytes for a client that does not read. TCP's bytes in
-    /// flight are not limited, so a distant client is as fast as before.
+    /// flight are not limited, so a distant client can still use its whole window.
     pub fn limit_unsent(&mut self) -> io::Result<()> {
         self.limits_unsent = true;
         match self.attach()? {

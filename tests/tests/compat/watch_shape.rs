@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::checkers::watches::Headers;
 use metastore_tests::client::raw::{Raw, Responses, framed};
-use metastore_tests::client::requests::{watch_create, watch_prefix};
+use metastore_tests::client::requests::{watch_cancel, watch_create, watch_prefix};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, numbered, revision};
 use metastore_tests::cluster::Members;
@@ -13,7 +13,6 @@ use metastore_tests::etcd::site::Site;
 use metastore_tests::member::Core;
 use metastore_tests::relay::Relays;
 use metastore_tests::store::Store;
-use pb::watch_request::RequestUnion;
 use prost::Message;
 
 use crate::watch_loads::{Together, read_history, revisions};
@@ -71,10 +70,7 @@ async fn a_creation_or_cancellation_does_not_join_the_events_of_a_full_stream() 
     let next = async |stream: &mut Responses| {
         pb::WatchResponse::decode(stream.next().await.unwrap()).unwrap()
     };
-    let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 });
-    for request in
-        [watch_create(watch_prefix("c/")), pb::WatchRequest { request_union: Some(cancel) }]
-    {
+    for request in [watch_create(watch_prefix("c/")), watch_cancel(1)] {
         let raw = Raw::connect(&core.address()).await.unwrap();
         let call = raw.call("/etcdserverpb.Watch/Watch").await.unwrap();
         let mut stream = call.responses().await.unwrap();

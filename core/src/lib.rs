@@ -15,6 +15,7 @@
 //! data.
 
 pub mod api;
+mod cgroup;
 pub mod clock;
 pub mod disk;
 pub mod format1;

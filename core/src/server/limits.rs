@@ -1,15 +1,14 @@
 //! The limits of this process, and whether they are enough: open files, memory, CPU. Each container
 //! of a pod has its own, so core reads them itself.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use metastore_domain::Fault;
-use metastore_messages::failpoints::Limit;
 use metastore_settings::{Finding, Settings};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::transparent_huge_pages_are_disabled;
 
+use crate::cgroup::{self, ONE_CPU};
 use crate::replica::MemberStatus;
 use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_FILES};
 
@@ -37,12 +36,8 @@ const OWN_BYTES_MIN: u64 = 80 << 20;
 /// The least budget for clients with a memory limit that is too low, and without any limit.
 const CLIENT_BYTES_MIN: u64 = 64 << 20;
 const CLIENT_BYTES_UNLIMITED_MIN: u64 = 320 << 20;
-/// One processor, in thousandths.
-const ONE_CPU: u64 = 1000;
 /// If the median of synced writes is longer, the disk is too slow (etcd's advice for its log).
 const SYNC_SLOW: Duration = Duration::from_millis(10);
-/// cgroup v1 says "no limit" with a very large number.
-const NO_LIMIT: u64 = 1 << 60;
 
 /// `None`: there is no limit, or it is not known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -207,73 +202,8 @@ fn raise_open_files() -> Option<u64> {
 }
 
 fn of_own_cgroup() -> Limits {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = of_cgroup(&groups, Path::new("/sys/fs/cgroup"));
-    let in_test = Some(Limit::MemoryBytes.or(usize::MAX) as u64).filter(|bytes| *bytes < NO_LIMIT);
-    Limits { memory_bytes: least(limits.memory_bytes, in_test), ..limits }
-}
-
-/// `groups` is `/proc/self/cgroup`, `root` where cgroups are mounted.
-fn of_cgroup(groups: &str, root: &Path) -> Limits {
-    let mut limits = Limits::default();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let has = |name| controllers.split(',').any(|controller| controller == name);
-        if controllers.is_empty() {
-            limits.add_memory(&chain(root, path), "memory.max");
-            let quotas = chain(root, path).into_iter().filter_map(|group| {
-                let text = read(&group.join("cpu.max"))?;
-                let (quota, period) = text.split_once(' ')?;
-                thousandths(quota, period)
-            });
-            limits.add_cpu(quotas.min());
-        }
-        if has("memory") {
-            limits.add_memory(&chain(&root.join("memory"), path), "memory.limit_in_bytes");
-        }
-        if has("cpu") {
-            let quotas = chain(&root.join("cpu"), path).into_iter().filter_map(|group| {
-                let quota = read(&group.join("cpu.cfs_quota_us"))?;
-                thousandths(&quota, &read(&group.join("cpu.cfs_period_us"))?)
-            });
-            limits.add_cpu(quotas.min());
-        }
-    }
-    limits
-}
-
-impl Limits {
-    fn add_memory(&mut self, groups: &[PathBuf], file: &str) {
-        let numbers = groups.iter().filter_map(|group| read(&group.join(file))?.parse().ok());
-        let limit = numbers.filter(|bytes: &u64| *bytes < NO_LIMIT).min();
-        self.memory_bytes = least(self.memory_bytes, limit);
-    }
-
-    fn add_cpu(&mut self, limit: Option<u64>) {
-        self.cpu_thousandths = least(self.cpu_thousandths, limit);
-    }
-}
-
-/// The directories of a group and of those above it: the lowest of their limits holds. In a
-/// container they may be at the root, although the path names parents on the host.
-fn chain(root: &Path, path: &str) -> Vec<PathBuf> {
-    let path = Path::new(path.trim_start_matches('/'));
-    path.ancestors().map(|group| root.join(group)).collect()
-}
-
-fn read(path: &Path) -> Option<String> {
-    Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
-}
-
-/// A cgroup's CPU quota in thousandths of a processor. `None` for "max" and "-1": no limit.
-fn thousandths(quota: &str, period: &str) -> Option<u64> {
-    let (quota, period): (u64, u64) = (quota.parse().ok()?, period.parse().ok()?);
-    quota.checked_mul(ONE_CPU)?.checked_div(period)
-}
-
-fn least(one: Option<u64>, other: Option<u64>) -> Option<u64> {
-    [one, other].into_iter().flatten().min()
+    let cgroup::Limits { memory_bytes, cpu_thousandths } = cgroup::limits();
+    Limits { open_files: None, memory_bytes, cpu_thousandths }
 }
 
 /// Writes the warning to the log, and keeps it for the admin API.
@@ -375,60 +305,6 @@ mod tests {
         let text = warning.to_string();
         assert!(text.starts_with("METASTORE_DATA_DIR=\"/data\": a synced write"), "{text}");
         assert!(text.contains("12.3ms"), "{text}");
-    }
-
-    /// Files below a directory that stands for `/sys/fs/cgroup`.
-    fn mounted(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let root = tempfile::tempdir().unwrap();
-        for (path, text) in files {
-            let path = root.path().join(path);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, format!("{text}\n")).unwrap();
-        }
-        root
-    }
-
-    #[test]
-    fn the_least_limit_of_version_two_holds() {
-        let root = mounted(&[
-            ("pod/core/memory.max", "536870912"),
-            ("pod/core/cpu.max", "max 100000"),
-            ("pod/memory.max", "268435456"),
-            ("pod/cpu.max", "50000 100000"),
-        ]);
-        let limits = of_cgroup("0::/pod/core\n", root.path());
-        assert_eq!(limits.memory_bytes, Some(256 << 20));
-        assert_eq!(limits.cpu_thousandths, Some(500));
-        let none = mounted(&[("memory.max", "max"), ("cpu.max", "max 100000")]);
-        assert_eq!(of_cgroup("0::/", none.path()), Limits::default());
-    }
-
-    #[test]
-    fn version_one_has_a_tree_for_each_controller() {
-        let root = mounted(&[
-            ("memory/memory.limit_in_bytes", "134217728"),
-            ("cpu/cpu.cfs_quota_us", "150000"),
-            ("cpu/cpu.cfs_period_us", "100000"),
-        ]);
-        // The paths are the host's, as in a container without a view of its own.
-        let groups = "12:memory:/kubepods/abc\n3:cpu,cpuacct:/kubepods/abc\n1:name=systemd:/x\n";
-        let limits = of_cgroup(groups, root.path());
-        assert_eq!(limits.memory_bytes, Some(128 << 20));
-        assert_eq!(limits.cpu_thousandths, Some(1500));
-        let none = mounted(&[
-            ("memory/memory.limit_in_bytes", "9223372036854771712"),
-            ("cpu/cpu.cfs_quota_us", "-1"),
-            ("cpu/cpu.cfs_period_us", "100000"),
-        ]);
-        assert_eq!(of_cgroup("2:memory:/\n3:cpu:/\n", none.path()), Limits::default());
-    }
-
-    #[test]
-    fn what_is_not_understood_is_no_limit() {
-        let root = mounted(&[("memory.max", "much"), ("cpu.max", "100000 0")]);
-        for groups in ["", "0", "0::", "0::/..", "::::", "0::/\n"] {
-            assert_eq!(of_cgroup(groups, root.path()), Limits::default(), "{groups:?}");
-        }
     }
 
     #[test]

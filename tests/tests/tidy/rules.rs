@@ -60,7 +60,7 @@ pub(crate) const LAYERS: &[Layer] = &[
 ];
 
 /// Small modules at the top of core that every layer may name. They name no layer themselves.
-const LEAVES: &[&str] = &["clock", "log_throttle"];
+const LEAVES: &[&str] = &["cgroup", "clock", "log_throttle"];
 
 /// The consensus library's crates; only the layer `raft` may use them.
 const RAFT_CRATES: &[&str] = &["raft", "raft_proto"];

@@ -8,6 +8,7 @@
     reason = "a harness fails by panicking, and says what it skips"
 )]
 
+pub mod backups;
 pub mod bucket;
 pub mod checkers;
 pub mod client;

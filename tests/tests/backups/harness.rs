@@ -6,28 +6,18 @@ use age::secrecy::ExposeSecret;
 use metastore_messages::authpb;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::KeyValue;
+pub(crate) use metastore_tests::backups::commands::{
+    CHEAP_LOGINS, Ran, restore, run, temporary, text,
+};
 pub(crate) use metastore_tests::bucket::{Bucket, LIMIT, files_below};
 use metastore_tests::client::requests::{bytes, everything};
 use metastore_tests::client::{Client, revision};
-use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Process, Sidecar, core_binary, sidecar_binary};
+use metastore_tests::member::{Core, Sidecar, core_binary, sidecar_binary};
 use metastore_tests::operator;
 use pb::auth_client::AuthClient;
-use tempfile::TempDir;
-
-/// Passwords are hashed quickly.
-pub(crate) const CHEAP_LOGINS: (&str, &str) = ("METASTORE_BCRYPT_COST", "4");
 
 /// The log keeps no entries for followers, so that only backups need old ones.
 pub(crate) const NO_CATCHUP: (&str, &str) = ("METASTORE_SNAPSHOT_CATCHUP_ENTRIES", "1");
-
-pub(crate) fn temporary() -> TempDir {
-    tempfile::Builder::new().prefix("ms-").tempdir().unwrap()
-}
-
-pub(crate) fn text(path: &Path) -> &str {
-    path.to_str().unwrap()
-}
 
 /// A new public key, and the file in `directory` that has its private key.
 pub(crate) fn identity(directory: &Path, name: &str) -> (String, String) {
@@ -38,57 +28,6 @@ pub(crate) fn identity(directory: &Path, name: &str) -> (String, String) {
 
 pub(crate) fn bytes_of<'p>(files: impl IntoIterator<Item = &'p PathBuf>) -> u64 {
     files.into_iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
-}
-
-/// How a command has ended.
-#[derive(Debug)]
-pub(crate) struct Ran {
-    pub code: i32,
-    /// Standard output and standard error.
-    pub output: String,
-}
-
-impl Ran {
-    #[track_caller]
-    pub(crate) fn succeeded(self) -> String {
-        assert_eq!(self.code, 0, "{}", self.output);
-        self.output
-    }
-
-    #[track_caller]
-    pub(crate) fn assert_refused(&self, code: i32, parts: &[&str]) {
-        let has_all = parts.iter().all(|part| self.output.contains(part));
-        assert!(self.code == code && has_all, "not {code} with {parts:?}: {self:?}");
-    }
-}
-
-/// Runs a program to its end.
-pub(crate) async fn run(program: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Ran {
-    let dir = temporary();
-    let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    let variables: Vec<_> = variables.iter().map(owned).collect();
-    let mut process = Process::start_with(program, arguments, &dir.path().join("out"), &variables);
-    let status = eventually("the command ends", LIMIT, async || process.has_ended()).await;
-    Ran { code: status.code().expect("no signal has ended it"), output: process.output() }
-}
-
-/// A member that serves what a restore has made.
-pub(crate) struct Restored {
-    pub core: Core,
-    /// What the command has printed.
-    pub output: String,
-    _directory: TempDir,
-}
-
-/// Restores without a bump of the revision, and starts the member.
-pub(crate) async fn restore(source: &str, more: &[&str], variables: &[(&str, &str)]) -> Restored {
-    let directory = temporary();
-    let data = directory.path().join("data");
-    let arguments = ["restore", source, "--data-dir", text(&data), "--bump-revision", "0"];
-    let output = run(&core_binary(), &[&arguments, more].concat(), variables).await.succeeded();
-    let mut core = Core::launch_on(&data, &[CHEAP_LOGINS]);
-    core.ready().await;
-    Restored { core, output, _directory: directory }
 }
 
 /// A restore that has to fail. It must leave nothing.

@@ -6,8 +6,8 @@ mod clocks;
 mod faults;
 mod histories;
 mod listings;
-mod mock;
-mod remote;
 mod sample;
 mod servers;
 mod waits;
+
+use metastore_tests::backups::{mock, remote};

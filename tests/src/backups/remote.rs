@@ -2,16 +2,17 @@
 
 use std::net::TcpListener;
 
+use crate::eventually::eventually;
+use crate::member::{Core, Sidecar, core_binary, sidecar_binary};
 use metastore_backups::{Catalog, Location, Repository};
-use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar, core_binary, sidecar_binary};
 
-use crate::harness::{LIMIT, Ran, Restored, restore, run, temporary, text};
+use super::commands::{Ran, Restored, restore, run, temporary, text};
+use crate::bucket::LIMIT;
 
-pub(super) const ACCESS_KEY: &str = "test-access-key";
-pub(super) const SECRET_KEY: &str = "test-secret-key";
+pub const ACCESS_KEY: &str = "test-access-key";
+pub const SECRET_KEY: &str = "test-secret-key";
 
-pub(super) struct Remote {
+pub struct Remote {
     pub url: String,
     variables: Vec<(String, String)>,
     /// In place of the clouds' metadata services. No program may connect to it.
@@ -19,7 +20,7 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) fn new(url: &str, own: &[(&str, &str)]) -> Self {
+    pub fn new(url: &str, own: &[(&str, &str)]) -> Self {
         let metadata = TcpListener::bind("127.0.0.1:0").unwrap();
         metadata.set_nonblocking(true).unwrap();
         let address = metadata.local_addr().unwrap().to_string();
@@ -42,7 +43,7 @@ impl Remote {
         Self { url: url.to_owned(), variables: cleared.chain(given).collect(), metadata }
     }
 
-    pub(super) fn s3(address: &str, more: &[(&str, &str)]) -> Self {
+    pub fn s3(address: &str, more: &[(&str, &str)]) -> Self {
         let own = [
             ("AWS_ENDPOINT", &*format!("http://{address}")),
             ("AWS_ALLOW_HTTP", "true"),
@@ -53,31 +54,31 @@ impl Remote {
         Self::new("s3://bucket/some/prefix", &[&own, more].concat())
     }
 
-    pub(super) fn variables<'a>(&'a self, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    pub fn variables<'a>(&'a self, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
         let own = self.variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         own.chain(more.iter().copied()).collect()
     }
 
-    pub(super) fn repository(&self) -> Repository {
+    pub fn repository(&self) -> Repository {
         Repository::open_with(&Location::parse(&self.url).unwrap(), self.variables.clone()).unwrap()
     }
 
-    pub(super) async fn sidecar(&self, core: &Core, more: &[(&str, &str)]) -> Sidecar {
+    pub async fn sidecar(&self, core: &Core, more: &[(&str, &str)]) -> Sidecar {
         Sidecar::start(core, &self.variables(more)).await
     }
 
     /// A command of the sidecar, beside `core`.
-    pub(super) async fn command(&self, core: &Core, arguments: &[&str]) -> Ran {
+    pub async fn command(&self, core: &Core, arguments: &[&str]) -> Ran {
         let variables = self.variables(&[("METASTORE_DATA_DIR", text(core.data()))]);
         run(&sidecar_binary(), arguments, &variables).await
     }
 
-    pub(super) async fn restore(&self, arguments: &[&str]) -> Restored {
+    pub async fn restore(&self, arguments: &[&str]) -> Restored {
         restore(&self.url, arguments, &self.variables(&[])).await
     }
 
     /// `metastore-core restore` or `verify`, into a directory that is removed again.
-    pub(super) async fn attempt(&self, command: &str, source: &str, more: &[&str]) -> Ran {
+    pub async fn attempt(&self, command: &str, source: &str, more: &[&str]) -> Ran {
         let directory = temporary();
         let option = if command == "verify" { "--scratch" } else { "--data-dir" };
         let arguments = [command, source, option, text(directory.path())];
@@ -85,13 +86,13 @@ impl Remote {
     }
 
     /// Of the cluster with the newest backup. Empty if it cannot be listed.
-    pub(super) async fn catalog(&self) -> Catalog {
+    pub async fn catalog(&self) -> Catalog {
         let repository = self.repository();
         let read = tokio::task::spawn_blocking(move || repository.used_archives()?[0].catalog());
         read.await.unwrap().unwrap_or_default()
     }
 
-    pub(super) async fn wait_until(&self, what: &str, holds: impl Fn(&Catalog) -> bool) {
+    pub async fn wait_until(&self, what: &str, holds: impl Fn(&Catalog) -> bool) {
         eventually(what, LIMIT, async || {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             holds(&self.catalog().await).then_some(())
@@ -100,7 +101,7 @@ impl Remote {
     }
 
     /// Waits until the newest timeline has this revision.
-    pub(super) async fn has(&self, revision: i64) {
+    pub async fn has(&self, revision: i64) {
         let has = |it: &Catalog| it.spans().last().is_some_and(|it| it.last_revision >= revision);
         self.wait_until(&format!("revision {revision} is stored"), has).await;
     }
@@ -114,7 +115,7 @@ impl Drop for Remote {
 }
 
 /// Waits for a warning with all `parts`, or with `[]` for none about backups.
-pub(super) async fn warning(sidecar: &Sidecar, parts: &[&str]) {
+pub async fn warning(sidecar: &Sidecar, parts: &[&str]) {
     eventually(&format!("the sidecar warns of {parts:?}"), LIMIT, async || {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         let report = report(sidecar).await;
@@ -128,7 +129,7 @@ pub(super) async fn warning(sidecar: &Sidecar, parts: &[&str]) {
     .await;
 }
 
-pub(super) async fn report(sidecar: &Sidecar) -> serde_json::Value {
+pub async fn report(sidecar: &Sidecar) -> serde_json::Value {
     eventually("the sidecar has a report", LIMIT, async || {
         serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()
     })

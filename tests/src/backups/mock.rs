@@ -12,7 +12,7 @@ use metastore_backups::{now_ms, shown_time};
 use parking_lot::Mutex;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Fault {
+pub enum Fault {
     #[default]
     None,
     /// Each response has this status. Its body repeats the request's headers, as S3 does.
@@ -63,13 +63,13 @@ struct State {
 
 /// Its threads end with the test program.
 #[derive(Clone)]
-pub(super) struct Mock {
+pub struct Mock {
     pub address: String,
     state: Arc<Mutex<State>>,
 }
 
 impl Mock {
-    pub(super) fn start() -> Self {
+    pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mock =
             Self { address: listener.local_addr().unwrap().to_string(), state: Arc::default() };
@@ -83,38 +83,38 @@ impl Mock {
         mock
     }
 
-    pub(super) fn set(&self, fault: Fault) {
+    pub fn set(&self, fault: Fault) {
         let mut state = self.state.lock();
         (state.fault, state.hits) = (fault, 0);
     }
 
-    pub(super) fn set_skew(&self, seconds: i64) {
+    pub fn set_skew(&self, seconds: i64) {
         self.state.lock().skew_ms = 1000 * seconds;
     }
 
-    pub(super) fn hits(&self) -> usize {
+    pub fn hits(&self) -> usize {
         self.state.lock().hits
     }
 
-    pub(super) fn puts(&self) -> usize {
+    pub fn puts(&self) -> usize {
         self.state.lock().puts
     }
 
-    pub(super) fn take_gets(&self) -> Vec<String> {
+    pub fn take_gets(&self) -> Vec<String> {
         std::mem::take(&mut self.state.lock().gets)
     }
 
     /// Adds an object, as another member would.
-    pub(super) fn put(&self, name: &str) {
+    pub fn put(&self, name: &str) {
         self.state.lock().objects.insert(name.to_owned(), (Vec::new(), now_ms()));
     }
 
-    pub(super) fn names(&self, part: &str) -> Vec<String> {
+    pub fn names(&self, part: &str) -> Vec<String> {
         self.state.lock().objects.keys().filter(|name| name.contains(part)).cloned().collect()
     }
 
     /// Writes the objects below `prefix` as files.
-    pub(super) fn copy(&self, prefix: &str, to: &Path) {
+    pub fn copy(&self, prefix: &str, to: &Path) {
         for (name, (bytes, _)) in &self.state.lock().objects {
             let path = to.join(name.strip_prefix(prefix).unwrap());
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use metastore_settings::environment;
 
 use crate::cli::arguments::{self, Command, Invocation};
-use crate::cli::{prestop, probe, root_password, serve, validate};
+use crate::cli::{log, prestop, probe, root_password, serve, validate};
 
 #[global_allocator]
 static ALLOCATOR: global_allocator::BySize = global_allocator::BySize;
@@ -20,6 +20,9 @@ fn main() -> ExitCode {
         Err(error) => return arguments::report(&error),
     };
     environment::keep_flags(flags);
+    if command.is_some() {
+        log::init_for_command();
+    }
     match command {
         None => serve::execute(),
         Some(Command::Validate { explain }) => validate::execute(explain),

@@ -17,7 +17,7 @@ mod admin_call;
 mod allocator;
 mod copying;
 mod huge_pages;
-mod log;
+pub(crate) mod log;
 mod output;
 mod progress;
 mod scratch;

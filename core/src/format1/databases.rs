@@ -10,6 +10,7 @@ use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBRecoveryMo
 
 use crate::disk::faults::damaged;
 use crate::store::Column;
+use crate::store::engine::manifest;
 use crate::store::engine::rocks::{RocksEngine, fault};
 
 /// Format 1 has the columns up to `meta`, with the same names as now.
@@ -34,6 +35,7 @@ fn open<'n>(path: &Path, columns: impl Iterator<Item = &'n str>) -> Result<DB, F
     if !path.is_dir() {
         return Err(damaged(format!("{}: this directory is missing", path.display())));
     }
+    manifest::warn_if_too_large(path);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     table.set_cache_index_and_filter_blocks(true);

@@ -28,6 +28,11 @@ unsafe extern "C" {
     safe fn malloc_trim(pad: usize) -> c_int;
 }
 
+/// Returns the memory that RocksDB has freed.
+pub(super) fn trim() {
+    malloc_trim(0);
+}
+
 /// Returns freed memory while more than half of `limit_bytes` is resident. Never returns.
 pub(super) async fn return_near_limit(limit_bytes: u64) {
     let usual_delay = mi_option_get(PURGE_DELAY);
@@ -41,7 +46,7 @@ pub(super) async fn return_near_limit(limit_bytes: u64) {
             // Without a delay, mimalloc no longer looks for pages that were freed earlier.
             mi_collect(true);
             mi_option_set(PURGE_DELAY, 0);
-            malloc_trim(0);
+            trim();
         });
         // This fails only while core stops.
         drop(returning.await);

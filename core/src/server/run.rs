@@ -94,6 +94,8 @@ async fn serve(
         Ok(started) => started,
         Err(fault) => return failed(fault),
     };
+    // Reading the MANIFEST of an earlier release may have taken hundreds of megabytes.
+    super::freed_memory::trim();
     let Identity { cluster_id, member_id } = opened.identity;
     let (boot, name) = (opened.proposer.boot, settings.member.name.clone());
     admin.service.set_identity(Process { boot, name, cluster_id, member_id });

@@ -9,4 +9,4 @@ mod setup;
 pub(crate) mod start;
 
 pub(crate) use queue::dropped_lines;
-pub(crate) use setup::{init, set_level};
+pub(crate) use setup::{init, init_for_command, set_level};

@@ -2,7 +2,10 @@
 
 use std::sync::OnceLock;
 
+use metastore_core::store::engine::manifest;
 use metastore_settings::{LogFormat, LogLevel, LogOutput, Settings};
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
@@ -25,6 +28,13 @@ fn filter(level: LogLevel) -> EnvFilter {
         "{},audit=info,h2=warn,hyper=warn,tonic=warn,tower=warn",
         level.as_str()
     ))
+}
+
+/// A command reports its results itself, but must print this warning before it may be killed.
+pub(crate) fn init_for_command() {
+    let filter = Targets::new().with_target(manifest::LOG_TARGET, Level::WARN);
+    let lines = fmt::layer().with_writer(std::io::stderr).with_target(false).with_ansi(false);
+    tracing_subscriber::registry().with(filter).with(lines).init();
 }
 
 pub(crate) fn init(settings: &Settings) {

@@ -23,6 +23,7 @@ use rocksdb::{
 use super::budget::{Budget, DataBytes};
 use super::interface::{Engine, Reads, TableFile};
 use super::level_zero::{FILES_FOR_READS, LevelZero};
+use super::manifest;
 use super::read_ahead::ReadAhead;
 use super::rocks_flush;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
@@ -150,6 +151,7 @@ fn of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFamily {
 
 /// As [`Engine::verify`], for a database that no process writes to. Changes none of its files.
 pub fn verify_closed(path: &Path) -> Result<(), Fault> {
+    manifest::warn_if_too_large(path);
     read_files(path).map_err(|error| fault(path, &error))
 }
 
@@ -162,6 +164,7 @@ fn open_columns(
 ) -> Result<DB, Fault> {
     let options = of_database(path, is_new, memory).map_err(|error| fault(path, &error))?;
     if !is_new {
+        manifest::warn_if_too_large(path);
         let found = DB::list_cf(&options, path).map_err(|error| fault(path, &error))?;
         let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
         check_columns(path, &found, &names)?;

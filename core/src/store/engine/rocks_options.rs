@@ -46,6 +46,9 @@ const NEVER_REWRITTEN: &str = "bottommost_file_compaction_delay=4294967295";
 const ONE_PIECE_AT_A_TIME: &str = "strict_bytes_per_sync=true";
 /// A disk of 50 MB/s writes a piece in 5 ms.
 const PIECE_BYTES: u64 = 256 << 10;
+/// RocksDB replaces its MANIFEST at this size, or at six times the size of a new one if that is
+/// more. Every start reads the file, and every backup uploads it.
+const MANIFEST_BYTES: usize = 128 << 10;
 /// Compression of each level. Files of the first two levels are written again soon, so they are not
 /// compressed. Columns in the order of revisions use one compression for all levels: then RocksDB
 /// moves their files down without writing them again.
@@ -130,6 +133,8 @@ pub(super) fn of_database(
     options.set_max_background_jobs(i32::from(at_once) + 1);
     options.set_max_subcompactions(threads_each.into());
     options.set_max_open_files(memory.budget.open_files.into());
+    options.set_max_manifest_file_size(MANIFEST_BYTES);
+    options.set_manifest_preallocation_size(MANIFEST_BYTES);
     // The log file of RocksDB itself.
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);

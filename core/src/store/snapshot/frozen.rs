@@ -10,8 +10,8 @@ use rocksdb::{BlockBasedOptions, Cache, DB, Options};
 
 use super::checkpoint::Checkpoint;
 use crate::store::columns::Column;
-use crate::store::engine::Reads;
 use crate::store::engine::rocks::{RocksEngine, fault};
+use crate::store::engine::{Reads, manifest};
 use crate::store::read::hash::{KvHash, hash_kv};
 use crate::store::read::role::role;
 use crate::store::read::rows::Rows;
@@ -32,6 +32,7 @@ pub struct Frozen {
 }
 
 fn open_for_reading(path: &Path) -> Result<RocksEngine, Fault> {
+    manifest::warn_if_too_large(path);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     let mut options = Options::default();

@@ -1,0 +1,12 @@
+//! Memory, files and requests follow the live data, and not the past of a store.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and says what it has measured"
+)]
+
+mod manifest;
+mod state;

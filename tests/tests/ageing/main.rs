@@ -10,3 +10,4 @@
 
 mod manifest;
 mod state;
+mod tables;

@@ -1,11 +1,12 @@
 //! Frees the disk space of compacted history. The thread `upkeep` decides when that is due,
 //! and the thread `reclaim` does it, because it may take long. That thread also counts what each
-//! compaction has removed.
+//! compaction has removed, and merges small files.
 
 use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
 
 use metastore_domain::Fault;
 use metastore_domain::alarm::AlarmKind;
@@ -25,6 +26,13 @@ const WORTH_BYTES: i64 = 16 << 20;
 const THOROUGH_MS: i64 = 5_000;
 /// The key of a deleted version is in up to 5 rows.
 const HISTORY_COPIES: u64 = 5;
+/// How often the thread looks for small files.
+const MERGE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The bytes of compacted history that are worth reclaiming, beside `kept` bytes of history.
+fn worth_bytes(kept: i64) -> i64 {
+    WORTH_BYTES.max(kept / 4)
+}
 
 /// What the thread `reclaim` is to do.
 #[derive(Debug)]
@@ -74,12 +82,14 @@ pub(crate) fn start(
     freed: watch::Sender<Freed>,
     faults: mpsc::Sender<Fault>,
 ) -> Result<Reclamation, Fault> {
-    let (_kept, compacted_bytes) = context.replica.status.history_bytes();
+    let (kept, compacted_bytes) = context.replica.status.history_bytes();
     let counted = store.newest().state()?;
     let task = Arc::new(Task {
         is_due: AtomicBool::new(false),
         revision: AtomicI64::new(-1),
-        compacted_bytes: AtomicI64::new(compacted_bytes),
+        // The time of the last task is not stored. If the count began at each start, a member that
+        // restarts often would never reclaim any space.
+        compacted_bytes: AtomicI64::new(compacted_bytes - compacted_bytes % worth_bytes(kept)),
         reclaimed_bytes: AtomicI64::new(compacted_bytes),
         defragmentations: AtomicU64::new(0),
         is_thorough: AtomicBool::new(false),
@@ -125,8 +135,8 @@ impl Reclamation {
         let asked = reclaim.defragmentations.load(Ordering::Acquire);
         let is_waited_for = replace(&mut self.defragmentations, asked) < asked || is_physical;
         let (kept, compacted) = self.context.replica.status.history_bytes();
-        let is_worth_it = compacted - self.task.compacted_bytes.load(Ordering::Acquire)
-            > WORTH_BYTES.max(kept / 4);
+        let is_worth_it =
+            compacted - self.task.compacted_bytes.load(Ordering::Acquire) > worth_bytes(kept);
         let is_short = self.is_space_short() || is_physical && self.is_disk_short();
         if is_short {
             self.thorough_index = self.context.replica.status.applied_index();
@@ -200,7 +210,7 @@ impl Reclamation {
         let (status, now) = (&self.context.replica.status, clock::monotonic_ms());
         let kept = status.logical_bytes();
         let deleted = self.context.replica.quota.physical_bytes() - kept;
-        let is_full = self.lacks_space() && deleted > WORTH_BYTES.max(kept / 4);
+        let is_full = self.lacks_space() && deleted > worth_bytes(kept);
         let is_compacted = status.history_bytes().1 > self.thorough_bytes;
         (is_full || is_compacted && status.space.has_refused_lately(now))
             && status.applied_index() > self.thorough_index
@@ -228,7 +238,8 @@ struct Thread {
 
 impl Thread {
     fn run(&mut self, called: &Receiver<()>) -> Result<(), Fault> {
-        while called.recv().is_ok() {
+        while called.recv_timeout(MERGE_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
+            self.merge_small_files();
             let is_due = self.task.is_due.swap(false, Ordering::AcqRel);
             let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
             let defragmentations = self.task.defragmentations.load(Ordering::Acquire);
@@ -266,6 +277,14 @@ impl Thread {
             }
         }
         Ok(())
+    }
+
+    /// A due task waits for at most one merge.
+    fn merge_small_files(&self) {
+        while self.status.space.level() == Level::Ample
+            && self.store.engine().merge_small_files()
+            && !self.task.is_due.load(Ordering::Acquire)
+        {}
     }
 
     fn count_compactions(&mut self) -> Result<(), Fault> {

@@ -62,6 +62,11 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
+    /// Merges one run of small files. Returns `false` if there is none, or that is not possible now.
+    fn merge_small_files(&self) -> bool {
+        false
+    }
+
     /// Reads every block of every column from the disk, and checks it. Damage is a fault of the
     /// kind `DamagedRows`. Takes as long as reading all files does; reads and writes continue
     /// meanwhile. An engine whose rows cannot be damaged has nothing to do.

@@ -8,9 +8,11 @@ pub mod manifest;
 pub mod memory;
 mod read_ahead;
 pub mod rocks;
+mod rocks_calls;
 mod rocks_flush;
 mod rocks_options;
 mod rocks_rows;
 mod rocks_verify;
+mod small_files;
 
 pub use interface::{Cursor, Engine, Pinned, Reads, TableFile};

@@ -25,10 +25,12 @@ use super::interface::{Engine, Reads, TableFile};
 use super::level_zero::{FILES_FOR_READS, LevelZero};
 use super::manifest;
 use super::read_ahead::ReadAhead;
+use super::rocks_calls::compact_files;
 use super::rocks_flush;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
 use super::rocks_verify::{read_files, read_open};
+use super::small_files::SmallFiles;
 use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
 use crate::store::batch::{Batch, WriteRef};
@@ -46,6 +48,7 @@ pub struct RocksEngine {
     file_rows: FileRows,
     read_ahead: ReadAhead,
     level_zero: LevelZero,
+    small_files: SmallFiles,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
 }
@@ -87,6 +90,7 @@ impl RocksEngine {
             file_rows: FileRows::default(),
             read_ahead: ReadAhead::default(),
             level_zero: LevelZero::default(),
+            small_files: SmallFiles::default(),
             memory: None,
         }
     }
@@ -220,6 +224,7 @@ impl Engine for RocksEngine {
         let families = self.families()?;
         let bytes = batch.encoded_bytes();
         self.level_zero.wrote(bytes);
+        self.small_files.wrote(bytes);
         let mut writes = WriteBatch::with_capacity_bytes(bytes);
         for (column, write) in batch.iter() {
             let family = of(&families, column);
@@ -235,6 +240,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
+        self.small_files.flushed();
         rocks_flush::flush(&self.db, &self.families()?).map_err(|error| self.fault(&error))
     }
 
@@ -325,6 +331,27 @@ impl Engine for RocksEngine {
             }
         }
         Ok(())
+    }
+
+    fn merge_small_files(&self) -> bool {
+        fn level(file: &LiveFile) -> (&str, i32) {
+            (&file.column_family_name, file.level)
+        }
+        let mut files = self.db.live_files().unwrap_or_default();
+        // RocksDB itself bounds the number of files in level 0.
+        files.retain(|file| file.level > 0);
+        files.sort_by(|a, b| (level(a), &a.start_key).cmp(&(level(b), &b.start_key)));
+        let rules = self.small_files.rules();
+        let merge = |files: &[LiveFile]| {
+            let sizes: Vec<_> = files.iter().map(|file| file.size as u64).collect();
+            let chosen =
+                rules.iter().find_map(|rule| rule.choose(&sizes, self.file_bytes_max()))?;
+            let family = self.db.cf_handle(&files.first()?.column_family_name)?;
+            // Another compaction may have taken one of the files. RocksDB treats damage and errors
+            // of the disk as in its own compactions: the next write reports them.
+            compact_files(&self.db, family, files.get(chosen)?).ok()
+        };
+        files.chunk_by(|a, b| level(a) == level(b)).find_map(merge).is_some()
     }
 
     fn checkpoint(&self, path: &Path) -> Result<(), Fault> {

@@ -343,3 +343,30 @@ fn the_cache_grows_with_the_live_rows() {
     drop(engine);
     assert_eq!(capacity_mib(&RocksEngine::open_within(dir.path(), false, budget).unwrap()), 40);
 }
+
+#[test]
+fn the_small_files_of_an_earlier_process_are_merged_in_every_column() {
+    const FLUSHES: u32 = 24;
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    for number in 0..FLUSHES {
+        let mut batch = Batch::default();
+        for column in Column::ALL {
+            batch.put(column, &[&number.to_be_bytes()], &[b"row"]);
+        }
+        engine.write(&batch).unwrap();
+        engine.flush().unwrap();
+        engine.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+    }
+    assert_eq!(engine.files(Column::Events).unwrap().len(), FLUSHES as usize);
+    drop(engine);
+
+    let engine = RocksEngine::open(dir.path(), false, 1 << 20).unwrap();
+    while engine.merge_small_files() {}
+    let merged = engine.db.live_files().unwrap().into_iter().filter(|file| file.level > 0);
+    assert_eq!(merged.count(), Column::ALL.len());
+    for column in Column::ALL {
+        let has = |number: u32| engine.get(column, &number.to_be_bytes()).unwrap().is_some();
+        assert!((0..FLUSHES).all(has), "{column:?}");
+    }
+}

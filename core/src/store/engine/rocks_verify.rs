@@ -6,13 +6,14 @@
 //! All rows are in tables: no column has blob files (`rocks_options.rs`), which this check would
 //! not read.
 
-use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
 
 use metastore_messages::data_dir::Name;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{AsRawPtr, BlockBasedOptions, DB, Options};
+use rocksdb::{BlockBasedOptions, DB, Options};
+
+use super::rocks_calls::verify_checksums;
 
 /// Each open table keeps its index in memory. RocksDB accepts no lower number.
 const OPEN_FILES: i32 = 20;
@@ -26,7 +27,7 @@ pub(super) fn read_open(db: &DB) -> Result<(), String> {
         let [links, path] = [links.as_path(), path].map(Path::to_string_lossy);
         read_files(Path::new(&*links)).map_err(|error| error.replace(&*links, &path))
     } else {
-        read_blocks(db)
+        verify_checksums(db)
     };
     // The next start removes what is left.
     drop(fs::remove_dir_all(&links));
@@ -53,24 +54,7 @@ pub(super) fn read_files(path: &Path) -> Result<(), String> {
     options.set_block_based_table_factory(&table);
     options.set_max_open_files(OPEN_FILES);
     let columns = DB::list_cf(&options, path)?.into_iter().map(|name| (name, options.clone()));
-    read_blocks(&DB::open_cf_with_opts_for_read_only(&options, path, columns, false)?)
-}
-
-/// Reads the tables of all columns, one after the other.
-#[expect(unsafe_code, reason = "the crate rocksdb has no function for this call of RocksDB")]
-fn read_blocks(db: &DB) -> Result<(), String> {
-    let mut error = std::ptr::null_mut();
-    // SAFETY: `db` is open during the call, and RocksDB allows it beside other calls.
-    unsafe { librocksdb_sys::rocksdb_verify_checksum(db.as_raw_ptr(), &raw mut error) };
-    if error.is_null() {
-        return Ok(());
-    }
-    // SAFETY: RocksDB has allocated a C string for the caller. It is copied before it is freed.
-    unsafe {
-        let text = CStr::from_ptr(error).to_string_lossy().into_owned();
-        librocksdb_sys::rocksdb_free(error.cast());
-        Err(text)
-    }
+    verify_checksums(&DB::open_cf_with_opts_for_read_only(&options, path, columns, false)?)
 }
 
 #[cfg(test)]

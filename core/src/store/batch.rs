@@ -163,9 +163,8 @@ impl Batch {
                 self.delete(Column::LeaseKeys, &[&encode_number(*lease), key]);
             }
             Mutation::DetachUntil { lease, last } => {
-                let lease = encode_number(*lease);
-                let until = [&lease[..], &successor(last)].concat();
-                self.delete_range(Column::LeaseKeys, &lease, &until);
+                let until = codec::lease_key(*lease, &successor(last));
+                self.delete_range(Column::LeaseKeys, &encode_number(*lease), &until);
             }
             Mutation::SetLease { id, ttl } => {
                 self.put(Column::Lease, &[&encode_number(*id)], &[&encode_number(*ttl)]);

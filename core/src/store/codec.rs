@@ -24,6 +24,11 @@ pub fn encode_number(number: i64) -> [u8; 8] {
     number.to_be_bytes()
 }
 
+/// The key of a row of `lease_keys`.
+pub(crate) fn lease_key(lease: i64, key: &[u8]) -> Vec<u8> {
+    [&encode_number(lease), key].concat()
+}
+
 pub fn decode_number(bytes: &[u8]) -> Option<i64> {
     bytes.try_into().ok().map(i64::from_be_bytes)
 }

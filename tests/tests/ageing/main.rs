@@ -8,6 +8,7 @@
     reason = "a test fails by panicking, and says what it has measured"
 )]
 
+mod leases;
 mod manifest;
 mod state;
 mod tables;

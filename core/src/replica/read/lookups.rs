@@ -29,8 +29,9 @@ impl Reader {
         caller: &Caller,
         request: &(impl Needs + ?Sized),
     ) -> Result<(), Unreadable> {
-        let first_key =
-            |lease, from: &[u8]| Ok(self.store.newest().lease_keys(lease, from, 1)?.0.pop());
+        let first_key = |lease, from: &[u8]| {
+            Ok(self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?.0.pop())
+        };
         let checked = self.report(self.status.auth().check(caller, request, &first_key))?;
         Ok(checked.map_err(Rejection::Auth)?)
     }

@@ -107,7 +107,8 @@ pub(crate) fn of_lease(
 ) -> Result<Fitting, Fault> {
     before_read();
     let mut fitting = Fitting::default();
-    let (mut keys, mut has_more) = store.newest().lease_keys(id, &[], KEYS_AT_ONCE)?;
+    let read = |from: &[u8]| store.at_one_moment(|rows| rows.lease_keys(id, from, KEYS_AT_ONCE));
+    let (mut keys, mut has_more) = read(&[])?;
     loop {
         let last = keys.last().cloned();
         let fetched = store.prefetch(keys.clone())?;
@@ -124,7 +125,7 @@ pub(crate) fn of_lease(
             return Ok(Fitting { is_all: true, ..fitting });
         };
         before_read();
-        (keys, has_more) = store.newest().lease_keys(id, &successor(&last), KEYS_AT_ONCE)?;
+        (keys, has_more) = read(&successor(&last))?;
     }
 }
 

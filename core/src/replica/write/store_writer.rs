@@ -135,7 +135,7 @@ impl StoreWriter {
         }
         store.counts().apply_changes(&std::mem::take(births), machine.revision);
         status.enter_apply(Operation::StoreRead);
-        store.counts().gaps().settle(store.engine().newest(), machine.revision)?;
+        store.counts().settle_gaps(store.engine().newest(), machine.revision)?;
         status.leave_apply();
         Ok(())
     }

@@ -18,7 +18,7 @@ use crate::clock;
 use crate::replica::{Level, MemberStatus, Unfit};
 use crate::server::threads::spawn;
 use crate::store::state::StateRow;
-use crate::store::{Pressure, Store, Thoroughness};
+use crate::store::{Column, Pressure, Store, Thoroughness};
 
 /// Less compacted history than this is not worth reclaiming, because reclaiming rewrites files.
 const WORTH_BYTES: i64 = 16 << 20;
@@ -238,6 +238,10 @@ struct Thread {
 
 impl Thread {
     fn run(&mut self, called: &Receiver<()>) -> Result<(), Fault> {
+        // Reads skip only the tombstones that this process has written.
+        if self.status.space.level() == Level::Ample {
+            self.store.engine().compact_tombstones(Column::LeaseKeys)?;
+        }
         while called.recv_timeout(MERGE_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
             self.merge_small_files();
             let is_due = self.task.is_due.swap(false, Ordering::AcqRel);

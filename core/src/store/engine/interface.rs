@@ -62,6 +62,11 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
+    /// Rewrites the files of a column that contain many tombstones, which scans have to step over.
+    fn compact_tombstones(&self, _column: Column) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Merges one run of small files. Returns `false` if there is none, or that is not possible now.
     fn merge_small_files(&self) -> bool {
         false

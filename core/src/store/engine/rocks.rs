@@ -102,14 +102,13 @@ impl RocksEngine {
         })
     }
 
-    /// Writes the rows of a file again. The filter of the column decides about each of them.
-    fn rewrite(&self, column: Column, file: &TableFile) -> Result<(), Fault> {
+    /// Writes the rows of a range again. The filter of the column decides about each of them.
+    fn rewrite(&self, column: Column, first: &[u8], last: &[u8]) -> Result<(), Fault> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         // `Force` would write a file twice: on its way to the last level, and again there.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        let (first, last) = (Some(&file.first), Some(&file.last));
-        self.db.compact_range_cf_opt(self.family(column)?, first, last, &options);
+        self.db.compact_range_cf_opt(self.family(column)?, Some(first), Some(last), &options);
         Ok(())
     }
 
@@ -268,7 +267,7 @@ impl Engine for RocksEngine {
         // One file at a time, so that other disk work can run in between.
         let mut left = self.files(Column::History)?;
         while let Some(file) = left.pop() {
-            self.rewrite(Column::History, &file)?;
+            self.rewrite(Column::History, &file.first, &file.last)?;
             // That has also replaced the files that overlap it: often all of them.
             let live = self.files(Column::History)?;
             left.retain(|file| live.contains(file));
@@ -308,7 +307,7 @@ impl Engine for RocksEngine {
 
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {
         self.removals.values.write().clone_from(&keys);
-        self.rewrite(column, file)?;
+        self.rewrite(column, &file.first, &file.last)?;
         self.removals.values.write().clear();
         // RocksDB does not return errors of a compaction. A new file name proves nothing either: a
         // background compaction may have replaced the file, with all its rows, before this
@@ -328,6 +327,22 @@ impl Engine for RocksEngine {
             let has_obsolete_rows = file.num_deletions > 0 || are_deferred && waits(&file);
             if let Some(family) = family.filter(|_| has_obsolete_rows) {
                 self.db.compact_range_cf_opt(family, file.start_key, file.end_key, &options);
+            }
+        }
+        Ok(())
+    }
+
+    fn compact_tombstones(&self, column: Column) -> Result<(), Fault> {
+        const TOMBSTONES_MIN: u64 = 512;
+        let files = || self.db.live_files().map_err(|error| self.fault(&error));
+        for file in files()? {
+            // A rewrite also replaces the files that overlap its own.
+            if file.column_family_name == column.name()
+                && file.num_deletions >= TOMBSTONES_MIN
+                && files()?.iter().any(|live| live.name == file.name)
+                && let (Some(first), Some(last)) = (file.start_key, file.end_key)
+            {
+                self.rewrite(column, &first, &last)?;
             }
         }
         Ok(())

@@ -158,7 +158,7 @@ fn rows_of_a_file_that_cannot_be_written_again_are_not_reported_as_gone() {
     let file = engine.files(Column::Values).unwrap().remove(0);
     // RocksDB replaces the file by itself, and from then on it can write no other: the disk is
     // full.
-    engine.rewrite(Column::Values, &file).unwrap();
+    engine.rewrite(Column::Values, &file.first, &file.last).unwrap();
     engine.db.cancel_all_background_work(true);
     assert!(!engine.drop_rows(Column::Values, &file, vec![key(3), key(7)]).unwrap());
     assert!(engine.get(Column::Values, &key(7)).unwrap().is_some());
@@ -267,7 +267,7 @@ fn blocks_of_replaced_files_leave_the_cache() {
     write_and_read(&engine, 1024);
     assert_eq!(cached_mib(&engine), 4);
     let [file] = &engine.files(Column::Latest).unwrap()[..] else { panic!("one flush, one file") };
-    engine.rewrite(Column::Latest, file).unwrap();
+    engine.rewrite(Column::Latest, &file.first, &file.last).unwrap();
     // RocksDB deletes the old file after the compaction has returned.
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
     while cached_mib(&engine) > 0 {

@@ -22,7 +22,7 @@ use super::deleted::gaps::Gaps;
 use super::deleted::live::Live;
 use crate::disk::faults::damaged;
 use crate::store::batch::Batch;
-use crate::store::codec::{self, encode_number, row_of_latest};
+use crate::store::codec::{self, encode_number, lease_key, row_of_latest};
 use crate::store::columns::Column;
 use crate::store::engine::{Engine, Reads};
 use crate::store::state::StateRow;
@@ -31,10 +31,21 @@ use crate::store::state::StateRow;
 const CHUNK_KEYS: i64 = 128;
 
 /// The key counts of all chunks. The consensus thread changes them, and all threads read them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Counts {
     counted: RwLock<Counted>,
     gaps: Gaps,
+    lease_gaps: Gaps,
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Self {
+            counted: RwLock::default(),
+            gaps: Gaps::of(Column::Latest),
+            lease_gaps: Gaps::of(Column::LeaseKeys),
+        }
+    }
 }
 
 /// The chunks as they are after a revision.
@@ -82,12 +93,45 @@ impl Counts {
         }
         *self.counted.write() = Counted { revision: state.revision, chunks: Chunks::new(chunks) };
         self.gaps.clear();
+        self.lease_gaps.clear();
         Ok(())
     }
 
     /// Where keys were deleted and none is left. [`Self::track`] keeps them up to date.
     pub const fn gaps(&self) -> &Gaps {
         &self.gaps
+    }
+
+    /// The same in `lease_keys`.
+    pub(super) const fn lease_gaps(&self) -> &Gaps {
+        &self.lease_gaps
+    }
+
+    /// Calls [`Gaps::settle`] for both columns.
+    pub fn settle_gaps(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
+        self.gaps.settle(reads, revision)?;
+        self.lease_gaps.settle(reads, revision)
+    }
+
+    fn track_gaps(&self, mutation: &Mutation) {
+        let Self { gaps, lease_gaps, .. } = self;
+        match mutation {
+            Mutation::LogBirth { key, born: true, .. } => gaps.track_created(key),
+            Mutation::LogBirth { key, born: false, at } => gaps.track_deleted(key, at.main),
+            Mutation::RemoveLiveRange { first, last } => {
+                gaps.track_removed(KeyRange::spanning(first.clone(), last));
+            }
+            Mutation::Attach { lease, key } => lease_gaps.track_created(&lease_key(*lease, key)),
+            Mutation::Detach { lease, key } => lease_gaps.track_detached(&lease_key(*lease, key)),
+            Mutation::DetachUntil { lease, last } => {
+                lease_gaps.track_detached_range(&lease_key(*lease, &[]), &lease_key(*lease, last));
+            }
+            _ => {}
+        }
+    }
+
+    fn live<'r>(&'r self, reads: &'r dyn Reads) -> Live<'r> {
+        Live { reads, column: Column::Latest, gaps: Some(&self.gaps) }
     }
 
     /// Records in `changes` how a mutation changes the key counts. `reads` sees the rows written so
@@ -99,11 +143,8 @@ impl Counts {
         reads: &dyn Reads,
         batch: &mut Batch,
     ) -> Result<(), Fault> {
-        if let Mutation::RemoveLiveRange { first, last } = mutation {
-            self.gaps.track_removed(KeyRange::spanning(first.clone(), last));
-        }
-        if let Mutation::LogBirth { at, key, born } = mutation {
-            self.gaps.track(key, *born, at.main);
+        self.track_gaps(mutation);
+        if let Mutation::LogBirth { key, born, .. } = mutation {
             if changes.changes.is_empty() {
                 // Split and merge only while `changes` is empty: both shift the places of chunks.
                 self.split_large(reads, batch)?;
@@ -148,7 +189,7 @@ impl Counts {
         revision: i64,
         newest: &dyn Reads,
     ) -> Result<i64, Fault> {
-        let live = Live { reads, gaps: Some(&self.gaps) };
+        let live = self.live(reads);
         let cover = self.counted.read().cover(range);
         let Some(cover) = cover else { return count_live(live, range) };
         let mut count = cover.whole_keys;
@@ -173,7 +214,7 @@ impl Counts {
             let large = self.counted.write().chunks.find_large();
             let Some((place, range)) = large else { return Ok(()) };
             let mut parts = vec![Chunk { start: range.start().as_ref().into(), keys: 0 }];
-            visit_live(Live { reads, gaps: Some(&self.gaps) }, &range, &mut |key| match parts
+            visit_live(self.live(reads), &range, &mut |key| match parts
                 .last_mut()
                 .filter(|last| last.keys < CHUNK_KEYS)
             {

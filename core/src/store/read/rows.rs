@@ -207,7 +207,8 @@ impl<'r> Rows<'r> {
     }
 
     fn live_rows(&self) -> Live<'r> {
-        Live { reads: self.reads, gaps: self.counts.map(|(counts, _)| counts.gaps()) }
+        let gaps = self.counts.map(|(counts, _)| counts.gaps());
+        Live { reads: self.reads, column: Column::Latest, gaps }
     }
 
     fn scan_newest(
@@ -268,13 +269,15 @@ impl View for Rows<'_> {
         from: &[u8],
         most: usize,
     ) -> Result<(Vec<Bytes>, bool), Fault> {
+        let start = codec::lease_key(lease, from);
         let lease = codec::encode_number(lease);
         let (mut keys, mut bytes) = (Vec::new(), 0);
-        let start = [&lease[..], from].concat();
         // Without an end, RocksDB would step over the deleted keys of all later leases.
         let end = u64::from_be_bytes(lease).checked_add(1).map(u64::to_be_bytes);
-        let end = end.as_ref().map(|end| &end[..]);
-        let mut cursor = self.reads.cursor(Column::LeaseKeys, &start, end)?;
+        let range = KeyRange::between(start.into(), end.map(|end| Bytes::copy_from_slice(&end)));
+        let gaps = self.counts.map(|(counts, _)| counts.lease_gaps());
+        let live = Live { reads: self.reads, column: Column::LeaseKeys, gaps };
+        let mut cursor = live.cursor(Order::Ascending, &range)?;
         while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease)) {
             if keys.len() == most || bytes > KEY_BYTES_MAX {
                 return Ok((keys, true));

@@ -11,6 +11,7 @@
 //! never what it returns.
 
 use bytes::Bytes;
+use metastore_domain::kv::key::successor;
 use metastore_domain::{Fault, KeyRange, Order};
 use parking_lot::RwLock;
 
@@ -25,7 +26,7 @@ const DELETES_PER_BORDER: u64 = 64;
 const SEGMENTS_MAX: usize = 4096;
 /// New borders of one write. A larger delete gets borders that are further apart.
 const NEW_BORDERS_MAX: usize = SEGMENTS_MAX / 2;
-/// A longer key is cut: any bytes can be a border. So all segments take at most 2.5 MiB.
+/// A longer key is cut: any bytes can be a border. So those of a column take at most 2.5 MiB.
 const BORDER_BYTES_MAX: usize = 512;
 /// Counting the keys of a segment stops here. It is counted again when as many were deleted.
 const COUNTED_MAX: u64 = 64;
@@ -33,8 +34,11 @@ const COUNTED_MAX: u64 = 64;
 const GAP_SEGMENTS_MIN: usize = 2;
 
 /// The thread that writes changes the segments, and all threads read them.
-#[derive(Debug, Default)]
-pub struct Gaps(RwLock<Segments>);
+#[derive(Debug)]
+pub struct Gaps {
+    column: Column,
+    segments: RwLock<Segments>,
+}
 
 #[derive(Debug, Default)]
 struct Segments {
@@ -82,6 +86,14 @@ impl Keys {
         }
     }
 
+    /// A key was deleted that may not have existed, so only a count can show that none is left.
+    const fn at_most_one_less(self) -> Self {
+        match self {
+            Self::Exactly(keys) | Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
+            Self::NoneSince(_) => self,
+        }
+    }
+
     /// The keys of two segments together.
     fn plus(self, other: Self) -> Self {
         match (self, other) {
@@ -120,6 +132,10 @@ impl Sampler {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let distance = DELETES_PER_BORDER / 2 + (self.random >> 32) % DELETES_PER_BORDER;
         self.left = distance << self.halvings;
+        self.choose(key);
+    }
+
+    fn choose(&mut self, key: &[u8]) {
         if self.chosen.len() == NEW_BORDERS_MAX {
             self.chosen = self.chosen.drain(..).step_by(2).collect();
             self.halvings += 1;
@@ -134,32 +150,60 @@ impl Sampler {
 }
 
 impl Gaps {
-    pub(in crate::store::read) fn clear(&self) {
-        *self.0.write() = Segments::default();
+    pub(in crate::store::read) fn of(column: Column) -> Self {
+        Self { column, segments: RwLock::default() }
     }
 
-    /// Counts a key that `revision` creates or deletes. To be called before its row is written.
-    pub(in crate::store::read) fn track(&self, key: &[u8], is_born: bool, revision: i64) {
-        let segments = &mut *self.0.write();
-        let index = segments.begun_until(key).checked_sub(1);
-        if let Some(Segment { keys, .. }) = index.and_then(|index| segments.list.get_mut(index)) {
-            *keys = if is_born { keys.one_more() } else { keys.one_less(revision) };
-            segments.has_uncounted |= *keys == Keys::UNCOUNTED;
+    pub(in crate::store::read) fn clear(&self) {
+        *self.segments.write() = Segments::default();
+    }
+
+    /// Counts a new key. To be called before its row is written.
+    pub(in crate::store::read) fn track_created(&self, key: &[u8]) {
+        self.segments.write().change(key, Keys::one_more);
+    }
+
+    /// Counts a live key that `revision` deletes.
+    pub(in crate::store::read) fn track_deleted(&self, key: &[u8], revision: i64) {
+        let mut segments = self.segments.write();
+        segments.change(key, |keys| keys.one_less(revision));
+        segments.sampler.add(key);
+    }
+
+    /// Counts a deleted row of `lease_keys`. After a crash it may be gone already, because a large
+    /// delete writes these tombstones early.
+    pub(in crate::store::read) fn track_detached(&self, key: &[u8]) {
+        let mut segments = self.segments.write();
+        segments.change(key, Keys::at_most_one_less);
+        segments.sampler.add(key);
+    }
+
+    /// Notes a range tombstone whose keys are not tracked one by one.
+    pub(in crate::store::read) fn track_detached_range(&self, first: &[u8], last: &[u8]) {
+        let mut segments = self.segments.write();
+        let overlapping = segments.begun_until(first).saturating_sub(1)..segments.begun_until(last);
+        for Segment { keys, .. } in segments.list.get_mut(overlapping).unwrap_or_default() {
+            if !matches!(keys, Keys::NoneSince(_)) {
+                *keys = Keys::UNCOUNTED;
+            }
         }
-        if !is_born {
-            segments.sampler.add(key);
+        segments.has_uncounted = true;
+        // A gap consists of at least two segments.
+        for border in [first, last, &successor(last)] {
+            segments.sampler.choose(border);
         }
+        segments.removed.push(KeyRange::spanning(Bytes::copy_from_slice(first), last));
     }
 
     /// Notes a range tombstone of the write that is being prepared.
     pub(in crate::store::read) fn track_removed(&self, range: KeyRange) {
-        self.0.write().removed.push(range);
+        self.segments.write().removed.push(range);
     }
 
     /// Adds the new borders, and counts the segments that may be empty. To be called by the writer
     /// when `reads` has all that was tracked. `revision` is the newest one.
     pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
-        let mut segments = self.0.write();
+        let mut segments = self.segments.write();
         let uncounted = segments.add_borders();
         let removed = std::mem::take(&mut segments.removed);
         drop(segments);
@@ -172,10 +216,10 @@ impl Gaps {
             let Some(((_, first), (_, last))) = run.first().zip(run.last()) else { continue };
             // Readers must not wait for the disk, so this holds no lock.
             let end = last.end().map(AsRef::as_ref);
-            let mut cursor = reads.cursor(Column::Latest, first.start(), end)?;
+            let mut cursor = reads.cursor(self.column, first.start(), end)?;
             for (index, range) in run {
                 let keys = count(cursor.as_mut(), range, revision)?;
-                if let Some(segment) = self.0.write().list.get_mut(*index) {
+                if let Some(segment) = self.segments.write().list.get_mut(*index) {
                     segment.keys = keys;
                 }
             }
@@ -186,7 +230,7 @@ impl Gaps {
     /// The first gap in `order` that overlaps `range` and has no keys at `revision`. It may reach
     /// beyond the range.
     pub(crate) fn first(&self, order: Order, range: &KeyRange, revision: i64) -> Option<KeyRange> {
-        let segments = self.0.read();
+        let segments = self.segments.read();
         let list = &segments.list;
         let from = segments.begun_until(range.start()).saturating_sub(1);
         let to = range.end().map_or(list.len(), |end| list.partition_point(|it| it.start < *end));
@@ -207,6 +251,14 @@ impl Segments {
     /// The number of segments that begin at or before `key`.
     fn begun_until(&self, key: &[u8]) -> usize {
         self.list.partition_point(|segment| segment.start.as_ref() <= key)
+    }
+
+    fn change(&mut self, key: &[u8], change: impl FnOnce(Keys) -> Keys) {
+        let index = self.begun_until(key).checked_sub(1);
+        if let Some(Segment { keys, .. }) = index.and_then(|index| self.list.get_mut(index)) {
+            *keys = change(*keys);
+            self.has_uncounted |= *keys == Keys::UNCOUNTED;
+        }
     }
 
     /// Returns the segments that have to be counted, with their indexes.

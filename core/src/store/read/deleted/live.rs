@@ -1,4 +1,4 @@
-//! Cursors on `latest` that leave out the gaps.
+//! Cursors on `latest` or `lease_keys` that leave out the gaps.
 //!
 //! One step of a RocksDB iterator passes any number of tombstones, and only its bound stops it. So
 //! each piece of a range between two gaps gets an iterator of its own.
@@ -16,6 +16,7 @@ use crate::store::state::StateRow;
 #[derive(Clone, Copy)]
 pub(in crate::store::read) struct Live<'r> {
     pub reads: &'r dyn Reads,
+    pub column: Column,
     pub gaps: Option<&'r Gaps>,
 }
 
@@ -26,32 +27,28 @@ impl<'r> Live<'r> {
         order: Order,
         range: &KeyRange,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let Self { reads, gaps } = self;
+        let Self { reads, gaps, .. } = self;
         // Most ranges have no gap at any revision, and need not read which revision this is.
         let Some(gaps) = gaps.filter(|gaps| gaps.first(order, range, i64::MAX).is_some()) else {
-            return open(reads, order, range);
+            return self.open(order, range);
         };
         let revision = StateRow::read(reads)?.revision;
         let (range, rest) = (range.clone(), Some(range.clone()));
         let (piece, lowest) = (None, None);
-        let mut pieces = Pieces { reads, gaps, revision, order, range, piece, lowest, rest };
+        let mut pieces = Pieces { live: self, gaps, revision, order, range, piece, lowest, rest };
         pieces.find_row()?;
         Ok(Box::new(pieces))
     }
-}
 
-fn open<'r>(
-    reads: &'r dyn Reads,
-    order: Order,
-    range: &KeyRange,
-) -> Result<Box<dyn Cursor + 'r>, Fault> {
-    reads.cursor_in(order, Column::Latest, range.start(), range.end().map(AsRef::as_ref))
+    fn open(self, order: Order, range: &KeyRange) -> Result<Box<dyn Cursor + 'r>, Fault> {
+        self.reads.cursor_in(order, self.column, range.start(), range.end().map(AsRef::as_ref))
+    }
 }
 
 struct Pieces<'r> {
-    reads: &'r dyn Reads,
+    live: Live<'r>,
     gaps: &'r Gaps,
-    /// The newest revision of `reads`.
+    /// The newest revision of `live`.
     revision: i64,
     order: Order,
     range: KeyRange,
@@ -88,12 +85,12 @@ impl Pieces<'_> {
     /// Backwards, RocksDB reads one row ahead, past all rows under a range tombstone and whatever
     /// its bound is. So the lowest row of a descending piece comes from a forward cursor.
     fn begin(&mut self, piece: &KeyRange) -> Result<(), Fault> {
-        let forward = open(self.reads, Order::Ascending, piece)?;
+        let forward = self.live.open(Order::Ascending, piece)?;
         if self.order == Order::Ascending {
             self.piece = Some(forward);
         } else if let Some(next) = forward.row().map(|(lowest, _)| successor(lowest)) {
             let above = from(piece, &next);
-            self.piece = above.map(|it| open(self.reads, Order::Descending, &it)).transpose()?;
+            self.piece = above.map(|it| self.live.open(Order::Descending, &it)).transpose()?;
             self.lowest = Some(forward);
         }
         Ok(())

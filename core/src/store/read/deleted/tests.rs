@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metastore_domain::effects::LoggedEvent;
 use metastore_domain::view::Detail;
-use metastore_domain::{At, KeyRange, Machine, Mutation, Order, Revision, Timeline, Version};
+use metastore_domain::{At, KeyRange, Machine, Mutation, Order, Revision, Timeline, Version, View};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
@@ -31,6 +31,10 @@ struct Fixture {
 
 fn key(prefix: &str, number: u32) -> Bytes {
     Bytes::from(format!("{prefix}/{number:06}"))
+}
+
+fn seed() -> u64 {
+    std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand::random)
 }
 
 fn prefix(prefix: &str) -> KeyRange {
@@ -85,7 +89,7 @@ impl Fixture {
         batch.set_state(&Machine { revision, ..Machine::default() }, Applied { index: 1, term: 1 });
         store.engine().write(&batch).unwrap();
         store.counts().apply_changes(&changes, revision);
-        store.counts().gaps().settle(store.engine().newest(), revision).unwrap();
+        store.counts().settle_gaps(store.engine().newest(), revision).unwrap();
         self.next = Revision::start_of(revision + 1);
     }
 
@@ -200,8 +204,7 @@ fn a_range_delete_passes_its_keys_once_and_hides_none_that_the_same_write_adds()
 #[test]
 fn every_snapshot_has_its_keys_whatever_is_tracked_or_written_later() {
     const KEYS: u32 = 1500;
-    let given = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = given.unwrap_or_else(rand::random);
+    let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut fixture = Fixture::new();
     let store = fixture.store.clone();
@@ -247,11 +250,57 @@ fn more_deletes_than_borders_can_mark_leave_a_gap_and_hide_no_key() {
     batch.add(&Mutation::SetLive { key: Bytes::from("b/live"), version });
     fixture.store.engine().write(&batch).unwrap();
     for (revision, name) in (3..).zip(["a", "b", "c", "d"]) {
-        (0..140_000).for_each(|number| gaps.track(&key(name, number), false, revision));
+        (0..140_000).for_each(|number| gaps.track_deleted(&key(name, number), revision));
         gaps.settle(reads, revision).unwrap();
     }
     let [low, high] = ORDERS.map(|order| gaps.first(order, &KeyRange::all(), 6).unwrap());
     assert!(low.contains(&key("a", 0)) && low.contains(&key("b", 130_000)), "{low:?}");
     assert!(high.contains(&key("c", 1000)) && high.end().is_none(), "{high:?}");
     assert!(!low.contains(b"b/live") && !high.contains(b"b/live"));
+}
+
+fn lease_keys(store: &Store, lease: i64) -> Vec<Bytes> {
+    store.at_one_moment(|rows| rows.lease_keys(lease, &[], usize::MAX)).unwrap().0
+}
+
+#[test]
+fn a_lease_is_read_without_the_keys_that_have_left_it() {
+    let mut fixture = Fixture::new();
+    let scattered = |number: u32| key("lock", number * 7919 % 100_003);
+    for number in 0..8000 {
+        fixture.add(&Mutation::Attach { lease: 1, key: scattered(number + 1) });
+        fixture.add(&Mutation::Detach { lease: 1, key: scattered(number) });
+        fixture.add(&Mutation::Attach { lease: 2, key: key("a", number) });
+        fixture.write();
+    }
+    fixture.add(&Mutation::DetachUntil { lease: 2, last: key("a", 7998) });
+    fixture.write();
+    for (lease, left) in [(1, scattered(8000)), (2, key("a", 7999))] {
+        let steps = steps_of(|| assert_eq!(lease_keys(&fixture.store, lease), [left]));
+        assert!(steps < 2000, "{steps} steps for lease {lease}");
+    }
+}
+
+/// A replay may attach a key that is attached, and detach one that is not.
+#[test]
+fn gaps_hide_no_key_of_a_lease_whatever_is_attached_or_detached() {
+    let seed = seed();
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut fixture = Fixture::new();
+    for _round in 0..300 {
+        let lease = [1, 2, -1][random.random_range(0..3)];
+        let first = random.random_range(0..1000);
+        let most = [3, 400][random.random_range(0..2)];
+        let keys = (first..first + random.random_range(1..most)).map(|number| key("k", number));
+        match random.random_range(0..10) {
+            0 => fixture.add(&Mutation::DetachUntil { lease, last: key("k", first) }),
+            1..5 => keys.for_each(|key| fixture.add(&Mutation::Attach { lease, key })),
+            _ => keys.for_each(|key| fixture.add(&Mutation::Detach { lease, key })),
+        }
+        if random.random_bool(0.5) {
+            fixture.write();
+        }
+        let (without_gaps, _) = fixture.store.newest().lease_keys(lease, &[], usize::MAX).unwrap();
+        assert_eq!(lease_keys(&fixture.store, lease), without_gaps, "seed {seed}");
+    }
 }

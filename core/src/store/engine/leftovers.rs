@@ -5,15 +5,16 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use metastore_domain::Fault;
-use rocksdb::{DB, Options};
+use rocksdb::DB;
 
 use super::rocks::fault;
+use super::rocks_options::for_reading;
 use crate::disk::faults::io_fault;
 
 /// Removes the SST files that no column uses, and returns their size in bytes. The store must be
 /// closed.
 pub fn remove(store: &Path) -> Result<u64, Fault> {
-    let options = Options::default();
+    let options = for_reading();
     let columns = DB::list_cf(&options, store).map_err(|error| fault(store, &error))?;
     // Opening for reading writes nothing.
     let opened = DB::open_cf_for_read_only(&options, store, columns, false);

@@ -10,7 +10,7 @@ mod read_ahead;
 pub mod rocks;
 mod rocks_calls;
 mod rocks_flush;
-mod rocks_options;
+pub(super) mod rocks_options;
 mod rocks_rows;
 mod rocks_verify;
 mod small_files;

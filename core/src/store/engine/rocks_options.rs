@@ -143,6 +143,17 @@ pub(super) fn of_database(
     Ok(options)
 }
 
+/// Options of a database that is opened only for reading, and of its columns.
+pub(in crate::store) fn for_reading() -> Options {
+    /// Each open table keeps its index in memory. This is RocksDB's minimum, which it rounds up to
+    /// one table for each of the 64 shards of its cache.
+    const OPEN_FILES: i32 = 20;
+    let mut options = Options::default();
+    options.set_max_open_files(OPEN_FILES);
+    options.set_max_file_opening_threads(1);
+    options
+}
+
 /// Options of a column.
 pub(super) fn of_column(
     column: Column,
@@ -187,6 +198,9 @@ pub(super) fn of_column(
         _ => 4,
     };
     options.set_level_zero_file_num_compaction_trigger(level_zero);
+    // With a compaction filter, RocksDB would rewrite all files every 30 days, and the next backup
+    // would upload them again.
+    options.set_periodic_compaction_seconds(0);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_target_file_size_base(memory.compactions.file_bytes);
     options.set_max_compaction_bytes(memory.compactions.bytes_each);

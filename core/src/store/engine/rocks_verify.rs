@@ -11,12 +11,10 @@ use std::path::Path;
 
 use metastore_messages::data_dir::Name;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{BlockBasedOptions, DB, Options};
+use rocksdb::{BlockBasedOptions, DB};
 
 use super::rocks_calls::verify_checksums;
-
-/// Each open table keeps its index in memory. RocksDB accepts no lower number.
-const OPEN_FILES: i32 = 20;
+use super::rocks_options::for_reading;
 
 /// Verifies a database that is in use, by a checkpoint: the open database would take the index of a
 /// table from its cache, and would not read its manifest again.
@@ -50,9 +48,8 @@ fn link_files(db: &DB, links: &Path) -> bool {
 pub(super) fn read_files(path: &Path) -> Result<(), String> {
     let mut table = BlockBasedOptions::default();
     table.disable_cache();
-    let mut options = Options::default();
+    let mut options = for_reading();
     options.set_block_based_table_factory(&table);
-    options.set_max_open_files(OPEN_FILES);
     let columns = DB::list_cf(&options, path)?.into_iter().map(|name| (name, options.clone()));
     verify_checksums(&DB::open_cf_with_opts_for_read_only(&options, path, columns, false)?)
 }

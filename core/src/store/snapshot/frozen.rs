@@ -6,11 +6,12 @@
 use std::path::Path;
 
 use metastore_domain::Fault;
-use rocksdb::{BlockBasedOptions, Cache, DB, Options};
+use rocksdb::{BlockBasedOptions, Cache, DB};
 
 use super::checkpoint::Checkpoint;
 use crate::store::columns::Column;
 use crate::store::engine::rocks::{RocksEngine, fault};
+use crate::store::engine::rocks_options::for_reading;
 use crate::store::engine::{Reads, manifest};
 use crate::store::read::hash::{KvHash, hash_kv};
 use crate::store::read::role::role;
@@ -20,8 +21,6 @@ use crate::store::state::StateRow;
 
 /// Rows are read in their order, so only the newest blocks are used again.
 const CACHE_BYTES: usize = 1 << 20;
-/// Each open table keeps its index in memory. RocksDB accepts no lower number.
-const OPEN_FILES: i32 = 20;
 
 /// The rows of one moment, whatever the store writes or compacts afterwards.
 #[derive(Debug)]
@@ -35,10 +34,8 @@ fn open_for_reading(path: &Path) -> Result<RocksEngine, Fault> {
     manifest::warn_if_too_large(path);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
-    let mut options = Options::default();
+    let mut options = for_reading();
     options.set_block_based_table_factory(&table);
-    options.set_max_open_files(OPEN_FILES);
-    options.set_max_file_opening_threads(1);
     // The kernel would not read ahead otherwise.
     options.set_advise_random_on_open(false);
     let columns = Column::ALL.map(|column| (column.name(), options.clone()));

@@ -217,7 +217,7 @@ backup:
     # -- The number of weeks for which the last backup of each week is kept. (METASTORE_BACKUP_KEEP_WEEKLY; `4`)
     # @schema count 0..10000
     weekly: ""
-    # -- How long the uploaded log is kept. You can restore to any second within this period. (METASTORE_BACKUP_KEEP_LOG; `168h`)
+    # -- How long the uploaded log is kept. You can restore to any second within this period. More than a year at the default log interval requires more memory in the sidecar. (METASTORE_BACKUP_KEEP_LOG; `168h`)
     # @schema duration
     log: ""
   # -- The `age` public keys (`age1…`) to which backups are encrypted. Empty: backups are not encrypted; but if the previous backup was encrypted, the sidecar stops storing backups instead. To turn encryption off, set `[none]`. (METASTORE_BACKUP_RECIPIENTS)

@@ -200,6 +200,17 @@ def test_the_notes_say_what_is_missing_and_what_to_remove() -> None:
     assert "no credentials" not in said
 
 
+def test_a_log_that_outgrows_the_sidecar_is_a_warning() -> None:
+    def said(keep: str, interval: str = "", memory: str = "128Mi") -> str:
+        backup = {"url": "s3://bucket", "logInterval": interval, "keep": {"log": keep}}
+        return notes(release({"backup": backup, "sidecar": {"resources": {"limits": {"memory": memory}}}}))
+
+    assert "memory to 192Mi, and allow a restore and verify 768Mi" in said("17568h")
+    assert "retention may need" in said("", "100ms")
+    for fitting in (said("8784h"), said("17568h", "0"), said("17568h", memory="192Mi")):
+        assert "retention may need" not in fitting
+
+
 def test_encryption_is_turned_off_by_none_which_needs_no_private_key():
     chart = release(merged(S3, {"backup": {"recipients": ["none"]}}))
     assert chart.variables()["METASTORE_BACKUP_RECIPIENTS"] == "none"

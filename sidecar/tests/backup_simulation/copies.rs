@@ -102,7 +102,7 @@ impl Search<'_> {
         match restore(&self.source(), Until::Newest) {
             Ok((store, _)) => assert_eq!(store.revision, span.last_revision),
             Err(error) => {
-                let segments = self.catalog.segments().iter().map(|it| (it.timeline, it.last));
+                let segments = self.catalog.segments().map(|it| (it.timeline, it.last));
                 let backups = self.catalog.backups().iter().map(|it| (it.timeline, it.index));
                 let beats = self.catalog.heartbeats().iter().map(|it| (it.timeline, it.index));
                 let own = segments.chain(backups).chain(beats).filter(|it| it.0 == self.timeline);
@@ -163,8 +163,8 @@ impl Search<'_> {
             let own = cluster.log.get(index as usize - 1);
             own.is_some_and(|it| it.entry.position().agrees_with(checksum))
         };
-        let segments = self.catalog.segments().iter().filter(|it| it.timeline == self.timeline);
-        let segments: Vec<&SegmentName> = segments.collect();
+        let segments = self.catalog.segments().filter(|it| it.timeline == self.timeline);
+        let segments: Vec<SegmentName> = segments.collect();
         let backups = self.catalog.backups().iter().filter(|it| it.timeline == self.timeline);
         let manifest = |bytes: &Bytes| -> Manifest {
             serde_json::from_slice(bytes.split(|it| *it == b'\n').next().unwrap()).unwrap()

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use metastore_backups::{now_ms, shown_time};
+use metastore_backups::{SegmentName, now_ms, shown_time};
 use parking_lot::Mutex;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,6 +59,32 @@ struct State {
     puts: usize,
     /// The names of the objects that were downloaded.
     gets: Vec<String>,
+    generated: Option<GeneratedLog>,
+}
+
+struct GeneratedLog {
+    segments: u32,
+    page_delay: Duration,
+    name: Box<dyn Fn(u32) -> SegmentName + Send>,
+}
+
+impl GeneratedLog {
+    /// `None` after the last page. A token is the number of the page's first segment.
+    fn page(&self, cluster: &str, token: &str) -> Option<String> {
+        let first = Some(token.parse().unwrap_or(0)).filter(|first| *first < self.segments)?;
+        let end = self.segments.min(first + 1000);
+        std::thread::sleep(self.page_delay);
+        let time = shown_time(now_ms());
+        let path = |number| format!("{cluster}{}", (self.name)(number).path());
+        let listed: String = (first..end).map(|number| contents(&path(number), 1, &time)).collect();
+        let token = format!("<NextContinuationToken>{end}</NextContinuationToken>");
+        Some(format!("<ListBucketResult>{listed}{token}</ListBucketResult>"))
+    }
+}
+
+fn contents(name: &str, size: usize, time: &str) -> String {
+    let facts = format!("<Size>{size}</Size><LastModified>{time}</LastModified>");
+    format!("<Contents><Key>{name}</Key>{facts}</Contents>")
 }
 
 /// Its threads end with the test program.
@@ -107,6 +133,17 @@ impl Mock {
     /// Adds an object, as another member would.
     pub fn put(&self, name: &str) {
         self.state.lock().objects.insert(name.to_owned(), (Vec::new(), now_ms()));
+    }
+
+    /// A listing of the whole log begins with these segments from now on. They cannot be read.
+    pub fn generate_log(
+        &self,
+        segments: u32,
+        page_delay: Duration,
+        name: impl Fn(u32) -> SegmentName + Send + 'static,
+    ) {
+        self.state.lock().generated =
+            Some(GeneratedLog { segments, page_delay, name: Box::new(name) });
     }
 
     pub fn names(&self, part: &str) -> Vec<String> {
@@ -254,6 +291,11 @@ impl State {
     fn list(&self, query: &str) -> String {
         let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name)).unwrap_or("");
         let (prefix, after) = (parameter("prefix="), parameter("start-after="));
+        if let Some((log, cluster)) = self.generated.as_ref().zip(prefix.strip_suffix("log/"))
+            && let Some(page) = log.page(cluster, parameter("continuation-token="))
+        {
+            return page;
+        }
         let (mut listed, mut folders) = (String::new(), BTreeSet::new());
         for (name, (bytes, unix_ms)) in
             self.objects.iter().filter(|(name, _)| name.as_str() > after)
@@ -261,11 +303,7 @@ impl State {
             let Some(rest) = name.strip_prefix(prefix) else { continue };
             match rest.split_once('/').filter(|_| !parameter("delimiter=").is_empty()) {
                 Some((folder, _)) => drop(folders.insert(folder)),
-                None => {
-                    let (size, time) = (bytes.len(), shown_time(*unix_ms));
-                    let facts = format!("<Size>{size}</Size><LastModified>{time}</LastModified>");
-                    write!(listed, "<Contents><Key>{name}</Key>{facts}</Contents>").unwrap();
-                }
+                None => listed += &contents(name, bytes.len(), &shown_time(*unix_ms)),
             }
         }
         for folder in folders {

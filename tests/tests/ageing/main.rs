@@ -9,6 +9,11 @@
 )]
 
 mod leases;
+mod long_log;
 mod manifest;
 mod state;
 mod tables;
+
+/// The chart's memory limits.
+const CORE_MIB: u64 = 512;
+const SIDECAR_MIB: u64 = 128;

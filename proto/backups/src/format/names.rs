@@ -7,6 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::digest::sha256;
+
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const FILES: &str = "files";
 pub(crate) const LOG: &str = "log";
@@ -191,6 +193,21 @@ impl Heartbeat {
 /// names a piece that is encrypted to other keys.
 pub(crate) fn piece_path(recipients: Id, hash: &str) -> String {
     format!("{FILES}/{recipients}/{hash}")
+}
+
+/// Stands for the path of a piece in a set, in an eighth of the memory. The backups of a year may
+/// have hundreds of thousands of pieces.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PieceKey([u8; 16]);
+
+impl PieceKey {
+    pub(crate) fn new(recipients: Id, hash: &str) -> Self {
+        Self::of(&piece_path(recipients, hash))
+    }
+
+    pub(crate) fn of(path: &str) -> Self {
+        Self(sha256(&[path.as_bytes()]).first_chunk().copied().unwrap_or_default())
+    }
 }
 
 struct Fields<'a>(std::str::Split<'a, [char; 2]>);

@@ -1,27 +1,20 @@
 //! The backups and log segments of one cluster id, and the moments that they can restore.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::Serialize;
 
+use super::links::{Link, Links};
 use crate::clock::CLOCK_TOLERANCE_MS;
 use crate::format::names::{BackupName, Heartbeat, Id, SegmentName};
 
-/// A listing. A week of the log takes 5 MB here.
+/// A listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     backups: Vec<BackupName>,
-    segments: Vec<SegmentName>,
+    /// Whole segments, by timeline and last index.
+    pub(super) segments: Links,
     heartbeats: Vec<Heartbeat>,
-    /// By the object store's clock, of the segments with uncertain times.
-    written_ms: BTreeMap<SegmentName, i64>,
-}
-
-/// A segment of a chain. Its entries after `last` are taken from the next segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Link {
-    pub segment: SegmentName,
-    pub last: u64,
 }
 
 /// Each moment from the first to the last can be restored.
@@ -42,7 +35,8 @@ pub(super) struct Stretch<'a> {
     pub(super) first: BackupName,
     /// With the first one.
     pub(super) backups: &'a [BackupName],
-    pub(super) links: Vec<Link>,
+    pub(super) links: Links,
+    last_revision: i64,
     /// The log shows that there was no later change until this time.
     pub(super) complete_ms: i64,
     /// When its last segment was written.
@@ -58,15 +52,9 @@ impl Stretch<'_> {
         self.links.last().map_or(self.first.index, |link| link.last)
     }
 
-    fn last_revision(&self) -> i64 {
-        let whole = self.links.iter().filter(|link| link.last == link.segment.last);
-        let revisions = whole.map(|link| link.segment.revision);
-        revisions.chain(self.backups.iter().map(|it| it.revision)).max().unwrap_or_default()
-    }
-
     pub(super) fn span(&self) -> Span {
         let mut latest_ms = self.first.unix_ms;
-        let is_uncertain = |Link { segment, .. }: &Link| {
+        let is_uncertain = |Link { segment, .. }| {
             let goes_back = latest_ms.saturating_sub(segment.until_ms) > 30 * CLOCK_TOLERANCE_MS;
             latest_ms = segment.until_ms;
             segment.first_ms == 0 || goes_back
@@ -76,17 +64,25 @@ impl Stretch<'_> {
             first_ms: self.first.unix_ms,
             last_ms: self.complete_ms.max(self.witness.unwrap_or(self.first).unix_ms),
             first_revision: self.first.revision,
-            last_revision: self.last_revision(),
+            last_revision: self.last_revision,
             has_uncertain_times: self.links.iter().any(is_uncertain),
         }
     }
 }
 
+/// The first segment that continues after the entry `index`, with its position, and cut there.
+fn around(all: &Links, index: u64) -> Option<(usize, Link)> {
+    let start = all.partition_point(|link| link.last <= index);
+    let later = all.slice(start..all.len());
+    let (position, link) =
+        (start..).zip(later.iter()).find(|(_, link)| link.segment.first <= index)?;
+    Some((position, Link { last: index, ..link }))
+}
+
 impl Catalog {
-    pub fn new(mut backups: Vec<BackupName>, mut segments: Vec<SegmentName>) -> Self {
+    pub(crate) fn new(mut backups: Vec<BackupName>, segments: Links) -> Self {
         backups.sort_unstable();
-        segments.sort_unstable();
-        Self { backups, segments, ..Self::default() }
+        Self { backups, segments, heartbeats: Vec::new() }
     }
 
     #[must_use]
@@ -96,31 +92,19 @@ impl Catalog {
         self
     }
 
-    #[must_use]
-    pub fn with_times_of_writing(self, written_ms: Vec<(SegmentName, i64)>) -> Self {
-        Self { written_ms: written_ms.into_iter().collect(), ..self }
-    }
-
-    /// No entry of the segment is later. The time in its name is too early if a clock was behind.
-    pub(super) fn latest_ms(&self, segment: &SegmentName) -> i64 {
-        segment.until_ms.max(self.written_ms(segment))
-    }
-
-    /// 0 unless the segment has uncertain times.
-    pub(super) fn written_ms(&self, segment: &SegmentName) -> i64 {
-        self.written_ms.get(segment).copied().unwrap_or_default()
-    }
-
-    /// The segment with which the log ends. Usually the sidecars continue the longest one. If they
-    /// do not, that one has arrived late, or it is of a copy of the cluster that has stopped.
-    fn end(&self, timeline: Id) -> Option<&SegmentName> {
-        let all = self.segments_of(timeline);
-        let (longest, continued) = all.last().zip(all.iter().max_by_key(|it| it.number))?;
-        let follows =
-            |it: &&Heartbeat| (it.timeline, it.checksum) == (timeline, continued.checksum);
+    /// The position of the segment with which the log ends, among `all` of a timeline. Usually the
+    /// sidecars continue the longest one. If they do not, that one has arrived late, or it is of a
+    /// copy of the cluster that has stopped.
+    fn end(&self, all: &Links) -> Option<usize> {
+        let longest = all.last()?;
+        let names = all.iter().map(|link| link.segment);
+        let (position, continued) = names.enumerate().max_by_key(|(_, name)| name.number)?;
+        let follows = |it: &&Heartbeat| {
+            (it.timeline, it.checksum) == (continued.timeline, continued.checksum)
+        };
         let beats = self.heartbeats.iter().filter(follows).map(|it| it.until_ms);
-        let is_later = beats.chain([continued.until_ms]).any(|it| it > self.latest_ms(longest));
-        Some(if is_later { continued } else { longest })
+        let is_later = beats.chain([continued.until_ms]).any(|it| it > longest.latest_ms());
+        Some(if is_later { position } else { all.len() - 1 })
     }
 
     /// Without the backups for which `keeps` is false.
@@ -133,7 +117,7 @@ impl Catalog {
     /// Without the segments for which `keeps` is false.
     #[must_use]
     pub(crate) fn with_segments(mut self, keeps: impl Fn(&SegmentName) -> bool) -> Self {
-        self.segments.retain(keeps);
+        self.segments = self.segments.filter(|link| keeps(&link.segment));
         self
     }
 
@@ -148,8 +132,8 @@ impl Catalog {
     }
 
     /// By timeline and last index.
-    pub fn segments(&self) -> &[SegmentName] {
-        &self.segments
+    pub fn segments(&self) -> impl DoubleEndedIterator<Item = SegmentName> {
+        self.segments.iter().map(|link| link.segment)
     }
 
     /// The backups of each timeline, from the oldest timeline on.
@@ -159,16 +143,16 @@ impl Catalog {
 
     /// The newest timeline after `timeline` that has a log and no backup, and its last time.
     pub(super) fn orphan_after(&self, timeline: Id) -> Option<(Id, i64)> {
-        let segments = self.segments.iter().map(|it| (it.timeline, self.latest_ms(it)));
+        let segments = self.segments.iter().map(|link| (link.segment.timeline, link.latest_ms()));
         let all = segments.chain(self.heartbeats.iter().map(|it| (it.timeline, it.until_ms)));
         let has_backup = |id: Id| self.backups.binary_search_by_key(&id, |it| it.timeline).is_ok();
         all.filter(|(id, _)| *id > timeline && !has_backup(*id)).max()
     }
 
-    pub(super) fn segments_of(&self, timeline: Id) -> &[SegmentName] {
-        let start = self.segments.partition_point(|it| it.timeline < timeline);
-        let end = self.segments.partition_point(|it| it.timeline <= timeline);
-        self.segments.get(start..end).unwrap_or_default()
+    pub(super) fn segments_of(&self, timeline: Id) -> Links {
+        let start = self.segments.partition_point(|link| link.segment.timeline < timeline);
+        let end = self.segments.partition_point(|link| link.segment.timeline <= timeline);
+        self.segments.slice(start..end)
     }
 
     /// The segments that lead to the end of a timeline, with each index at most once.
@@ -177,23 +161,38 @@ impl Catalog {
     /// chain is built from its end: before each segment comes the
     /// one that ends with the entry that it follows, or else one that has this index. The reader
     /// compares the checksums at each joint again.
-    pub(super) fn chain(&self, timeline: Id) -> Vec<Link> {
+    pub(super) fn chain(&self, timeline: Id) -> Links {
         let all = self.segments_of(timeline);
-        let mut chain = Vec::new();
-        let mut next = self.end(timeline).map(|&segment| Link { segment, last: segment.last });
-        while let Some(link) = next {
-            chain.push(link);
-            let (index, checksum) = (link.segment.first.saturating_sub(1), link.segment.follows);
-            let (before, after) = all.split_at(all.partition_point(|it| it.last < index));
-            let mut ends_there = after.iter().take_while(|it| it.last == index);
-            let exact = ends_there.find(|it| it.checksum == checksum || checksum == Id(0));
-            let around = || after.iter().find(|it| it.first <= index && index < it.last);
-            next = match exact.or_else(around) {
-                Some(&segment) => Some(Link { segment, last: index }),
-                None => before.last().map(|&segment| Link { segment, last: segment.last }),
-            };
+        let mut backwards = (0..all.len()).rev().zip(all.iter().rev()).peekable();
+        // The lowest index in the segments that were passed. It saves a search at each gap.
+        let mut lowest = u64::MAX;
+        // The positions of adjacent links, and the last entry of each such run.
+        let mut runs: Vec<(Range<usize>, u64)> = Vec::new();
+        let mut next = self.end(&all).and_then(|position| Some((position, all.get(position)?)));
+        while let Some((position, Link { segment, last, .. })) = next {
+            match runs.last_mut() {
+                Some((run, _)) if run.start == position + 1 && last == segment.last => {
+                    run.start -= 1;
+                }
+                _ => runs.push((position..position + 1, last)),
+            }
+            let index = segment.first.saturating_sub(1);
+            let mut exact = None;
+            while let Some((position, link)) = backwards.next_if(|(_, link)| link.last >= index) {
+                lowest = lowest.min(link.segment.first);
+                if link.last == index && [link.segment.checksum, Id(0)].contains(&segment.follows) {
+                    exact = Some((position, link));
+                }
+            }
+            next = exact
+                .or_else(|| (lowest <= index).then(|| around(&all, index))?)
+                .or(backwards.peek().copied());
         }
-        chain.reverse();
+        let mut chain = Links::default();
+        for (run, last) in runs.into_iter().rev() {
+            chain.extend_from(&all, run);
+            chain.cut(last);
+        }
         chain
     }
 
@@ -216,11 +215,11 @@ impl Catalog {
         &self,
         first: BackupName,
         backups: &'a [BackupName],
-        chain: &[Link],
+        chain: &Links,
     ) -> Stretch<'a> {
         let (before, later) = chain.split_at(chain.partition_point(|it| it.last <= first.index));
         let mut index = first.index;
-        let follows = |link: &&Link| {
+        let follows = |link: &Link| {
             let follows = link.segment.first - 1 <= index;
             index = if follows { link.last } else { index };
             follows
@@ -235,11 +234,10 @@ impl Catalog {
         };
         let times = self.heartbeats.iter().filter(is_at_end).map(|it| it.until_ms);
         let complete_ms = times.chain(end.map(|it| it.until_ms)).max().unwrap_or_default();
-        let written_ms = links.last().map_or(0, |link| self.latest_ms(&link.segment));
-        let links = links.to_vec();
-        let stretch =
-            Stretch { first, backups, links, complete_ms, written_ms, witness: None, gap: None };
-        let revision = stretch.last_revision();
+        let written_ms = links.last().map_or(0, |link| link.latest_ms());
+        let whole = links.iter().filter(|link| link.last == link.segment.last);
+        let revisions = whole.map(|link| link.segment.revision);
+        let revision = revisions.chain(backups.iter().map(|it| it.revision)).max().unwrap_or(0);
         let next_backup = beyond.iter().find(|it| it.revision > revision).map(|it| it.index);
         // A heartbeat follows a stored entry, so it shows that the end of the log is missing.
         let stored = self.segments_of(first.timeline).last().map_or(index, |it| it.last.max(index));
@@ -248,17 +246,21 @@ impl Catalog {
         // Lost entries that changed no key may have changed users or leases.
         // Retention leaves such gaps only between backups without a log.
         let has_no_loss = |idle: &&BackupName| {
-            let is_expired =
-                |next: &Link| stretch.links.is_empty() && next.segment.first > idle.index;
-            lost_end.is_none() && after_gap.first().is_none_or(is_expired)
+            let is_expired = |next: Link| links.is_empty() && next.segment.first > idle.index;
+            lost_end.is_none() && after_gap.get(0).is_none_or(is_expired)
         };
         let idle = beyond.first().filter(|it| it.revision == revision).filter(has_no_loss);
-        let next_segment = after_gap.first().map(|link| link.segment.first - 1);
+        let next_segment = after_gap.get(0).map(|link| link.segment.first - 1);
         let next_segment = next_segment.or(lost_end.map(|it| it.index));
         Stretch {
             witness: idle.or(backups.last().filter(|it| it.index == index)).copied(),
             gap: next_segment.into_iter().chain(next_backup).min().map(|end| (index + 1, end)),
-            ..stretch
+            first,
+            backups,
+            links,
+            last_revision: revision,
+            complete_ms,
+            written_ms,
         }
     }
 

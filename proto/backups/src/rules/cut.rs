@@ -4,8 +4,9 @@
 //! not later than the time, and the second one certainly is. The names of segments show where to
 //! look, and the entries decide.
 
-use super::catalog::{Catalog, Link, Stretch};
+use super::catalog::{Catalog, Stretch};
 use super::labels::{END, Label, Labels};
+use super::links::{Link, Links};
 use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
 use crate::error::Result;
 use crate::format::documents::Manifest;
@@ -145,7 +146,7 @@ fn went_back(choices: Vec<Choice>) -> Cut {
 }
 
 /// The links at which the labels pass the time. The number of links stands for the end.
-fn places(links: &[Link], unix_ms: i64) -> Vec<usize> {
+fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
     let (mut places, mut is_before) = (Vec::new(), true);
     for (at, Link { segment, .. }) in links.iter().enumerate() {
         if is_before && segment.until_ms > unix_ms {
@@ -176,7 +177,7 @@ impl<'a> Search<'a> {
         contents: &'a dyn Contents,
     ) -> Self {
         // The name has only the object store's time. A stretch without a log needs no request.
-        let manifest = stretch.links.first().and_then(|_| contents.manifest(&stretch.first).ok());
+        let manifest = stretch.links.get(0).and_then(|_| contents.manifest(&stretch.first).ok());
         let start_ms = manifest.map_or(stretch.first.unix_ms, |it| it.time().earliest_ms());
         let latest_ms = |name: &BackupName| {
             contents.manifest(name).map_or(name.unix_ms, |it| it.time().latest_ms())
@@ -193,7 +194,7 @@ impl<'a> Search<'a> {
         if place == 0 && self.is_too_early() {
             return Ok(None);
         }
-        for (at, link) in stretch.links.iter().enumerate().skip(place).take(SEGMENTS_MAX) {
+        for (at, link) in (place..).zip(stretch.links.slice(place..place + SEGMENTS_MAX).iter()) {
             // The entry that is next need not be intact.
             if link.segment.first_ms > unix_ms {
                 let next = (self.first_index(at), link.segment.first_ms);
@@ -380,7 +381,7 @@ impl<'a> Search<'a> {
     fn writes(&self, at: usize) -> Result<Vec<Write>> {
         let Some(link) = self.stretch.links.get(at) else { return Ok(Vec::new()) };
         let own = self.first_index(at)..=link.last;
-        let entries = self.contents.entries(link)?;
+        let entries = self.contents.entries(&link)?;
         // A write without a time was made before the segment, if the clocks agreed.
         let is_exact = entries.iter().filter_map(Entry::time).all(|it| it.skew_ms == 0);
         let stored_ms =

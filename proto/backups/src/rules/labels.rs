@@ -3,9 +3,12 @@
 //! A member and its object store may share a clock, so that no comparison shows it to be wrong. It
 //! shows only when it is set back, and then either side of that step may be the wrong one.
 
-use super::catalog::{Catalog, Link, Stretch};
+use std::collections::BTreeSet;
+
+use super::catalog::{Catalog, Stretch};
+use super::links::{Link, Links};
 use crate::clock::STEP_BACK_MS;
-use crate::format::names::{BackupName, Heartbeat, SegmentName};
+use crate::format::names::{BackupName, Heartbeat};
 
 /// A backup is dated when its checkpoint is complete, and writes go on meanwhile.
 const CHECKPOINT_MS: i64 = 60_000;
@@ -48,26 +51,27 @@ impl Labels {
         let (index, revision) = (first.index, first.revision);
         let earliest_ms = if start_ms > now_ms { start_ms } else { start_ms - CHECKPOINT_MS };
         let start = Label { index, revision, earliest_ms, latest_ms: i64::MAX };
-        let label = |segment: &SegmentName, earliest_ms: i64| Label {
+        let label = |Link { segment, written_ms, .. }, earliest_ms: i64| Label {
             index: segment.last,
             revision: segment.revision,
             earliest_ms,
-            latest_ms: earliest_ms.max(catalog.written_ms(segment)),
+            latest_ms: earliest_ms.max(written_ms),
         };
-        let whole = |link: &Link| Some(link.segment).filter(|it| it.last == link.last);
+        let is_whole = |link: &Link| link.segment.last == link.last;
         let of_heartbeat = |it: &Heartbeat| {
             if it.index == first.index {
                 // A quiet store had heartbeats before its backup.
                 let label = Label { earliest_ms: it.until_ms, latest_ms: it.until_ms, ..start };
                 return (it.until_ms >= start_ms || start_ms > now_ms).then_some(label);
             }
-            let at = links.binary_search_by_key(&it.index, |link| link.last).ok()?;
-            let segment = whole(links.get(at)?).filter(|own| own.checksum == it.checksum)?;
-            Some(label(&segment, it.until_ms))
+            let link = links.get(links.partition_point(|link| link.last < it.index))?;
+            let is_own = (link.last, link.segment.checksum) == (it.index, it.checksum);
+            (is_own && is_whole(&link)).then(|| label(link, it.until_ms))
         };
         let heartbeats = catalog.heartbeats().iter().filter(|it| it.timeline == first.timeline);
-        let segments = links.iter().filter_map(whole).map(|it| label(&it, it.until_ms));
-        let mut stored: Vec<_> = [start].into_iter().chain(segments).collect();
+        let segments = links.iter().filter(is_whole).map(|link| label(link, link.segment.until_ms));
+        let mut stored = Vec::with_capacity(1 + links.len() + catalog.heartbeats().len());
+        stored.extend([start].into_iter().chain(segments));
         stored.extend(heartbeats.filter_map(of_heartbeat));
         stored.sort_by_key(|it| it.index);
         let of_backup = |backup: BackupName| {
@@ -134,34 +138,31 @@ fn going_back(catalog: &Catalog, stretch: &Stretch<'_>, labels: &[Label]) -> Vec
         **it > first && (it.timeline == first.timeline || it.index >= stretch.last_index())
     };
     let goes_back = |backup: &&BackupName| {
-        let before = labels.iter().rev().skip_while(|it| it.index > backup.index);
-        before.take(RECENT).any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
+        let before = labels.split_at(labels.partition_point(|label| label.index <= backup.index)).0;
+        before.iter().rev().take(RECENT).any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
     };
     catalog.backups().iter().filter(follows).filter(goes_back).copied().collect()
 }
 
-/// Returns a function that tells whether a heartbeat and a segment of its timeline contradict each
-/// other. Such a heartbeat may be the only sign that a clock went back.
-pub(super) fn contradicts<'a>(
-    catalog: &Catalog,
-    segments: &'a [SegmentName],
-) -> impl Fn(&Heartbeat) -> bool + use<'a> {
-    let running = |pick: fn(i64, i64) -> i64| {
-        move |known: &mut i64, unix_ms| {
-            *known = pick(*known, unix_ms);
-            Some(*known)
+/// The heartbeats of a timeline that contradict one of its segments. Such a heartbeat may be the
+/// only sign that a clock went back.
+pub(super) fn contradictions(segments: &Links, heartbeats: &[Heartbeat]) -> BTreeSet<Heartbeat> {
+    let is_back = |from_ms: i64, to_ms: i64| from_ms.saturating_sub(to_ms) > STEP_BACK_MS;
+    let mut earlier = segments.iter().peekable();
+    let mut highest_ms = 0;
+    let too_early = heartbeats.iter().filter(|heartbeat| {
+        while let Some(link) = earlier.next_if(|link| link.last <= heartbeat.index) {
+            highest_ms = link.segment.until_ms.max(highest_ms);
         }
-    };
-    let highest: Vec<_> =
-        segments.iter().map(|it| it.until_ms).scan(0, running(i64::max)).collect();
-    let latest = segments.iter().rev().map(|it| catalog.latest_ms(it));
-    let lowest: Vec<_> = latest.scan(i64::MAX, running(i64::min)).collect();
-    move |heartbeat| {
-        let before = segments.partition_point(|it| it.last <= heartbeat.index);
-        let last_of = |all: &[i64], count: usize| all.get(count.checked_sub(1)?).copied();
-        let is_back = |from_ms: i64, to_ms: i64| from_ms.saturating_sub(to_ms) > STEP_BACK_MS;
-        last_of(&highest, before).is_some_and(|it| is_back(it, heartbeat.until_ms))
-            || last_of(&lowest, segments.len() - before)
-                .is_some_and(|it| is_back(heartbeat.until_ms, it))
-    }
+        is_back(highest_ms, heartbeat.until_ms)
+    });
+    let mut later = segments.iter().rev().peekable();
+    let mut lowest_ms = i64::MAX;
+    let too_late = heartbeats.iter().rev().filter(|heartbeat| {
+        while let Some(link) = later.next_if(|link| link.last > heartbeat.index) {
+            lowest_ms = link.latest_ms().min(lowest_ms);
+        }
+        is_back(heartbeat.until_ms, lowest_ms)
+    });
+    too_early.chain(too_late).copied().collect()
 }

@@ -3,6 +3,7 @@
 pub(super) mod catalog;
 pub(super) mod cut;
 mod labels;
+pub(super) mod links;
 pub(super) mod plan;
 pub(super) mod retention;
 pub(super) mod unusable;

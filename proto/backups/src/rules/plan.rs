@@ -3,8 +3,9 @@
 use std::cell::LazyCell;
 use std::cmp::Ordering;
 
-use super::catalog::{Catalog, Link, Span, Stretch};
+use super::catalog::{Catalog, Span, Stretch};
 use super::cut::{Basis, Contents, Cut, Uncertainty, cut_at_end, cuts};
+use super::links::{Link, Links};
 use crate::clock::STEP_BACK_MS;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names::{BackupName, Id};
@@ -26,7 +27,7 @@ pub(crate) struct Plan {
     /// Each one leads to the moment. The last one needs the fewest entries.
     pub backups: Vec<BackupName>,
     /// The log after the first backup, up to the segment that contains the moment.
-    pub links: Vec<Link>,
+    pub links: Links,
     /// No later entry is applied. A restore to a revision stops at that revision.
     pub last_index: u64,
     /// The revision that a time means.
@@ -132,7 +133,7 @@ fn to_revision(
         let backups: Vec<_> =
             stretch.backups.iter().filter(|it| it.revision <= revision).copied().collect();
         let has_it =
-            |link: &&Link| link.last == link.segment.last && link.segment.revision >= revision;
+            |link: &Link| link.last == link.segment.last && link.segment.revision >= revision;
         let in_log = stretch.links.iter().find(has_it).map_or(stretch.last_index(), |it| it.last);
         let last_index = backups.last().map_or(in_log, |last| in_log.max(last.index));
         let warning = other_histories(&timelines(stretches), stretch.first.timeline, contents);
@@ -206,7 +207,7 @@ fn up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
     let count = if last_index > stretch.first.index { count + 1 } else { 0 };
     Plan {
         backups: stretch.backups.iter().filter(|it| it.index <= last_index).copied().collect(),
-        links: stretch.links.iter().take(count).copied().collect(),
+        links: stretch.links.slice(0..count),
         last_index,
         revision: None,
         end: stretch.span(),
@@ -230,7 +231,8 @@ impl Timeline {
     /// The index and the time of each of its objects.
     fn times<'c>(&self, catalog: &'c Catalog) -> impl Iterator<Item = (u64, i64)> + use<'c> {
         let own = self.first.timeline;
-        let segments = catalog.segments_of(own).iter().map(|it| (it.last, catalog.latest_ms(it)));
+        let segments = catalog.segments.iter().filter(move |link| link.segment.timeline == own);
+        let segments = segments.map(|link| (link.last, link.latest_ms()));
         let beats = catalog.heartbeats().iter().filter(move |it| it.timeline == own);
         let backups = catalog.backups().iter().filter(move |it| it.timeline == own);
         let beats = beats.map(|it| (it.index, it.until_ms));

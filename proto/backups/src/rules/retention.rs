@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::catalog::Catalog;
-use super::labels::contradicts;
+use super::labels::contradictions;
+use super::links::{Link, Links};
 use crate::clock::milliseconds;
-use crate::format::names::{BackupName, Heartbeat, SegmentName};
+use crate::format::names::{BackupName, Heartbeat};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
@@ -34,7 +35,7 @@ pub struct Retention {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Expired {
     pub backups: Vec<BackupName>,
-    pub segments: Vec<SegmentName>,
+    pub segments: Links,
     pub heartbeats: Vec<Heartbeat>,
 }
 
@@ -58,7 +59,7 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
         let Some(first) = backups.first() else { continue };
         let segments = catalog.segments_of(first.timeline);
         let recent =
-            segments.iter().find(|it| (start_ms + 1..=latest_ms).contains(&catalog.latest_ms(it)));
+            segments.iter().find(|it| (start_ms + 1..=latest_ms).contains(&it.latest_ms()));
         // An older timeline expires as a whole. It may have ended because a copy of the cluster
         // wrote to it, and the log does not continue a backup of that copy.
         let is_base = |it: &&BackupName| {
@@ -68,7 +69,7 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
                 && recent.is_none_or(|recent| it.index < recent.last)
         };
         let base = backups.iter().rfind(is_base).unwrap_or(first);
-        let is_recent = segments.iter().any(|it| catalog.latest_ms(it) > start_ms)
+        let is_recent = segments.iter().any(|it| it.latest_ms() > start_ms)
             || catalog
                 .heartbeats()
                 .iter()
@@ -92,26 +93,27 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
         stretches.iter().filter(|it| !it.links.is_empty()).map(|it| it.first).filter(is_needed),
     );
     // The next segment of a timeline is chained to its tip.
-    let tip = |timeline| catalog.segments_of(timeline).iter().max_by_key(|it| it.number);
+    let tip = |timeline| catalog.segments_of(timeline).iter().max_by_key(|it| it.segment.number);
     let tips: BTreeSet<_> = starts.keys().filter_map(|timeline| tip(*timeline)).collect();
-    let is_expired = |segment: &&SegmentName| match starts.get(&segment.timeline) {
-        Some(start) => segment.last <= *start && !tips.contains(segment),
+    let is_expired = |link @ Link { segment, .. }: &Link| match starts.get(&segment.timeline) {
+        Some(start) => segment.last <= *start && !tips.contains(link),
         // A timeline may have started since the backups were listed.
-        None => catalog.latest_ms(segment) <= start_ms && segment.timeline < newest.timeline,
+        None => link.latest_ms() <= start_ms && segment.timeline < newest.timeline,
     };
     let replaced = catalog.heartbeats().chunk_by(|a, b| a.timeline == b.timeline).flat_map(|all| {
         let is_kept =
             |it: &Heartbeat| starts.contains_key(&it.timeline) || it.timeline > newest.timeline;
         let segments = all.first().map(|it| catalog.segments_of(it.timeline));
-        let shows_step = contradicts(catalog, segments.unwrap_or_default());
+        let steps = contradictions(&segments.unwrap_or_default(), all);
         let is_replaced = move |it: &&Heartbeat| {
-            all.last().is_some_and(|last| last.until_ms - it.until_ms > HOUR_MS) && !shows_step(it)
+            all.last().is_some_and(|last| last.until_ms - it.until_ms > HOUR_MS)
+                && !steps.contains(it)
         };
         all.iter().filter(move |it| !is_kept(it) || is_replaced(it))
     });
     Expired {
         backups: backups.iter().filter(|it| !kept.contains(it)).copied().collect(),
-        segments: catalog.segments().iter().filter(is_expired).copied().collect(),
+        segments: catalog.segments.filter(is_expired),
         heartbeats: replaced.copied().collect(),
     }
 }

@@ -2,8 +2,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::catalog::{Catalog, Link};
+use super::catalog::Catalog;
 use super::cut::Contents;
+use super::links::{Link, Sorter};
 use super::plan::Plan;
 use super::retention::{Retention, expired};
 use crate::error::{Error, ErrorKind, Result};
@@ -46,6 +47,12 @@ fn segment(timeline: u64, first: u64, last: u64) -> SegmentName {
         member: Id(1),
         number: 0,
     }
+}
+
+fn listing(backups: Vec<BackupName>, segments: Vec<SegmentName>) -> Catalog {
+    let mut sorter = Sorter::default();
+    segments.into_iter().for_each(|segment| sorter.add(Link::whole(segment)));
+    Catalog::new(backups, sorter.finish())
 }
 
 /// The entries of a segment follow each other by an hour, from its first time on.
@@ -92,7 +99,7 @@ fn planned(catalog: &Catalog, until: Until) -> (u64, u64, Vec<(u64, u64)>) {
 #[test]
 fn a_plan_has_the_last_backup_before_the_moment_and_the_log_up_to_it() {
     let segments = [(11, 15), (16, 25), (26, 30)].map(|(first, last)| segment(1, first, last));
-    let catalog = Catalog::new(vec![backup(1, 10), backup(1, 20)], segments.into());
+    let catalog = listing(vec![backup(1, 10), backup(1, 20)], segments.into());
     assert_eq!(planned(&catalog, Until::Newest), (1, 20, vec![(16, 25), (26, 30)]));
     assert_eq!(planned(&catalog, Until::Revision(15)), (1, 10, vec![(11, 15)]));
     // No entry of this segment is applied. It shows whether the backup is of the same history.
@@ -105,7 +112,7 @@ fn a_plan_has_the_last_backup_before_the_moment_and_the_log_up_to_it() {
 
 #[test]
 fn a_moment_outside_of_the_stored_ones_names_the_nearest() {
-    let catalog = Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, 15)]);
+    let catalog = listing(vec![backup(1, 10)], vec![segment(1, 11, 15)]);
     for (until, part) in [
         (Until::Revision(9), "oldest stored moment is 2026-03-02T10:00:00.000Z (revision 10)"),
         (Until::Time(at(16)), "newest stored moment is 2026-03-02T15:00:00.000Z (revision 15)"),
@@ -118,7 +125,7 @@ fn a_moment_outside_of_the_stored_ones_names_the_nearest() {
 
 #[test]
 fn a_gap_is_named_and_the_moments_before_it_restore() {
-    let catalog = Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, 15), segment(1, 21, 25)]);
+    let catalog = listing(vec![backup(1, 10)], vec![segment(1, 11, 15), segment(1, 21, 25)]);
     for until in [Until::Newest, Until::Revision(16), Until::Time(at(22))] {
         let error = plan(&catalog, until).unwrap_err();
         assert!(error.message.contains("a gap from entry 16 to entry 20"), "{error}");
@@ -128,7 +135,7 @@ fn a_gap_is_named_and_the_moments_before_it_restore() {
 
 #[test]
 fn the_time_between_two_timelines_is_a_gap() {
-    let catalog = Catalog::new(vec![backup(1, 10), backup(2, 30)], vec![segment(1, 11, 15)]);
+    let catalog = listing(vec![backup(1, 10), backup(2, 30)], vec![segment(1, 11, 15)]);
     let error = plan(&catalog, Until::Revision(20)).unwrap_err();
     assert!(error.message.contains("(revision 15) and 2026-03-03T06:00"), "{error}");
 }
@@ -136,7 +143,7 @@ fn the_time_between_two_timelines_is_a_gap() {
 #[test]
 fn an_idle_store_restores_between_its_backups() {
     let later = BackupName { unix_ms: at(20), index: 11, ..backup(1, 10) };
-    let catalog = Catalog::new(vec![backup(1, 10), later], Vec::new());
+    let catalog = listing(vec![backup(1, 10), later], Vec::new());
     assert_eq!(planned(&catalog, Until::Time(at(15))), (1, 10, vec![]));
 }
 
@@ -144,7 +151,7 @@ fn an_idle_store_restores_between_its_backups() {
 fn a_cluster_that_went_back_has_two_histories_that_are_not_mixed() {
     let rewound = BackupName { unix_ms: at(40), ..backup(2, 12) };
     let after = SegmentName { first_ms: at(41), until_ms: at(42), ..segment(2, 13, 14) };
-    let catalog = Catalog::new(vec![backup(1, 10), rewound], vec![segment(1, 11, 30), after]);
+    let catalog = listing(vec![backup(1, 10), rewound], vec![segment(1, 11, 30), after]);
     assert_eq!(planned(&catalog, Until::Newest), (2, 12, vec![(13, 14)]));
     assert_eq!(planned(&catalog, Until::Revision(13)), (2, 12, vec![(13, 14)]));
     assert_eq!(planned(&catalog, Until::Time(at(13))), (1, 10, vec![(11, 13)]));
@@ -156,8 +163,8 @@ fn a_cluster_that_went_back_has_two_histories_that_are_not_mixed() {
 fn of_two_segments_with_one_range_the_checksum_chooses() {
     let foreign = SegmentName { checksum: Id(7), ..segment(1, 11, 15) };
     let segments = vec![foreign, segment(1, 11, 15), segment(1, 16, 20)];
-    let links = plan(&Catalog::new(vec![backup(1, 10)], segments), Until::Newest).unwrap().links;
-    assert_eq!(links[0].segment, segment(1, 11, 15));
+    let links = plan(&listing(vec![backup(1, 10)], segments), Until::Newest).unwrap().links;
+    assert_eq!(links.get(0).unwrap().segment, segment(1, 11, 15));
 }
 
 proptest! {
@@ -169,10 +176,10 @@ proptest! {
         let end = segments.iter().map(|it| it.last).max().unwrap();
         let is_stored = |index| segments.iter().any(|it| it.first <= index && index <= it.last);
         let has_all = (1..=end).all(is_stored);
-        let planned = plan(&Catalog::new(vec![backup(1, 0)], segments.clone()), Until::Newest);
+        let planned = plan(&listing(vec![backup(1, 0)], segments.clone()), Until::Newest);
         prop_assert_eq!(planned.is_ok(), has_all);
         let mut index = 0;
-        for link in planned.iter().flat_map(|plan| &plan.links) {
+        for link in planned.iter().flat_map(|plan| plan.links.iter()) {
             prop_assert!(link.segment.first <= index + 1 && index < link.last);
             index = link.last;
         }
@@ -183,8 +190,9 @@ proptest! {
 fn pruned(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Catalog {
     let expired = expired(catalog, keep, now_ms);
     let backups = catalog.backups().iter().filter(|it| !expired.backups.contains(it));
-    let segments = catalog.segments().iter().filter(|it| !expired.segments.contains(it));
-    Catalog::new(backups.copied().collect(), segments.copied().collect())
+    let deleted: Vec<_> = expired.segments.iter().collect();
+    let segments = catalog.segments.filter(|link| !deleted.contains(link));
+    Catalog::new(backups.copied().collect(), segments)
 }
 
 fn indexes(catalog: &Catalog) -> Vec<u64> {
@@ -193,32 +201,32 @@ fn indexes(catalog: &Catalog) -> Vec<u64> {
 
 #[test]
 fn six_weeks_of_backups_leave_hours_days_weeks_and_each_moment_of_the_last_week() {
-    let mut catalog = Catalog::new(vec![backup(1, 0)], Vec::new());
+    let mut catalog = listing(vec![backup(1, 0)], Vec::new());
     for hour in 1..=1000 {
         let backups = [catalog.backups(), &[backup(1, hour)]].concat();
-        let segments = [catalog.segments(), &[segment(1, hour, hour)]].concat();
-        catalog = pruned(&Catalog::new(backups, segments), &DEFAULT, at(hour));
+        let segments = catalog.segments().chain([segment(1, hour, hour)]).collect();
+        catalog = pruned(&listing(backups, segments), &DEFAULT, at(hour));
         let oldest = Until::Time(at(hour.saturating_sub(168)));
         assert!(plan(&catalog, oldest).is_ok(), "hour {hour}");
     }
     // Three Sundays, the base of the log, and the ends of six days, of which 839 is a Sunday.
     let older = [503, 671, 815, 839, 863, 887, 911, 935, 959];
     assert_eq!(indexes(&catalog), older.into_iter().chain(977..=1000).collect::<Vec<_>>());
-    assert_eq!((catalog.segments()[0].first, catalog.segments().len()), (816, 185));
+    assert_eq!((catalog.segments().next().unwrap().first, catalog.segments().count()), (816, 185));
 }
 
 #[test]
 fn the_newest_backup_and_the_log_after_it_are_always_kept() {
     let nothing = Retention { hourly: 0, daily: 0, weekly: 0, log: Duration::ZERO, ..DEFAULT };
     let segments = vec![segment(1, 2, 3), segment(2, 6, 7), segment(2, 8, 9), segment(2, 10, 10)];
-    let catalog = Catalog::new(vec![backup(1, 1), backup(2, 5), backup(2, 8)], segments.clone());
+    let catalog = listing(vec![backup(1, 1), backup(2, 5), backup(2, 8)], segments.clone());
     let left = pruned(&catalog, &nothing, at(100_000));
-    assert_eq!((indexes(&left), left.segments()), (vec![8], &segments[2..]));
+    assert_eq!((indexes(&left), left.segments().collect()), (vec![8], segments[2..].to_vec()));
 }
 
 #[test]
 fn a_pause_deletes_no_backup_and_keeps_the_end_of_the_chain() {
-    let catalog = Catalog::new((1..=5).map(|it| backup(1, it)).collect(), vec![segment(1, 2, 5)]);
+    let catalog = listing((1..=5).map(|it| backup(1, it)).collect(), vec![segment(1, 2, 5)]);
     assert_eq!(pruned(&catalog, &DEFAULT, at(100_000)), catalog);
 }
 
@@ -226,7 +234,7 @@ fn a_pause_deletes_no_backup_and_keeps_the_end_of_the_chain() {
 fn an_earlier_timeline_keeps_its_log_for_the_same_time() {
     let keep = Retention { hourly: 1, daily: 0, weekly: 0, ..DEFAULT };
     let later = (1..=7).map(|day| backup(2, 24 * day + 6));
-    let catalog = Catalog::new(later.chain([backup(1, 1)]).collect(), vec![segment(1, 2, 20)]);
+    let catalog = listing(later.chain([backup(1, 1)]).collect(), vec![segment(1, 2, 20)]);
     let has_it = |hour| plan(&pruned(&catalog, &keep, at(hour)), Until::Revision(20)).is_ok();
     assert_eq!([187, 188].map(has_it), [true, false]);
 }
@@ -236,12 +244,12 @@ fn backups_of_a_clock_that_was_ahead_take_no_other_backups_place() {
     let keep = Retention { hourly: 2, daily: 0, weekly: 0, log: Duration::ZERO, ..DEFAULT };
     let ahead = |index| BackupName { unix_ms: at(1000 + index), ..backup(1, index) };
     let backups = vec![ahead(1), ahead(2), ahead(3), backup(1, 4), backup(1, 5), backup(1, 6)];
-    assert_eq!(indexes(&pruned(&Catalog::new(backups, Vec::new()), &keep, at(6))), [2, 3, 5, 6]);
+    assert_eq!(indexes(&pruned(&listing(backups, Vec::new()), &keep, at(6))), [2, 3, 5, 6]);
 }
 
 #[test]
 fn a_newer_timeline_with_older_data_is_not_restored_in_silence() {
-    let catalog = Catalog::new(vec![backup(1, 10), backup(2, 12)], vec![segment(1, 11, 30)]);
+    let catalog = listing(vec![backup(1, 10), backup(2, 12)], vec![segment(1, 11, 30)]);
     let error = plan(&catalog, Until::Newest).unwrap_err();
     assert!(error.message.contains("0001 ends at 2026-03-03T06:00:00.000Z"), "{error}");
     assert_eq!(planned(&catalog, Until::Time(at(30))), (1, 10, vec![(11, 30)]));
@@ -260,7 +268,7 @@ fn the_time_of_a_backup_does_not_choose_it() {
     for shift in [-720, -3, 3, 720] {
         let (mut backups, segments) = hourly(10);
         backups[7].unix_ms += shift * HOUR;
-        let catalog = Catalog::new(backups, segments);
+        let catalog = listing(backups, segments);
         for hour in 1..=10 {
             match plan(&catalog, Until::Time(at(hour))) {
                 Ok(plan) => assert_eq!(plan.backups.last().unwrap().index, hour, "{shift}"),
@@ -281,7 +289,7 @@ fn backups_with_a_wrong_time_expire_no_log() {
     {
         let (mut backups, segments) = hourly(100);
         backups[100 - wrong..].iter_mut().for_each(|it| it.unix_ms += shift * HOUR);
-        let catalog = Catalog::new(backups, segments);
+        let catalog = listing(backups, segments);
         for now_ms in [at(100), at(100) + shift * HOUR] {
             let left = pruned(&catalog, &DEFAULT, now_ms);
             let has_all = (1..=100).all(|it| plan(&left, Until::Revision(it)).is_ok());
@@ -294,7 +302,7 @@ fn backups_with_a_wrong_time_expire_no_log() {
 fn a_time_that_a_clock_has_shown_twice_is_refused() {
     let again = SegmentName { first_ms: at(3), until_ms: at(12), ..segment(1, 11, 20) };
     let early = SegmentName { first_ms: at(2), until_ms: at(2), ..segment(1, 10, 10) };
-    let catalog = Catalog::new(vec![backup(1, 1)], vec![segment(1, 2, 9), early, again]);
+    let catalog = listing(vec![backup(1, 1)], vec![segment(1, 2, 9), early, again]);
     let error = plan(&catalog, Until::Time(at(5))).unwrap_err();
     assert!(
         error.message.contains("`restore None 5`") && error.message.contains("`restore None 13`"),
@@ -313,7 +321,7 @@ fn ahead_and_corrected() -> Catalog {
         until_ms,
         member: Id(1),
     };
-    let catalog = Catalog::new(vec![backup(1, 1)], vec![segment(1, 2, 5), ahead]);
+    let catalog = listing(vec![backup(1, 1)], vec![segment(1, 2, 5), ahead]);
     catalog.with_heartbeats(vec![beat(at(10)), beat(at(150)), beat(at(200))])
 }
 
@@ -333,15 +341,14 @@ fn a_heartbeat_shows_that_the_writes_before_it_had_a_clock_that_was_ahead() {
 fn so_does_a_backup_also_after_a_gap_or_of_a_later_timeline() {
     let ahead = SegmentName { first_ms: at(106), until_ms: at(109), ..segment(1, 6, 9) };
     for later in [backup(1, 9), backup(1, 12), backup(2, 12)] {
-        let catalog = Catalog::new(vec![backup(1, 1), later], vec![segment(1, 2, 5), ahead]);
+        let catalog = listing(vec![backup(1, 1), later], vec![segment(1, 2, 5), ahead]);
         assert_eq!(plan(&catalog, Until::Time(at(8))).unwrap_err().kind, ErrorKind::Ambiguous);
     }
 }
 
 #[test]
 fn a_newer_timeline_that_has_lost_its_backups_is_not_passed_over() {
-    let catalog =
-        |end| Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, end), segment(2, 14, 20)]);
+    let catalog = |end| listing(vec![backup(1, 10)], vec![segment(1, 11, end), segment(2, 14, 20)]);
     let error = plan(&catalog(15), Until::Newest).unwrap_err();
     assert!(error.kind == ErrorKind::Damaged && error.message.contains("but no backup"), "{error}");
     assert!(plan(&catalog(15), Until::Revision(14)).unwrap().warning.is_some());
@@ -352,7 +359,7 @@ fn a_newer_timeline_that_has_lost_its_backups_is_not_passed_over() {
 fn a_backup_with_the_same_revision_does_not_bridge_a_gap_in_the_log() {
     let users = SegmentName { revision: 15, ..segment(1, 18, 18) };
     let idle = BackupName { revision: 15, ..backup(1, 18) };
-    let catalog = Catalog::new(vec![backup(1, 10), idle], vec![segment(1, 11, 15), users]);
+    let catalog = listing(vec![backup(1, 10), idle], vec![segment(1, 11, 15), users]);
     assert!(plan(&catalog, Until::Time(at(17))).unwrap_err().message.contains("a gap"));
 }
 
@@ -371,7 +378,7 @@ fn a_write_of_a_clock_that_was_behind_is_not_taken_for_an_earlier_one() {
         ..segment(1, 6, 6)
     };
     let later = SegmentName { first_ms: at(9), until_ms: at(9), ..segment(1, 7, 7) };
-    let catalog = Catalog::new(vec![backup(1, 1)], vec![segment(1, 2, 5), behind, later]);
+    let catalog = listing(vec![backup(1, 1)], vec![segment(1, 2, 5), behind, later]);
     let message = plan(&catalog, Until::Time(at(7))).unwrap_err().message;
     assert!(
         message.contains("`restore None 5`") && message.contains("`restore None 6`"),
@@ -392,7 +399,7 @@ fn a_heartbeat_of_the_last_entry_makes_later_times_restorable() {
     for (heartbeat, counts) in
         [(beat(15, Id(1015)), true), (beat(15, Id(7)), false), (beat(14, Id(1014)), false)]
     {
-        let catalog = Catalog::new(vec![backup(1, 10)], vec![segment(1, 11, 15)]);
+        let catalog = listing(vec![backup(1, 10)], vec![segment(1, 11, 15)]);
         let catalog = catalog.with_heartbeats(vec![heartbeat]);
         assert_eq!(plan(&catalog, Until::Time(at(20))).is_ok(), counts);
         assert!(plan(&catalog, Until::Time(at(20) + 1)).is_err());
@@ -404,7 +411,7 @@ fn a_heartbeat_shows_lost_entries_although_no_key_has_changed_until_the_next_bac
     let heartbeat = Heartbeat { timeline: Id(1), index: 18, ..Heartbeat::default() };
     for index in [18, 19] {
         let idle = BackupName { index, unix_ms: at(20), ..backup(1, 15) };
-        let quiet = Catalog::new(vec![backup(1, 10), idle], vec![segment(1, 11, 15)]);
+        let quiet = listing(vec![backup(1, 10), idle], vec![segment(1, 11, 15)]);
         assert!(plan(&quiet, Until::Time(at(19))).is_ok() && quiet.spans().len() == 1);
         // The lost entries may have changed users or leases.
         let catalog = quiet.with_heartbeats(vec![heartbeat]);
@@ -419,7 +426,7 @@ fn a_heartbeat_shows_lost_entries_although_no_key_has_changed_until_the_next_bac
 fn a_heartbeat_after_an_idle_backup_shows_that_the_end_of_the_log_is_lost() {
     let heartbeat = Heartbeat { timeline: Id(1), index: 18, ..Heartbeat::default() };
     let idle = BackupName { index: 16, unix_ms: at(16), ..backup(1, 15) };
-    let catalog = Catalog::new(vec![backup(1, 10), idle], vec![segment(1, 11, 15)]);
+    let catalog = listing(vec![backup(1, 10), idle], vec![segment(1, 11, 15)]);
     let error = plan(&catalog.with_heartbeats(vec![heartbeat]), Until::Newest).unwrap_err();
     assert!(error.message.contains("a gap from entry 17 to entry 18"), "{error}");
 }
@@ -442,8 +449,7 @@ fn a_timeline_has_ended_when_it_is_silent_for_two_of_its_log_intervals() {
     }
     let is_clear = |interval_s: i64, silent_s: i64| {
         let rival = SegmentName { until_ms: at(15) + 1000 * silent_s, ..segment(2, 13, 15) };
-        let catalog =
-            Catalog::new(vec![backup(1, 10), backup(2, 12)], vec![segment(1, 11, 15), rival]);
+        let catalog = listing(vec![backup(1, 10), backup(2, 12)], vec![segment(1, 11, 15), rival]);
         super::plan::plan(&catalog, Until::Newest, &Interval(1000 * interval_s), &command).is_ok()
     };
     // Earlier releases do not record the interval.

@@ -1,6 +1,6 @@
 //! The objects of one cluster id.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,11 +12,15 @@ use crate::error::Result;
 use crate::format::documents::{Damage, Manifest, Proof};
 use crate::format::keys::Recipients;
 use crate::format::names::{
-    BACKUPS, BackupName, DAMAGE, FILES, HEARTBEATS, Heartbeat, Id, LOCKS, LOG, PROOF, SegmentName,
-    piece_path,
+    BACKUPS, BackupName, DAMAGE, FILES, HEARTBEATS, Heartbeat, Id, LOCKS, LOG, PROOF, PieceKey,
+    SegmentName,
 };
 use crate::format::segment::Segment;
 use crate::rules::catalog::Catalog;
+use crate::rules::links::{Link, Sorter};
+
+/// Keeps the lock, if there is one.
+pub(super) type Renew<'a> = &'a mut dyn FnMut() -> Result<()>;
 
 /// `<prefix>/<cluster id>/`. Nothing that it does reaches outside that directory.
 #[derive(Clone)]
@@ -85,17 +89,25 @@ impl Archive {
 
     /// Lists all backups and the whole log.
     pub fn catalog(&self) -> Result<Catalog> {
+        self.catalog_with(&mut || Ok(()))
+    }
+
+    /// The same for the holder of a lock. Listing a long log takes longer than a lock is valid.
+    pub(super) fn catalog_with(&self, renew: Renew<'_>) -> Result<Catalog> {
         let heartbeat = |name: &str| Heartbeat::parse(name).filter(|it| self.covers(it.timeline));
         let heartbeats = self.objects.list(HEARTBEATS, None, |it| heartbeat(&it.name))?;
         // Retention deletes backups before their log. In this order, a listed backup has its log.
-        let mut written = Vec::new();
-        let segments = self.objects.list(LOG, None, |it| {
-            let name = SegmentName::parse(&it.name).filter(|it| self.covers(it.timeline))?;
-            written.extend((name.first_ms == 0).then_some((name, it.modified_ms)));
-            Some(name)
+        let mut segments = Sorter::default();
+        self.objects.visit(LOG, None, |object| {
+            if let Some(name) = SegmentName::parse(&object.name)
+                && self.covers(name.timeline)
+            {
+                let written_ms = if name.first_ms == 0 { object.modified_ms } else { 0 };
+                segments.add(Link { written_ms, ..Link::whole(name) });
+            }
+            renew()
         })?;
-        let catalog = Catalog::new(self.backups()?, segments);
-        Ok(catalog.with_heartbeats(heartbeats).with_times_of_writing(written))
+        Ok(Catalog::new(self.backups()?, segments.finish()).with_heartbeats(heartbeats))
     }
 
     /// Whether the newest timeline has got a backup, a segment or a heartbeat since `known` was
@@ -107,7 +119,7 @@ impl Archive {
         else {
             return Ok(true);
         };
-        let segment = known.segments().iter().rfind(|it| it.timeline == timeline).copied();
+        let segment = known.segments().rfind(|it| it.timeline == timeline);
         let heartbeat = known.heartbeats().iter().rfind(|it| it.timeline == timeline).copied();
         Ok(self.last_segment(timeline, segment)? != segment
             || self.last_heartbeat(timeline, heartbeat)? != heartbeat)
@@ -126,10 +138,14 @@ impl Archive {
 
     /// Lists the pieces, and returns a function that counts those that a manifest lacks.
     pub fn missing_pieces(&self) -> Result<impl Fn(&Manifest) -> usize + use<>> {
-        let stored = HashSet::<_>::from_iter(self.objects.list(FILES, None, |it| Some(it.name))?);
+        let stored = BTreeSet::<_>::from_iter(
+            self.objects.list(FILES, None, |it| Some(PieceKey::of(&it.name)))?,
+        );
         Ok(move |manifest: &Manifest| {
             let hashes = manifest.files.iter().flat_map(|file| &file.pieces);
-            hashes.filter(|it| !stored.contains(&piece_path(manifest.name.recipients, it))).count()
+            hashes
+                .filter(|it| !stored.contains(&PieceKey::new(manifest.name.recipients, it)))
+                .count()
         })
     }
 
@@ -141,9 +157,12 @@ impl Archive {
     ) -> Result<Option<Heartbeat>> {
         let known = known.filter(|known| known.timeline == timeline);
         let (directory, after) = (format!("{HEARTBEATS}/{timeline}"), known.map(|it| it.path()));
-        let listed =
-            self.objects.list(&directory, after.as_deref(), |it| Heartbeat::parse(&it.name))?;
-        Ok(listed.into_iter().chain(known).max())
+        let mut last = known;
+        self.objects.visit(&directory, after.as_deref(), |object| {
+            last = last.max(Heartbeat::parse(&object.name));
+            Ok(())
+        })?;
+        Ok(last)
     }
 
     /// Also deletes the heartbeat that it replaces, if the bucket allows that.
@@ -174,11 +193,11 @@ impl Archive {
 
     fn last_in(&self, directory: &str, after: Option<&str>) -> Result<Option<SegmentName>> {
         let mut last = after.unwrap_or_default().to_owned();
-        self.objects.list(directory, after, |it| {
+        self.objects.visit(directory, after, |it| {
             if it.name > last && SegmentName::parse(&it.name).is_some() {
                 last = it.name;
             }
-            None::<()>
+            Ok(())
         })?;
         Ok(SegmentName::parse(&last))
     }

@@ -73,7 +73,7 @@ pub(super) fn walk(
     root: &Path,
     name: &str,
     after: &str,
-    visit: &mut dyn FnMut(Listed),
+    visit: &mut dyn FnMut(Listed) -> io::Result<()>,
 ) -> io::Result<()> {
     for entry in entries(&root.join(name))? {
         let (last, path) = entry?;
@@ -87,7 +87,7 @@ pub(super) fn walk(
             last.bytes().all(|it| it.is_ascii_hexdigit()) || last.ends_with(".json");
         if about.is_file() && name.as_str() > after {
             let modified_ms = about.mtime().saturating_mul(1000) + about.mtime_nsec() / 1_000_000;
-            visit(Listed { name, bytes: about.len(), modified_ms });
+            visit(Listed { name, bytes: about.len(), modified_ms })?;
         } else if about.is_dir() && is_our_directory && name.split('/').count() < DEPTH_MAX {
             walk(root, &name, after, visit)?;
         }

@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
@@ -443,29 +443,41 @@ impl Objects {
         after: Option<&str>,
         mut keep: impl FnMut(Listed) -> Option<T>,
     ) -> Result<Vec<T>> {
+        let mut kept = Vec::new();
+        self.visit(directory, after, |object| {
+            kept.extend(keep(object));
+            Ok(())
+        })?;
+        Ok(kept)
+    }
+
+    /// Visits the same objects, until `visit` fails. It may make requests itself.
+    pub(super) fn visit(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+        mut visit: impl FnMut(Listed) -> Result<()>,
+    ) -> Result<()> {
         self.check_root()?;
         if let Some(root) = self.location.directory() {
-            let mut kept = Vec::new();
-            let visit = &mut |it| kept.extend(keep(it));
-            let walked = walk(&root, directory, after.unwrap_or_default(), visit);
-            return walked.map(|()| kept).map_err(|error| self.unlisted(directory, &error));
+            let visit = &mut |object| visit(object).map_err(std::io::Error::other);
+            return walk(&root, directory, after.unwrap_or_default(), visit).map_err(|error| {
+                error.downcast().unwrap_or_else(|error| self.unlisted(directory, &error))
+            });
         }
         let prefix = self.path(directory);
-        let listed = self.block_on(async {
-            let mut objects = match after {
-                Some(after) => self.client.store.list_with_offset(Some(&prefix), &self.path(after)),
-                None => self.client.store.list(Some(&prefix)),
-            };
-            let mut kept = Vec::new();
-            while let Some(meta) = objects.try_next().await? {
-                let name = meta.location.as_ref().strip_prefix(self.location.prefix.as_ref());
-                let name = name.unwrap_or_default().trim_start_matches('/').to_owned();
-                let modified_ms = meta.last_modified.timestamp_millis();
-                kept.extend(keep(Listed { name, bytes: meta.size, modified_ms }));
-            }
-            Ok(kept)
-        });
-        listed.map_err(|error| self.failed("list", directory, &error))
+        let mut objects = match after {
+            Some(after) => self.client.store.list_with_offset(Some(&prefix), &self.path(after)),
+            None => self.client.store.list(Some(&prefix)),
+        };
+        while let Some(meta) = self.block_on(objects.next()) {
+            let meta = meta.map_err(|error| self.failed("list", directory, &error))?;
+            let name = meta.location.as_ref().strip_prefix(self.location.prefix.as_ref());
+            let name = name.unwrap_or_default().trim_start_matches('/').to_owned();
+            let modified_ms = meta.last_modified.timestamp_millis();
+            visit(Listed { name, bytes: meta.size, modified_ms })?;
+        }
+        Ok(())
     }
 
     /// The names of the directories at the prefix.

@@ -1,23 +1,20 @@
 //! Deletes what retention no longer keeps: manifests first, then segments, then the pieces that no
 //! manifest names. So a run that is cut short leaves only whole backups.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
-use super::archive::Archive;
+use super::archive::{Archive, Renew};
 use super::lock::Lock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::digest::is_hash;
-use crate::format::names::{BACKUPS, BackupName, FILES, Heartbeat, Id, SegmentName, piece_path};
+use crate::format::names::{BACKUPS, BackupName, FILES, Heartbeat, Id, PieceKey};
 use crate::rules::retention::{Retention, expired};
 
 /// Objects that are deleted between two renewals of the lock.
 const BATCH: usize = 256;
 /// Retention pauses for this time after a clock was set, so that a mistake can be corrected.
 const AFTER_STEP: Duration = Duration::from_secs(24 * 3600);
-
-/// Keeps the lock, if there is one.
-type Renew<'a> = &'a mut dyn FnMut() -> Result<()>;
 
 /// The numbers of deleted objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,11 +62,13 @@ impl Archive {
             lock.renew()
         };
         let (pruned, named) = self.delete_expired(keep, now_ms, &mut renew)?;
-        // The next listing is the longest step.
-        renew()?;
-        let mut unnamed = self.objects.list(FILES, None, |it| {
-            let is_piece = it.name.rsplit('/').next().is_some_and(is_hash);
-            (is_piece && !named.contains(&it.name)).then_some((it.modified_ms, it.name))
+        let mut unnamed = Vec::new();
+        self.objects.visit(FILES, None, |object| {
+            let is_piece = object.name.rsplit('/').next().is_some_and(is_hash);
+            if is_piece && !named.contains(&PieceKey::of(&object.name)) {
+                unnamed.push((object.modified_ms, object.name));
+            }
+            renew()
         })?;
         // A bucket with a retention period gives up its oldest objects first.
         unnamed.sort_unstable();
@@ -86,8 +85,8 @@ impl Archive {
         keep: &Retention,
         now_ms: i64,
         renew: Renew<'_>,
-    ) -> Result<(Result<Pruned>, HashSet<String>)> {
-        let expired = expired(&self.catalog()?, keep, now_ms);
+    ) -> Result<(Result<Pruned>, BTreeSet<PieceKey>)> {
+        let expired = expired(&self.catalog_with(renew)?, keep, now_ms);
         let mut named = self.named_pieces(&expired.backups, renew).map_err(|error| {
             let remedy = match error.kind {
                 ErrorKind::Damaged => "; no old backup is deleted until that object is removed",
@@ -104,10 +103,11 @@ impl Archive {
             }
             named = self.named_pieces(&[], renew)?;
         }
-        let segments = self.delete(expired.segments.iter().map(SegmentName::path), renew);
+        let segments = self.delete(expired.segments.iter().map(|link| link.segment.path()), renew);
         let heartbeats = self.delete(expired.heartbeats.iter().map(Heartbeat::path), renew);
         if let Some(root) = self.location().directory() {
-            let directories = expired.segments.iter().filter_map(|it| it.directories().next());
+            let directories =
+                expired.segments.iter().filter_map(|link| link.segment.directories().next());
             // This fails for a directory that still has segments.
             for directory in directories.collect::<HashSet<_>>() {
                 drop(std::fs::remove_dir(root.join(directory)));
@@ -118,8 +118,8 @@ impl Archive {
         Ok((counts(), named))
     }
 
-    fn named_pieces(&self, expired: &[BackupName], renew: Renew<'_>) -> Result<HashSet<String>> {
-        let mut named = HashSet::new();
+    fn named_pieces(&self, expired: &[BackupName], renew: Renew<'_>) -> Result<BTreeSet<PieceKey>> {
+        let mut named = BTreeSet::new();
         for path in self.objects.list(BACKUPS, None, |it| Some(it.name))? {
             let Some(name) = BackupName::parse(&path) else {
                 // A later format may name its manifests in another way.
@@ -136,7 +136,7 @@ impl Archive {
                     manifest => manifest?.files,
                 };
                 let hashes = files.into_iter().flat_map(|file| file.pieces);
-                named.extend(hashes.map(|hash| piece_path(name.recipients, &hash)));
+                named.extend(hashes.map(|hash| PieceKey::new(name.recipients, &hash)));
             }
         }
         Ok(named)

@@ -184,7 +184,7 @@ impl Repository {
         let mut highest = 0;
         for archive in self.top()?.archives()? {
             let catalog = archive.catalog()?;
-            let logged = catalog.segments().iter().map(|it| it.revision);
+            let logged = catalog.segments().map(|it| it.revision);
             highest = catalog
                 .backups()
                 .iter()

@@ -1,6 +1,6 @@
 //! Uploads one backup: the pieces that the object store lacks, and then the manifest.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io::Read;
 
 use super::archive::Archive;
@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::digest::{hex, sha256};
 use crate::format::documents::{Manifest, PIECE_BYTES, StoredFile};
 use crate::format::keys::Recipients;
-use crate::format::names::{FILES, Id, piece_path};
+use crate::format::names::{FILES, Id, PieceKey, piece_path};
 
 /// With the piece that is being read and its encrypted copy, an upload holds 40 MiB.
 const PIECES_IN_FLIGHT: usize = 3;
@@ -20,7 +20,7 @@ pub struct Upload {
     archive: Archive,
     recipients: Recipients,
     /// The stored size of each piece that is in the object store, or on its way.
-    stored: HashMap<String, u64>,
+    stored: BTreeMap<PieceKey, u64>,
     /// The tables of earlier backups, by the hash of their end.
     known: HashMap<String, StoredFile>,
     in_flight: VecDeque<(Pending<()>, u64)>,
@@ -32,17 +32,21 @@ pub struct Upload {
 impl Upload {
     /// `holder` must differ between processes that run at the same time.
     pub fn begin(archive: &Archive, recipients: &Recipients, holder: Id) -> Result<Self> {
-        let lock = Lock::for_upload(archive, holder)?.ok_or_else(|| {
+        let mut lock = Lock::for_upload(archive, holder)?.ok_or_else(|| {
             let message =
                 format!("old backups in {} are being deleted: try again", archive.location());
             Error::new(ErrorKind::Unavailable, message)
         })?;
         let directory = format!("{FILES}/{}", recipients.id());
-        let stored = archive.objects.list(&directory, None, |it| Some((it.name, it.bytes)))?;
+        let mut stored = BTreeMap::new();
+        archive.objects.visit(&directory, None, |piece| {
+            stored.insert(PieceKey::of(&piece.name), piece.bytes);
+            lock.renew()
+        })?;
         Ok(Self {
             archive: archive.clone(),
             recipients: recipients.clone(),
-            stored: stored.into_iter().collect(),
+            stored,
             known: known_tables(archive, recipients.id())?,
             in_flight: VecDeque::new(),
             files: Vec::new(),
@@ -78,7 +82,7 @@ impl Upload {
     }
 
     fn has(&self, hash: &str, bytes: u64) -> bool {
-        let stored = self.stored.get(&piece_path(self.recipients.id(), hash));
+        let stored = self.stored.get(&PieceKey::new(self.recipients.id(), hash));
         stored.is_some_and(|&it| if self.recipients.is_empty() { it == bytes } else { it > bytes })
     }
 
@@ -115,7 +119,7 @@ impl Upload {
             self.wait_until(PIECES_IN_FLIGHT - 1)?;
             self.in_flight
                 .push_back((self.archive.objects.put_once(&path, vec![piece.into()]), bytes));
-            self.stored.insert(path, bytes);
+            self.stored.insert(PieceKey::of(&path), bytes);
         }
         Ok(hash)
     }

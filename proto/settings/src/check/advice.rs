@@ -24,11 +24,13 @@ const LIVENESS_WINDOW_MIN: Duration = Duration::from_secs(10);
 /// A busy store writes 1,000 revisions while a watcher reconnects.
 const REVISIONS_MIN: i64 = 1000;
 const YEAR: Duration = Duration::from_secs(8760 * 3600);
+/// The log of a leap year at the default interval. Retention lists it within 128 MiB.
+const SEGMENTS_MAX: u128 = 366 * 8640;
 
 /// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
 
-const RULES: [Rule; 29] = [
+const RULES: [Rule; 30] = [
     compaction_of_etcd,
     token_of_etcd,
     even_number_of_members,
@@ -57,12 +59,32 @@ const RULES: [Rule; 29] = [
     policy_without_compaction,
     seldom_checked,
     little_history,
+    many_segments,
     |fields, settings| traces::wrong_port(fields, &settings.traces),
 ];
 
 pub(crate) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
     let ruled = RULES.iter().filter_map(|rule| rule(fields, settings));
     ruled.chain(auth::wrong_cost(fields)).chain(tls::warnings(fields, settings)).collect()
+}
+
+fn many_segments(fields: &Fields, settings: &Settings) -> Option<Warning> {
+    let backup = &settings.backup;
+    let segments = backup.keep.log.as_millis().checked_div(backup.log_interval.as_millis())?;
+    (backup.stores_log() && segments > SEGMENTS_MAX).then(|| {
+        let reason = format!(
+            "with a segment every {}, the stored log grows to {segments} segments, and listing \
+             them may take more than the sidecar's usual 128MiB of memory",
+            shown(backup.log_interval)
+        );
+        let remedy = format!(
+            "keep the log for a shorter time, raise METASTORE_BACKUP_LOG_INTERVAL, or allow the \
+             sidecar {}MiB and a restore {}MiB",
+            64 + (64 * segments).div_ceil(SEGMENTS_MAX),
+            256 + (256 * segments).div_ceil(SEGMENTS_MAX)
+        );
+        fields.backup_keep_log.finding(reason, remedy)
+    })
 }
 
 /// Why etcd's defaults apply.

@@ -97,6 +97,24 @@ mod tests {
     }
 
     #[test]
+    fn more_segments_than_a_year_has_at_the_default_interval_get_a_warning() {
+        for (keep, interval, expected) in [
+            ("8784h", "", None),
+            ("17568h", "0", None),
+            ("17568h", "", Some("sidecar 192MiB and a restore 768MiB")),
+            ("", "100ms", Some("6048000 segments")),
+        ] {
+            let variables =
+                [("URL", "s3://bucket"), ("KEEP_LOG", keep), ("LOG_INTERVAL", interval)]
+                    .map(|(name, text)| (format!("METASTORE_BACKUP_{name}").into(), text.into()));
+            let Review { errors, warnings, .. } = review(variables, |_| Ok(String::new()));
+            assert_eq!(errors, []);
+            let text = format!("{warnings:?}");
+            assert_eq!(text.contains(expected.unwrap_or("segments")), expected.is_some(), "{text}");
+        }
+    }
+
+    #[test]
     fn a_wrong_value_is_an_error_that_shows_no_secret() {
         for (name, text) in [
             ("URL", "s3://key:HUNTER2@bucket"),

@@ -495,7 +495,7 @@ variables! {
 
     backup_keep_log "METASTORE_BACKUP_KEEP_LOG" Sidecar Duration = "168h"
     "How far back point-in-time recovery reaches. The log is kept for this time, together with the backup that \
-    precedes it."
+    precedes it. More than a year at the default log interval requires more memory in the sidecar."
 
     backup_recipients "METASTORE_BACKUP_RECIPIENTS" Sidecar Text = ""
     "The comma-separated `age` public keys to which backups and the log are encrypted. If it is not set, they are not \

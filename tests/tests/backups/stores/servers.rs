@@ -238,7 +238,7 @@ async fn after_nine_days_retention_has_left_what_it_says_and_each_backup_restore
     let expected: Vec<_> = (49..193).filter(ends_a_day).chain(193..=216).collect();
     let (older, recent) = hours.split_at(hours.len() - expected.len());
     assert_eq!(
-        (recent, older.last(), catalog.segments().len()),
+        (recent, older.last(), catalog.segments().count()),
         (&*expected, Some(&48), HOURS - 48)
     );
     let files = files_below(&server.directory.path().join("data"));

@@ -11,8 +11,9 @@ use crate::format::documents::Manifest;
 use crate::format::names::{BackupName, Id, SegmentName};
 use crate::format::segment::Entry;
 use crate::moment::Until;
-use crate::rules::catalog::{Catalog, Link, Span};
+use crate::rules::catalog::{Catalog, Span};
 use crate::rules::cut::Contents;
+use crate::rules::links::Link;
 use crate::rules::plan::{Plan, plan};
 use crate::rules::unusable::Unusable;
 use crate::store::lock::ReadLock;
@@ -91,8 +92,7 @@ impl<'a> Attempt<'a> {
         let differs = |lost: &SegmentName, other: &SegmentName| {
             let times = [lost.first_ms, other.first_ms];
             let at_end = || {
-                let entries =
-                    self.reader.segment(&Link { segment: *other, last: other.last }).ok()?;
+                let entries = self.reader.segment(&Link::whole(*other)).ok()?;
                 Some(entries.iter().find(|it| it.index == lost.last)?.position().checksum)
             };
             lost.first == other.first && !times.contains(&0) && lost.first_ms != other.first_ms
@@ -100,8 +100,8 @@ impl<'a> Attempt<'a> {
                     && at_end().is_some_and(|it| it != lost.checksum)
         };
         self.unusable.borrow().segments.iter().any(|lost| {
-            let mut others = self.catalog.segments().iter().filter(|it| *it != lost);
-            others.any(|other| other.timeline == lost.timeline && differs(lost, other))
+            let mut others = self.catalog.segments().filter(|other| other != lost);
+            others.any(|other| other.timeline == lost.timeline && differs(lost, &other))
         })
     }
 
@@ -195,9 +195,9 @@ impl<'a> Attempt<'a> {
         if self.unusable.borrow().spoils(&manifest) {
             return Ok(None);
         }
-        let link = plan.links.iter().find(|link| link.last >= name.index);
+        let link = plan.links.get(plan.links.partition_point(|link| link.last < name.index));
         // A segment that cannot be read is reported if it is needed.
-        let joint = link.and_then(|link| Some((link, self.reader.segment(link).ok()?)));
+        let joint = link.and_then(|link| Some((link, self.reader.segment(&link).ok()?)));
         if joint.as_ref().is_some_and(|(link, entries)| !is_on_the_log(&manifest, link, entries)) {
             let message = format!(
                 "{} is of another history than the stored log: two clusters with one id have \
@@ -247,17 +247,17 @@ impl<'a> Attempt<'a> {
         let (mut position, mut revision) = (manifest.position(), manifest.name.revision);
         let (_, links) =
             plan.links.split_at(plan.links.partition_point(|it| it.last <= position.index));
-        let unread = links.get(usize::from(next.is_some())..).unwrap_or_default();
-        let mut segments = next.map(Ok).into_iter().chain(self.reader.segments(unread));
-        for link in links {
+        let unread = links.slice(usize::from(next.is_some())..links.len());
+        let mut segments = next.map(Ok).into_iter().chain(self.reader.segments(&unread));
+        for link in links.iter() {
             if revision >= last_revision || position.index >= plan.last_index {
                 break;
             }
             lock.renew();
             let Some(entries) = segments.next() else { break };
             // No other segment helps then.
-            if entries.as_ref().is_ok_and(|it| !continues(link, it, position)) {
-                return Err(other_history(link, position.index, revision));
+            if entries.as_ref().is_ok_and(|it| !continues(&link, it, position)) {
+                return Err(other_history(&link, position.index, revision));
             }
             let mut apply = |mut entries: Vec<Entry>| {
                 let wanted = position.index + 1..=link.last.min(plan.last_index);
@@ -269,7 +269,7 @@ impl<'a> Attempt<'a> {
                 if error.kind == ErrorKind::Damaged {
                     error.message += &format!("; the log before it reaches revision {revision}");
                 }
-                self.lose_segment(link, error)
+                self.lose_segment(&link, error)
             })?;
         }
         if matches!(until, Until::Revision(_)) && revision != last_revision {

@@ -11,7 +11,7 @@ use crate::format::documents::{Manifest, PIECE_BYTES, StoredFile};
 use crate::format::keys::Identities;
 use crate::format::names::{Id, piece_path};
 use crate::format::segment::{self, Entry, Position};
-use crate::rules::catalog::Link;
+use crate::rules::links::{Link, Links};
 use crate::store::archive::Archive;
 use crate::store::objects::Pending;
 use crate::store::repository::Retry;
@@ -107,23 +107,26 @@ impl Reader<'_> {
     /// The entries of each link, with those that the links before and after it contain too.
     pub(super) fn segments<'a>(
         &'a self,
-        links: &'a [Link],
+        links: &'a Links,
     ) -> impl Iterator<Item = Result<Vec<Entry>>> + 'a {
         let names = links.iter().map(|link| link.segment.path());
         let mut objects = Prefetch::new(self, names, SEGMENT_BYTES_MAX);
-        links.iter().map(move |Link { segment, .. }| {
-            let (path, bytes) = (self.archive.hashed_path(segment), objects.take()?);
-            let is_plain = segment::is_plain(&bytes);
-            let entries = segment::decode(&path, segment, bytes, self.identities)?;
-            if is_plain {
-                self.last_plain.set(self.last_plain.get().max(segment.first));
-            }
-            Ok(entries)
-        })
+        links.iter().map(move |link| self.decode(&link, objects.take()?))
     }
 
     pub(super) fn segment(&self, link: &Link) -> Result<Vec<Entry>> {
-        self.segments(std::slice::from_ref(link)).next().unwrap_or(Ok(Vec::new()))
+        let name = std::iter::once(link.segment.path());
+        self.decode(link, Prefetch::new(self, name, SEGMENT_BYTES_MAX).take()?)
+    }
+
+    fn decode(&self, Link { segment, .. }: &Link, bytes: Bytes) -> Result<Vec<Entry>> {
+        let is_plain = segment::is_plain(&bytes);
+        let path = self.archive.hashed_path(segment);
+        let entries = segment::decode(&path, segment, bytes, self.identities)?;
+        if is_plain {
+            self.last_plain.set(self.last_plain.get().max(segment.first));
+        }
+        Ok(entries)
     }
 }
 

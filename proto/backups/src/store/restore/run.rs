@@ -8,6 +8,7 @@ use crate::clock::CLOCK_TOLERANCE_MS;
 use crate::error::{Error, ErrorKind, Result};
 use crate::moment::Until;
 use crate::rules::catalog::Catalog;
+use crate::rules::links::{Link, Sorter};
 use crate::rules::plan::Plan;
 use crate::store::lock::ReadLock;
 
@@ -33,7 +34,7 @@ impl Restore<'_> {
                 }
                 ended => return ended,
             };
-            let listed = self.catalog()?;
+            let listed = self.catalog(&mut lock)?;
             let is_settled = match attempt.into_first_plan() {
                 Some(plan) => has_all(&listed, &plan),
                 None => listed == catalog || earlier.as_ref() == Some(&failure),
@@ -48,13 +49,17 @@ impl Restore<'_> {
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
-    fn catalog(&self) -> Result<Catalog> {
-        self.retry.run(|| self.archive.catalog())
+    fn catalog(&self, lock: &mut ReadLock) -> Result<Catalog> {
+        let mut renew = || {
+            lock.renew();
+            Ok(())
+        };
+        self.retry.run(|| self.archive.catalog_with(&mut renew))
     }
 
     /// Waits if a running cluster is about to store the moment.
     fn first_catalog(&self, lock: &mut ReadLock) -> Result<Catalog> {
-        let mut catalog = self.catalog()?;
+        let mut catalog = self.catalog(lock)?;
         let clocks = self.archive.clocks();
         let (started, asked_ms) = (clocks.monotonic(), clocks.now().latest_ms());
         let is_late = || clocks.elapsed(started) > STORED_WITHIN;
@@ -69,7 +74,7 @@ impl Restore<'_> {
                     break;
                 }
             }
-            catalog = self.catalog()?;
+            catalog = self.catalog(lock)?;
         }
         Ok(catalog)
     }
@@ -86,7 +91,7 @@ impl Restore<'_> {
         };
         let latest_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);
         let beats = catalog.heartbeats().iter().map(|it| it.until_ms).rfind(|it| *it <= latest_ms);
-        let logged_ms = catalog.segments().last().map(|it| it.until_ms).max(beats);
+        let logged_ms = catalog.segments().next_back().map(|it| it.until_ms).max(beats);
         logged_ms.or(catalog.backups().last().map(|it| it.unix_ms)).is_some_and(|logged_ms| {
             (logged_ms + 1..=latest_ms).contains(&unix_ms)
                 && now.earliest_ms().saturating_sub(logged_ms) < RUNNING_WITHIN_MS
@@ -95,6 +100,10 @@ impl Restore<'_> {
 }
 
 fn has_all(catalog: &Catalog, plan: &Plan) -> bool {
+    // A chain may use its segments in another order than that of the catalog.
+    let mut needed = Sorter::default();
+    plan.links.iter().for_each(|link| needed.add(Link::whole(link.segment)));
+    let mut listed = catalog.segments();
     plan.backups.iter().all(|it| catalog.backups().binary_search(it).is_ok())
-        && plan.links.iter().all(|it| catalog.segments().binary_search(&it.segment).is_ok())
+        && needed.finish().iter().all(|link| listed.any(|name| name == link.segment))
 }

@@ -1,0 +1,359 @@
+//! A compressed list of log segments.
+//!
+//! A year of log has three million segments, whose names take 240 MiB as structs. Each name mostly
+//! follows from the one before it, so blocks store only the differences: about 19 bytes a segment.
+//! A slice or a selection of a list shares its blocks.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use prost::encoding::{decode_varint, encode_varint};
+
+use crate::format::names::{Id, SegmentName};
+
+/// A lookup decodes one block.
+const BLOCK_LINKS: usize = 128;
+/// The segments of a listing are sorted and compressed in batches of this size.
+const BATCH_LINKS: usize = 16_384;
+
+/// A stored segment. In a chain, its entries after `last` are taken from the next segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Link {
+    pub segment: SegmentName,
+    pub last: u64,
+    /// By the object store's clock; 0 unless the segment has uncertain times.
+    pub written_ms: i64,
+}
+
+impl Link {
+    pub(crate) fn whole(segment: SegmentName) -> Self {
+        Self { segment, last: segment.last, written_ms: 0 }
+    }
+
+    /// No entry of the segment is later. The time in its name is too early if a clock was behind.
+    pub(super) fn latest_ms(&self) -> i64 {
+        self.segment.until_ms.max(self.written_ms)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Links {
+    parts: Vec<Part>,
+}
+
+/// One or more adjacent links of a block.
+#[derive(Clone, Debug)]
+struct Part {
+    block: Arc<[u8]>,
+    range: Range<usize>,
+    /// The number of links in the parts before it.
+    position: usize,
+    /// Replaces `last` in its last link.
+    cut: Option<u64>,
+}
+
+impl Part {
+    fn links(&self) -> impl Iterator<Item = Link> {
+        let links = decode(&self.block).zip(1..=self.range.end).skip(self.range.start);
+        links.map(|(link, end)| match self.cut {
+            Some(last) if end == self.range.end => Link { last, ..link },
+            _ => link,
+        })
+    }
+
+    fn end(&self) -> usize {
+        self.position + self.range.len()
+    }
+}
+
+impl Links {
+    pub(crate) fn len(&self) -> usize {
+        self.parts.last().map_or(0, Part::end)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Link> {
+        self.parts.iter().flat_map(|part| Vec::from_iter(part.links()))
+    }
+
+    pub(crate) fn get(&self, position: usize) -> Option<Link> {
+        let part = self.parts_from(position).first()?;
+        part.links().nth(position - part.position)
+    }
+
+    pub(crate) fn last(&self) -> Option<Link> {
+        self.parts.last()?.links().last()
+    }
+
+    /// As [`slice::partition_point`].
+    pub(crate) fn partition_point(&self, holds: impl Fn(&Link) -> bool) -> usize {
+        let begun =
+            self.parts.partition_point(|part| part.links().take(1).all(|first| holds(&first)));
+        let part = begun.checked_sub(1).and_then(|index| self.parts.get(index));
+        part.map_or(0, |part| part.position + part.links().take_while(holds).count())
+    }
+
+    /// Positions beyond the end are left out.
+    pub(crate) fn slice(&self, positions: Range<usize>) -> Self {
+        let mut slice = Self::default();
+        slice.extend_from(self, positions);
+        slice
+    }
+
+    pub(crate) fn split_at(&self, position: usize) -> (Self, Self) {
+        (self.slice(0..position), self.slice(position..self.len()))
+    }
+
+    pub(crate) fn filter(&self, keeps: impl Fn(&Link) -> bool) -> Self {
+        let mut kept = Self::default();
+        let mut start = 0;
+        for (dropped, _) in self.iter().enumerate().filter(|(_, link)| !keeps(link)) {
+            kept.extend_from(self, start..dropped);
+            start = dropped + 1;
+        }
+        kept.extend_from(self, start..self.len());
+        kept
+    }
+
+    pub(super) fn extend_from(&mut self, other: &Self, positions: Range<usize>) {
+        if positions.is_empty() {
+            return;
+        }
+        let parts = other.parts_from(positions.start).iter();
+        for part in parts.take_while(|part| part.position < positions.end) {
+            let skipped = positions.start.saturating_sub(part.position);
+            let left_out = part.end().saturating_sub(positions.end);
+            let range = part.range.start + skipped..part.range.end - left_out;
+            self.push(Part { range, cut: part.cut.filter(|_| left_out == 0), ..part.clone() });
+        }
+    }
+
+    /// Ends the last link with the entry `last`.
+    pub(super) fn cut(&mut self, last: u64) {
+        if let Some(part) = self.parts.last_mut() {
+            part.cut = Some(last);
+        }
+    }
+
+    fn parts_from(&self, position: usize) -> &[Part] {
+        self.parts.split_at(self.parts.partition_point(|part| part.end() <= position)).1
+    }
+
+    fn push(&mut self, part: Part) {
+        self.parts.push(Part { position: self.len(), ..part });
+    }
+
+    /// Appends whole segments, in blocks of equal size.
+    fn compress(&mut self, links: &[Link]) {
+        let blocks = links.len().div_ceil(BLOCK_LINKS).max(1);
+        for links in links.chunks(links.len().div_ceil(blocks).max(1)) {
+            self.push(Part { block: encode(links), range: 0..links.len(), position: 0, cut: None });
+        }
+    }
+}
+
+impl PartialEq for Links {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Links {}
+
+/// Sorts whole segments. A directory, and some object stores, list them in any order.
+#[derive(Default)]
+pub(crate) struct Sorter {
+    sorted: Links,
+    batch: Vec<Link>,
+}
+
+impl Sorter {
+    pub(crate) fn add(&mut self, link: Link) {
+        self.batch.push(link);
+        if self.batch.len() == BATCH_LINKS {
+            self.merge_batch();
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Links {
+        self.merge_batch();
+        self.sorted
+    }
+
+    /// Encodes only those blocks again that get new segments.
+    fn merge_batch(&mut self) {
+        self.batch.sort_unstable();
+        let mut rest = self.batch.as_slice();
+        let mut parts = std::mem::take(&mut self.sorted.parts).into_iter().peekable();
+        while let Some(part) = parts.next() {
+            let next = parts.peek().and_then(|next| next.links().next());
+            let count =
+                rest.iter().take_while(|link| next.is_none_or(|next| **link < next)).count();
+            let (new, later) = rest.split_at(count);
+            rest = later;
+            if new.is_empty() {
+                self.sorted.push(part);
+            } else {
+                let mut links: Vec<_> = part.links().chain(new.iter().copied()).collect();
+                links.sort();
+                self.sorted.compress(&links);
+            }
+        }
+        self.sorted.compress(rest);
+        self.batch.clear();
+    }
+}
+
+/// The numbers of a link. Those that usually change come first, so that their mask takes one byte.
+type Fields = [u64; 11];
+
+fn fields(&Link { segment, written_ms, .. }: &Link) -> Fields {
+    [
+        segment.last,
+        segment.checksum.0,
+        segment.first_ms.cast_unsigned(),
+        segment.until_ms.cast_unsigned(),
+        segment.revision.cast_unsigned(),
+        written_ms.cast_unsigned(),
+        segment.member.0,
+        segment.first,
+        segment.follows.0,
+        segment.number.into(),
+        segment.timeline.0,
+    ]
+}
+
+fn link(fields: Fields) -> Link {
+    let [last, checksum, first_ms, until_ms, revision, written_ms, seldom_changed @ ..] = fields;
+    let [member, first, follows, number, timeline] = seldom_changed;
+    let segment = SegmentName {
+        timeline: Id(timeline),
+        last,
+        first,
+        follows: Id(follows),
+        checksum: Id(checksum),
+        first_ms: first_ms.cast_signed(),
+        until_ms: until_ms.cast_signed(),
+        revision: revision.cast_signed(),
+        member: Id(member),
+        number: number as u32,
+    };
+    Link { segment, last, written_ms: written_ms.cast_signed() }
+}
+
+/// The numbers from which those of the next link differ least.
+fn expected_after(link: &Link) -> Fields {
+    let segment = SegmentName {
+        first: link.segment.last.wrapping_add(1),
+        follows: link.segment.checksum,
+        number: link.segment.number.wrapping_add(1),
+        ..link.segment
+    };
+    fields(&Link { segment, ..*link })
+}
+
+/// Each link is a mask of the fields that differ from the expected ones, and those differences.
+fn encode(links: &[Link]) -> Arc<[u8]> {
+    let mut block = Vec::new();
+    let mut expected = Fields::default();
+    for link in links {
+        let pairs = fields(link).into_iter().zip(expected);
+        let differences = pairs.map(|(field, expected)| field.wrapping_sub(expected));
+        let changed = differences.enumerate().filter(|(_, difference)| *difference != 0);
+        encode_varint(changed.clone().map(|(bit, _)| 1 << bit).sum(), &mut block);
+        for (_, difference) in changed {
+            encode_varint(difference, &mut block);
+        }
+        expected = expected_after(link);
+    }
+    block.into()
+}
+
+fn decode(mut block: &[u8]) -> impl Iterator<Item = Link> {
+    let mut fields = Fields::default();
+    std::iter::from_fn(move || {
+        let mask = decode_varint(&mut block).ok()?;
+        for (bit, field) in fields.iter_mut().enumerate() {
+            if mask >> bit & 1 == 1 {
+                *field = field.wrapping_add(decode_varint(&mut block).ok()?);
+            }
+        }
+        let link = link(fields);
+        fields = expected_after(&link);
+        Some(link)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn a_list_behaves_as_a_sorted_vector(
+            batches in vec(vec(any::<Fields>().prop_map(link), 0..300), 0..4),
+            start in 0..500_usize,
+            length in 0..500_usize,
+        ) {
+            let mut sorter = Sorter::default();
+            for batch in &batches {
+                batch.iter().for_each(|link| sorter.add(*link));
+                sorter.merge_batch();
+            }
+            let mut all = batches.concat();
+            all.sort();
+            let keeps = |link: &Link| !link.segment.number.is_multiple_of(50);
+            let mut links = sorter.finish().filter(keeps).slice(start..start + length);
+            let mut expected: Vec<_> = all.into_iter().filter(keeps).skip(start).take(length).collect();
+            links.cut(7);
+            if let Some(last) = expected.last_mut() {
+                last.last = 7;
+            }
+            prop_assert_eq!((links.len(), links.last()), (expected.len(), expected.last().copied()));
+            prop_assert!(links.iter().rev().eq(expected.iter().rev().copied()));
+            for (position, link) in expected.iter().enumerate().step_by(17) {
+                prop_assert_eq!(links.get(position), Some(*link));
+                prop_assert_eq!(links.partition_point(|other| other < link), position);
+                let (before, after) = links.split_at(position);
+                prop_assert!(before.iter().chain(after.iter()).eq(expected.iter().copied()));
+            }
+        }
+    }
+
+    #[test]
+    fn a_segment_of_a_busy_cluster_takes_about_20_bytes_in_any_order_of_the_listing() {
+        const SEGMENTS: u32 = 40_000;
+        let checksum = |number: u32| Id(u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        for step in [1, 7919] {
+            let mut sorter = Sorter::default();
+            for number in (0..SEGMENTS).map(|place| place * step % SEGMENTS) {
+                let first_ms = 1_800_000_000_000 + i64::from(number) * 10_000;
+                sorter.add(Link::whole(SegmentName {
+                    timeline: Id(1 << 32),
+                    first: u64::from(number) * 5000 + 1,
+                    last: u64::from(number + 1) * 5000,
+                    follows: checksum(number),
+                    checksum: checksum(number + 1),
+                    first_ms,
+                    until_ms: first_ms + 9990,
+                    revision: i64::from(number) * 4000,
+                    member: Id(u64::MAX),
+                    number,
+                }));
+            }
+            let links = sorter.finish();
+            assert!(links.iter().map(|link| link.segment.number).eq(0..SEGMENTS));
+            let bytes: usize =
+                links.parts.iter().map(|part| part.block.len() + size_of::<Part>()).sum();
+            assert!(bytes < 21 * links.len(), "{bytes} bytes");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! A year of stored log, within the chart's memory limits. Its listing is generated.
+
+use std::time::Duration;
+
+use metastore_backups::{
+    Archive, BackupName, Id, Manifest, Recipients, SegmentName, Upload, now_ms, shown_time,
+};
+use metastore_tests::backups::commands::{temporary, text};
+use metastore_tests::backups::mock::Mock;
+use metastore_tests::backups::remote::Remote;
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::Core;
+
+use crate::{CORE_MIB, SIDECAR_MIB};
+
+const SEGMENTS_PER_DAY: u32 = 8640;
+const DAYS: u32 = 366;
+/// The first day is a timeline of its own, which has expired.
+const KEEP_LOG: &str = "8748h";
+const LIMIT: Duration = Duration::from_secs(1140);
+
+/// Both timelines are older than any that a sidecar starts.
+fn segment(start_ms: i64, number: u32) -> SegmentName {
+    let checksum = |number: u32| Id(u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let first_ms = start_ms + i64::from(number) * 10_000;
+    SegmentName {
+        timeline: Id(if number < SEGMENTS_PER_DAY { 1 } else { 2 }),
+        first: u64::from(number) * 5000 + 1,
+        last: u64::from(number + 1) * 5000,
+        follows: checksum(number),
+        checksum: checksum(number + 1),
+        first_ms,
+        until_ms: first_ms + 9990,
+        revision: i64::from(number) * 4000,
+        member: Id(1),
+        number,
+    }
+}
+
+fn store_daily_backups(archive: &Archive, start_ms: i64) {
+    let mut upload = Upload::begin(archive, &Recipients::default(), Id(1)).unwrap();
+    for day in 0..DAYS {
+        let SegmentName { timeline, last: index, until_ms: unix_ms, revision, .. } =
+            segment(start_ms, day * SEGMENTS_PER_DAY);
+        let name = BackupName { timeline, index, unix_ms, revision, ..BackupName::default() };
+        upload.finish(Manifest { name, ..Manifest::default() }).unwrap();
+    }
+}
+
+/// A core with one key, whose backups follow the generated log. Also returns a stored moment.
+async fn after_a_year(mock: &Mock, remote: &Remote, page_delay: Duration) -> (Core, String) {
+    let start_ms = now_ms() - i64::from(DAYS) * 86_400_000 - 3_600_000;
+    let core = Core::start_with(&remote.variables(&[])).await;
+    let mut sidecar = remote.sidecar(&core, &[]).await;
+    remote.has(1).await;
+    remote.has(core.client().set("key", "old").await).await;
+    let moment = shown_time(now_ms());
+    remote.has(core.client().set("key", "new").await).await;
+    sidecar.process().stop().await;
+    let repository = remote.repository();
+    let store = move || store_daily_backups(&repository.only_archive().unwrap(), start_ms);
+    tokio::task::spawn_blocking(store).await.unwrap();
+    mock.generate_log(DAYS * SEGMENTS_PER_DAY, page_delay, move |number| segment(start_ms, number));
+    (core, moment)
+}
+
+/// Each program takes minutes to read the listing, so they run side by side.
+#[tokio::test]
+async fn retention_verify_and_a_restore_fit_their_memory() {
+    tokio::join!(retention(), verify(), restore_to_a_time());
+}
+
+async fn retention() {
+    let mock = Mock::start();
+    let remote = Remote::s3(&mock.address, &[]);
+    // The listing takes longer than a lock is valid without a renewal.
+    let (core, _) = after_a_year(&mock, &remote, Duration::from_millis(50)).await;
+    let variables = [
+        ("METASTORE_BACKUP_INTERVAL", "1s"),
+        ("METASTORE_BACKUP_KEEP_LOG", KEEP_LOG),
+        ("METASTORE_LOG_LEVEL", "debug"),
+    ];
+    let mut sidecar = remote.sidecar(&core, &variables).await;
+    let line = eventually("retention ends", LIMIT, async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let output = sidecar.output();
+        let peak_mib = sidecar.process().peak_bytes() >> 20;
+        assert!(peak_mib < SIDECAR_MIB, "{peak_mib} MiB");
+        output.lines().find(|line| line.contains("retention has run")).map(str::to_owned)
+    })
+    .await;
+    eprintln!("retention: {} MiB", sidecar.process().peak_bytes() >> 20);
+    assert!(line.contains(&format!("segments: {SEGMENTS_PER_DAY},")), "{line}");
+}
+
+/// `arguments` end with the option that takes a directory. Returns the output.
+async fn assert_fits(core: &Core, arguments: &[&str]) -> String {
+    let directory = temporary();
+    let mut command = core.command(&[arguments, &[text(directory.path())]].concat());
+    let mut peak_mib = 0;
+    let status = eventually("the command ends", LIMIT, async || {
+        peak_mib = command.peak_if_running().map_or(peak_mib, |bytes| bytes >> 20);
+        // The rest is for a larger store.
+        assert!(peak_mib < CORE_MIB / 2, "{peak_mib} MiB");
+        command.has_ended()
+    })
+    .await;
+    eprintln!("{}: {peak_mib} MiB", arguments[0]);
+    assert!(status.success(), "{}", command.output());
+    command.output()
+}
+
+async fn verify() {
+    let mock = Mock::start();
+    let remote = Remote::s3(&mock.address, &[]);
+    let (core, _) = after_a_year(&mock, &remote, Duration::ZERO).await;
+    assert_fits(&core, &["verify", &remote.url, "--scratch"]).await;
+}
+
+async fn restore_to_a_time() {
+    let mock = Mock::start();
+    let remote = Remote::s3(&mock.address, &[]);
+    let (core, moment) = after_a_year(&mock, &remote, Duration::ZERO).await;
+    let restore = ["restore", &remote.url, "--bump-revision=0", "--to-time", &moment, "--data-dir"];
+    let output = assert_fits(&core, &restore).await;
+    assert!(output.contains("revision 2"), "{output}");
+}

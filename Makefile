@@ -24,7 +24,7 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
-.PHONY: test-hosts test-kubeadm test-platforms chaos test-long
+.PHONY: test-hosts test-kubeadm test-platforms chaos test-long test-ageing
 
 help: ## Print this list.
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -43,7 +43,7 @@ build-static:
 test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
 	@tests/run "$${ONLY-}"
 
-test-long: ## Run the second tier, which is all that .ci/run leaves out; PART=faults, clients, pod or packages runs one part (needs root).
+test-long: ## Run the second tier, which is all that .ci/run leaves out; PART=faults, ageing, clients, pod or packages runs one part (needs root).
 	@tests/long "$${PART-}"
 
 test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's clients and the page (some need root, Go or Node.js).
@@ -190,6 +190,12 @@ test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments
 	cargo test --workspace --locked --test snapshots -- --nocapture --ignored; \
 	cargo test --workspace --locked --test storage -- --nocapture checkpoint; \
 	cargo test --workspace --locked --test backups -- --nocapture --include-ignored --skip the_programs_write_the_sample
+
+test-ageing: build ## Age a quiet and a busy member for SECONDS (540) each, and check that nothing grows; BEFORE names another core, with its sidecar beside it.
+	@. .ci/env; \
+	export $(call binaries,optimised/debug) $(if $(SECONDS),METASTORE_TESTS_SECONDS=$(SECONDS)); \
+	$(if $(BEFORE),METASTORE_CORE_BIN="$(before)" METASTORE_SIDECAR_BIN="$(dir $(before))metastore-sidecar") \
+	  cargo test --workspace --locked --test ageing -- --nocapture --ignored --test-threads 1
 
 keep-backup: build ## Let the programs write the sample of their newest backup format to tests/released. Only before it is released.
 	@. .ci/env; \

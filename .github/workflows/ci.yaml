@@ -48,7 +48,7 @@ jobs:
       matrix:
         part: >-
           ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
-          && '["gate", "faults", "clients", "pod", "packages"]' || '["gate"]') }}
+          && '["gate", "faults", "ageing", "clients", "pod", "packages"]' || '["gate"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:

@@ -13,6 +13,7 @@ mod long_log;
 mod manifest;
 mod state;
 mod tables;
+mod years;
 
 /// The chart's memory limits.
 const CORE_MIB: u64 = 512;

@@ -34,6 +34,7 @@ async fn a_lease_costs_nothing_for_keys_that_it_no_longer_has() {
     let old = client.granted(3600).await;
     let new = client.granted(3600).await;
     Values::of(10).fill(&client, "app/lock/", 0..40_000, |_| old).await;
+    checkpoint(&core).await;
     client.delete(delete_span("app/", "app0")).await.unwrap();
     let perm_type = Type::Readwrite.into();
     add_user(
@@ -51,9 +52,9 @@ async fn a_lease_costs_nothing_for_keys_that_it_no_longer_has() {
 
     assert!(is_cheap(&core).await, "with the tombstones in memory");
     checkpoint(&core).await;
-    assert!(is_cheap(&core).await, "with the tombstones in a file");
+    assert!(is_cheap(&core).await, "after a flush");
     core.stop().await;
     core.restart().await;
     let is_compacted = async || is_cheap(&core).await.then_some(());
-    eventually("a new process compacts the tombstones", LIMIT, is_compacted).await;
+    eventually("the tombstones are compacted", LIMIT, is_compacted).await;
 }

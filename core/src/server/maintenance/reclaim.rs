@@ -26,8 +26,8 @@ const WORTH_BYTES: i64 = 16 << 20;
 const THOROUGH_MS: i64 = 5_000;
 /// The key of a deleted version is in up to 5 rows.
 const HISTORY_COPIES: u64 = 5;
-/// How often the thread looks for small files.
-const MERGE_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the thread looks for small files and tombstones.
+const TIDY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The bytes of compacted history that are worth reclaiming, beside `kept` bytes of history.
 fn worth_bytes(kept: i64) -> i64 {
@@ -238,12 +238,9 @@ struct Thread {
 
 impl Thread {
     fn run(&mut self, called: &Receiver<()>) -> Result<(), Fault> {
-        // Reads skip only the tombstones that this process has written.
-        if self.status.space.level() == Level::Ample {
-            self.store.engine().compact_tombstones(Column::LeaseKeys)?;
-        }
-        while called.recv_timeout(MERGE_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
-            self.merge_small_files();
+        self.tidy_files()?;
+        while called.recv_timeout(TIDY_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
+            self.tidy_files()?;
             let is_due = self.task.is_due.swap(false, Ordering::AcqRel);
             let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
             let defragmentations = self.task.defragmentations.load(Ordering::Acquire);
@@ -284,11 +281,16 @@ impl Thread {
     }
 
     /// A due task waits for at most one merge.
-    fn merge_small_files(&self) {
-        while self.status.space.level() == Level::Ample
-            && self.store.engine().merge_small_files()
-            && !self.task.is_due.load(Ordering::Acquire)
-        {}
+    fn tidy_files(&self) -> Result<(), Fault> {
+        let engine = self.store.engine();
+        let has_space = || self.status.space.level() == Level::Ample;
+        if has_space() {
+            engine.compact_tombstones(Column::LeaseKeys)?;
+        }
+        while has_space() && engine.merge_small_files() && !self.task.is_due.load(Ordering::Acquire)
+        {
+        }
+        Ok(())
     }
 
     fn count_compactions(&mut self) -> Result<(), Fault> {

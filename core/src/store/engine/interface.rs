@@ -63,6 +63,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Rewrites the files of a column that contain many tombstones, which scans have to step over.
+    /// A busy store leaves that to its usual compactions.
     fn compact_tombstones(&self, _column: Column) -> Result<(), Fault> {
         Ok(())
     }

@@ -14,5 +14,6 @@ pub(super) mod rocks_options;
 mod rocks_rows;
 mod rocks_verify;
 mod small_files;
+mod write_load;
 
 pub use interface::{Cursor, Engine, Pinned, Reads, TableFile};

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
 use metastore_domain::Fault;
@@ -30,7 +31,8 @@ use super::rocks_flush;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
 use super::rocks_verify::{read_files, read_open};
-use super::small_files::SmallFiles;
+use super::small_files;
+use super::write_load::WriteLoad;
 use crate::disk::faults::{damaged, disk_fault, newer};
 use crate::disk::volume::volume_bytes;
 use crate::store::batch::{Batch, WriteRef};
@@ -48,7 +50,7 @@ pub struct RocksEngine {
     file_rows: FileRows,
     read_ahead: ReadAhead,
     level_zero: LevelZero,
-    small_files: SmallFiles,
+    write_load: WriteLoad,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
 }
@@ -90,7 +92,7 @@ impl RocksEngine {
             file_rows: FileRows::default(),
             read_ahead: ReadAhead::default(),
             level_zero: LevelZero::default(),
-            small_files: SmallFiles::default(),
+            write_load: WriteLoad::default(),
             memory: None,
         }
     }
@@ -223,7 +225,7 @@ impl Engine for RocksEngine {
         let families = self.families()?;
         let bytes = batch.encoded_bytes();
         self.level_zero.wrote(bytes);
-        self.small_files.wrote(bytes);
+        self.write_load.wrote(bytes);
         let mut writes = WriteBatch::with_capacity_bytes(bytes);
         for (column, write) in batch.iter() {
             let family = of(&families, column);
@@ -239,7 +241,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        self.small_files.flushed();
+        self.write_load.flushed();
         rocks_flush::flush(&self.db, &self.families()?).map_err(|error| self.fault(&error))
     }
 
@@ -334,6 +336,9 @@ impl Engine for RocksEngine {
 
     fn compact_tombstones(&self, column: Column) -> Result<(), Fault> {
         const TOMBSTONES_MIN: u64 = 512;
+        if self.write_load.is_busy(Instant::now()) {
+            return Ok(());
+        }
         let files = || self.db.live_files().map_err(|error| self.fault(&error));
         for file in files()? {
             // A rewrite also replaces the files that overlap its own.
@@ -356,7 +361,7 @@ impl Engine for RocksEngine {
         // RocksDB itself bounds the number of files in level 0.
         files.retain(|file| file.level > 0);
         files.sort_by(|a, b| (level(a), &a.start_key).cmp(&(level(b), &b.start_key)));
-        let rules = self.small_files.rules();
+        let rules = small_files::rules(self.write_load.is_busy(Instant::now()));
         let merge = |files: &[LiveFile]| {
             let sizes: Vec<_> = files.iter().map(|file| file.size as u64).collect();
             let chosen =

@@ -269,9 +269,9 @@ fn blocks_of_replaced_files_leave_the_cache() {
     let [file] = &engine.files(Column::Latest).unwrap()[..] else { panic!("one flush, one file") };
     engine.rewrite(Column::Latest, &file.first, &file.last).unwrap();
     // RocksDB deletes the old file after the compaction has returned.
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+    let deadline = Instant::now() + std::time::Duration::from_secs(30);
     while cached_mib(&engine) > 0 {
-        assert!(std::time::Instant::now() < deadline, "{} MiB stay", cached_mib(&engine));
+        assert!(Instant::now() < deadline, "{} MiB stay", cached_mib(&engine));
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
 }

@@ -174,7 +174,12 @@ impl Gaps {
     /// delete writes these tombstones early.
     pub(in crate::store::read) fn track_detached(&self, key: &[u8]) {
         let mut segments = self.segments.write();
-        segments.change(key, Keys::at_most_one_less);
+        // No border can split a segment of such long keys, so each count would pass all its
+        // tombstones. Too high a number is safe.
+        let border = segments.begun_until(key).checked_sub(1).and_then(|at| segments.list.get(at));
+        if border.is_some_and(|border| Some(&*border.start) != key.get(..BORDER_BYTES_MAX)) {
+            segments.change(key, Keys::at_most_one_less);
+        }
         segments.sampler.add(key);
     }
 

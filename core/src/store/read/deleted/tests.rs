@@ -281,6 +281,19 @@ fn a_lease_is_read_without_the_keys_that_have_left_it() {
     }
 }
 
+#[test]
+fn a_write_passes_no_tombstones_of_a_lease_whose_keys_are_too_long_for_borders() {
+    let mut fixture = Fixture::new();
+    let mut attach_and_detach = |number| {
+        let key = key(&"long".repeat(130), number);
+        fixture.add(&Mutation::Attach { lease: 1, key: key.clone() });
+        fixture.add(&Mutation::Detach { lease: 1, key });
+        fixture.write();
+    };
+    (0..1000).for_each(&mut attach_and_detach);
+    assert_eq!(steps_of(|| attach_and_detach(1000)), 0);
+}
+
 /// A replay may attach a key that is attached, and detach one that is not.
 #[test]
 fn gaps_hide_no_key_of_a_lease_whatever_is_attached_or_detached() {

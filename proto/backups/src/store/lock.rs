@@ -118,7 +118,9 @@ impl Lock {
 #[derive(Default)]
 pub(super) struct ReadLock {
     lock: Option<Lock>,
-    /// When a renewal last failed.
+    /// Retention was running. With a long log it takes minutes, so the lock is taken afterwards.
+    postponed: Option<(Archive, Id)>,
+    /// When an attempt to take or renew the lock last failed.
     failed: Option<Instant>,
 }
 
@@ -126,12 +128,23 @@ impl ReadLock {
     /// In a directory it creates no folder, which would belong to the user of the restore.
     pub(super) fn new(archive: &Archive, holder: Id) -> Self {
         let may_write = archive.location().directory().is_none_or(|it| it.join(LOCKS).is_dir());
-        let lock = may_write.then(|| Lock::after_retention(archive, holder, READ).ok()?).flatten();
-        Self { lock, failed: None }
+        match may_write.then(|| Lock::after_retention(archive, holder, READ)) {
+            Some(Ok(None)) => {
+                Self { postponed: Some((archive.clone(), holder)), ..Self::default() }
+            }
+            Some(Ok(lock)) => Self { lock, ..Self::default() },
+            Some(Err(_)) | None => Self::default(),
+        }
     }
 
     /// After an outage the lock protects again what retention has not deleted meanwhile.
     pub(super) fn renew(&mut self) {
+        if let (None, Some((archive, holder))) = (&self.lock, &self.postponed)
+            && self.failed.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
+        {
+            self.lock = Lock::take(archive, *holder, READ, &[PRUNE]).unwrap_or_default();
+            self.failed = self.lock.is_none().then(|| archive.clocks().monotonic());
+        }
         let Some(lock) = &mut self.lock else { return };
         let clocks = Arc::clone(lock.archive.clocks());
         if self.failed.is_none_or(|at| clocks.elapsed(at) > RETRY_AFTER) {

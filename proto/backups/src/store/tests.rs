@@ -260,6 +260,16 @@ fn retention_and_an_upload_of_another_member_exclude_each_other() {
 }
 
 #[test]
+fn a_restore_that_begins_during_a_long_retention_run_takes_its_lock_afterwards() {
+    let archive = repository().archive(1);
+    let pruning = Lock::for_prune(&archive, Id(1)).unwrap().unwrap();
+    let mut restoring = ReadLock::new(&archive, Id(2));
+    drop(pruning);
+    restoring.renew();
+    assert_eq!(archive.prune(&ONLY_NEWEST, Id(1), || false), Ok(None));
+}
+
+#[test]
 fn an_upload_waits_for_retention() {
     let archive = repository().archive(1);
     let pruning = Lock::for_prune(&archive, Id(1)).unwrap().unwrap();

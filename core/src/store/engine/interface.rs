@@ -68,7 +68,7 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
-    /// Merges one run of small files. Returns `false` if there is none, or that is not possible now.
+    /// Merges one run of small files. Returns `false` if there is none, or the merge has failed.
     fn merge_small_files(&self) -> bool {
         false
     }

@@ -238,7 +238,6 @@ struct Thread {
 
 impl Thread {
     fn run(&mut self, called: &Receiver<()>) -> Result<(), Fault> {
-        self.tidy_files()?;
         while called.recv_timeout(TIDY_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
             self.tidy_files()?;
             let is_due = self.task.is_due.swap(false, Ordering::AcqRel);

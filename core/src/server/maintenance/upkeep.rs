@@ -66,8 +66,6 @@ pub(crate) fn start(
 ) -> Result<Arc<Upkeep>, Fault> {
     let upkeep = Arc::new(Upkeep::default());
     let durable = store.durable()?.applied;
-    // The thread `reclaim` needs the free space at once.
-    check_store(context)?;
     let mut rounds = Rounds {
         flushes: Flushes::new(Arc::clone(&context.replica.status), durable),
         reclamation: reclaim::start(context, store.clone(), freed, faults.clone())?,
@@ -76,6 +74,7 @@ pub(crate) fn start(
         log_knows: 0,
         has_warned: false,
     };
+    rounds.check_store()?;
     let shared = Arc::clone(&upkeep);
     spawn("upkeep".to_owned(), move || {
         while shared.wait() {
@@ -86,16 +85,6 @@ pub(crate) fn start(
         }
     })?;
     Ok(upkeep)
-}
-
-/// Reads a key, measures the disk, and records both in the member's status.
-fn check_store(context: &Context) -> Result<(), Fault> {
-    let read = context.replica.reader.get(b"\0");
-    context.replica.status.set_local_read(read.is_ok(), clock::monotonic_ms());
-    read?;
-    context.replica.quota.follow_volume();
-    context.replica.quota.check_disk();
-    Ok(())
 }
 
 struct Rounds {
@@ -110,7 +99,7 @@ struct Rounds {
 
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
-        check_store(&self.context)?;
+        self.check_store()?;
         self.store.engine().tune();
         self.warn_if_alone();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
@@ -153,6 +142,17 @@ impl Rounds {
             self.reclamation.note_no_space();
         }
         Ok(has_space)
+    }
+
+    /// Reads a key, measures the disk, and records both in the member's status.
+    fn check_store(&self) -> Result<(), Fault> {
+        let context = &self.context;
+        let read = context.replica.reader.get(b"\0");
+        context.replica.status.set_local_read(read.is_ok(), clock::monotonic_ms());
+        read?;
+        context.replica.quota.follow_volume();
+        context.replica.quota.check_disk();
+        Ok(())
     }
 
     fn warn_if_alone(&mut self) {

@@ -1,5 +1,7 @@
 //! Fills a store quickly with test data, and observes core's progress.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -85,6 +87,13 @@ impl Values {
         assert_eq!(kv.key, numbered(name, number));
         assert!(kv.value == self.get(number), "the value of {name}/{number} is another");
     }
+}
+
+/// The store's table files, with their sizes.
+pub fn tables(core: &Core) -> BTreeMap<OsString, u64> {
+    let files = std::fs::read_dir(core.data().join("state")).unwrap().flatten();
+    let tables = files.filter(|file| file.path().extension().is_some_and(|it| it == "sst"));
+    tables.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
 }
 
 /// The number of keys below a name.

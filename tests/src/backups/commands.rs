@@ -5,6 +5,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use crate::bucket::LIMIT;
+pub use crate::etcd::site::text;
 use crate::eventually::eventually;
 use crate::member::{Core, Process, core_binary};
 
@@ -13,10 +14,6 @@ pub const CHEAP_LOGINS: (&str, &str) = ("METASTORE_BCRYPT_COST", "4");
 
 pub fn temporary() -> TempDir {
     tempfile::Builder::new().prefix("ms-").tempdir().unwrap()
-}
-
-pub fn text(path: &Path) -> &str {
-    path.to_str().unwrap()
 }
 
 /// How a command has ended.

@@ -13,6 +13,7 @@ use metastore_tests::client::gateway::Gateway;
 use metastore_tests::client::raw::{Raw, RawCall, begun, framed};
 use metastore_tests::client::requests::{put, watch, watch_create};
 use metastore_tests::member::{Core, raise_file_limit};
+use metastore_tests::rounds::seconds;
 use prost::Message;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
@@ -315,7 +316,7 @@ async fn a_user_is_served_in_512_mib_under_lasting_load_without_a_user() {
     use Load::{
         EmptyStreams, GatewayStreams, Logins, Metadata, UnfinishedHeaders, UnreadResponses,
     };
-    let seconds = std::env::var("METASTORE_TESTS_SECONDS").map_or(5, |it| it.parse().unwrap());
+    let seconds = seconds(5);
     let core = with_auth(Core::launch(SETTINGS)).await;
     let (user, mut loads) = (User::arrive(&core).await, JoinSet::new());
     let all = [EmptyStreams, Metadata, Logins, UnreadResponses, UnfinishedHeaders, GatewayStreams];

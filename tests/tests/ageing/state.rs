@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use metastore_messages::admin::HoldCheckpointRequest;
-use metastore_tests::bucket::{LIMIT, files_below};
+use metastore_tests::bucket::LIMIT;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, admin};
 
@@ -26,9 +26,4 @@ pub(crate) fn manifest(core: &Core) -> PathBuf {
 /// 0 if the file has just been replaced.
 pub(crate) fn manifest_bytes(core: &Core) -> u64 {
     manifest(core).metadata().map_or(0, |file| file.len())
-}
-
-pub(crate) fn tables(core: &Core) -> usize {
-    let files = files_below(&core.data().join("state"));
-    files.iter().filter(|file| file.extension().is_some_and(|kind| kind == "sst")).count()
 }

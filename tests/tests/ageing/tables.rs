@@ -4,12 +4,12 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_tests::bucket::LIMIT;
 use metastore_tests::client::numbered;
 use metastore_tests::client::requests::{key, put};
-use metastore_tests::data::Values;
+use metastore_tests::data::{Values, tables};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use metastore_tests::operator::logged;
 
-use crate::state::{checkpoint, tables};
+use crate::state::checkpoint;
 
 const FLUSHES: usize = 100;
 
@@ -26,7 +26,7 @@ async fn assert_few_tables(value_bytes: usize, number_of: fn(usize) -> usize) {
         client.put(pb::PutRequest { lease, ..put(numbered("k", number), "") }).await.unwrap();
         checkpoint(&core).await;
     }
-    let are_few = async || (tables(&core) < FLUSHES).then_some(());
+    let are_few = async || (tables(&core).len() < FLUSHES).then_some(());
     eventually("there are fewer tables than flushes", LIMIT, are_few).await;
 
     core.kill();

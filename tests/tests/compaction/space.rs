@@ -1,13 +1,11 @@
 //! What it costs to free the space of compacted history, in files.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::ops::Range;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::numbered;
 use metastore_tests::client::requests::key;
-use metastore_tests::data::Values;
+use metastore_tests::data::{Values, tables};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 
@@ -15,13 +13,6 @@ const VALUE_BYTES: usize = 10_000;
 const VALUES: usize = 1_000;
 const STORE_BYTES: u64 = (VALUES * VALUE_BYTES) as u64;
 const SMALL_BALLAST: [(&str, &str); 1] = [("METASTORE_BALLAST_BYTES", "1MiB")];
-
-/// The store's table files, with their sizes.
-fn tables(core: &Core) -> BTreeMap<OsString, u64> {
-    let files = std::fs::read_dir(core.data().join("state")).unwrap().flatten();
-    let tables = files.filter(|file| file.path().extension().is_some_and(|it| it == "sst"));
-    tables.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
-}
 
 async fn until_files_are_below(core: &Core, bytes: u64) {
     let is_below = async || (tables(core).values().sum::<u64>() < bytes).then_some(());

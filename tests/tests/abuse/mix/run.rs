@@ -8,6 +8,7 @@ use metastore_tests::data::Values;
 use metastore_tests::filler;
 use metastore_tests::filler::free_bytes;
 use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::rounds::seconds;
 use metastore_tests::seed::seeded;
 use metastore_tests::volume::{Volume, volume_bytes};
 
@@ -23,8 +24,7 @@ const SECONDS: u64 = 20;
 
 /// How long new rounds begin: `METASTORE_TESTS_SECONDS` (`make abuse`), or as usual.
 fn span() -> Duration {
-    let given = std::env::var("METASTORE_TESTS_SECONDS");
-    Duration::from_secs(given.map_or(SECONDS, |given| given.parse().unwrap()))
+    Duration::from_secs(seconds(SECONDS))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,10 +2,11 @@
 
 use metastore_tests::bucket::files_below;
 use metastore_tests::client::http;
+use metastore_tests::data::tables;
 use metastore_tests::member::Process;
 
 use super::pod::Pod;
-use crate::state::{manifest_bytes, tables};
+use crate::state::manifest_bytes;
 
 const FIVE_YEARS_DAYS: f64 = 5.0 * 365.0;
 
@@ -37,7 +38,7 @@ pub(super) async fn measure(pod: &mut Pod) -> Vec<Figure> {
         ("the sidecar's memory, KiB", sidecar.memory_kib, 64 << 10, 4 << 10),
         ("the sidecar's descriptors", sidecar.descriptors, 500, 5),
         ("the sidecar's threads", sidecar.threads, 50, 3),
-        ("tables", tables(pod.core()) as u64, 500, 25),
+        ("tables", tables(pod.core()).len() as u64, 500, 25),
         ("all files", all_files as u64, 500, 50),
         ("the MANIFEST, KiB", manifest_bytes(pod.core()) >> 10, 8 << 10, 256),
         ("the data directory, KiB", bytes >> 10, 1 << 20, 32 << 10),

@@ -11,6 +11,7 @@ use metastore_tests::client::{Client, numbered};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use metastore_tests::operator::make_leader;
+use metastore_tests::rounds::seconds;
 
 use super::growth::{growing, measure};
 use super::pod::Pod;
@@ -55,8 +56,7 @@ async fn age(life: &Life) {
     let young_start = life.begin().await.cost_of_start().await;
     let mut pod = life.begin().await;
     let client = pod.core().client();
-    let seconds =
-        std::env::var("METASTORE_TESTS_SECONDS").map_or(SECONDS, |text| text.parse().unwrap());
+    let seconds = seconds(SECONDS);
     let end = Instant::now() + Duration::from_secs(seconds);
     let mut samples = Vec::new();
     let mut rounds = 0;

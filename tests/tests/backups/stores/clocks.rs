@@ -10,6 +10,7 @@ use metastore_tests::cluster::{Members, launch, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, ShiftedClock, core_binary};
 use metastore_tests::rounds::rounds;
+use metastore_tests::rounds::seconds;
 use metastore_tests::seed::seeded;
 use rand::Rng;
 use rand::seq::IndexedRandom;
@@ -203,7 +204,7 @@ async fn after_faults_with_shifted_clocks_each_moment_restores_equal_or_is_refus
         sidecars.push(remote.sidecar(core, &clock.with(&[])).await);
     }
     remote.has(1).await;
-    let seconds = std::env::var("METASTORE_TESTS_SECONDS").map_or(600, |it| it.parse().unwrap());
+    let seconds = seconds(600);
     let until = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < until {
         let (at, fault) = (rng.random_range(0..3), rng.random_range(0..4));

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use metastore_tests::cluster::LIMIT;
+use metastore_tests::rounds::seconds;
 use metastore_tests::seed::{given_seed, seeded, seeded_with};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -30,8 +31,7 @@ const LONG_CUT: Duration = Duration::from_secs(12);
 
 /// How long new episodes begin: `METASTORE_TESTS_SECONDS`, or as usual.
 fn span(usual_s: u64) -> Duration {
-    let given = std::env::var("METASTORE_TESTS_SECONDS");
-    Duration::from_secs(given.map_or(usual_s, |given| given.parse().unwrap()))
+    Duration::from_secs(seconds(usual_s))
 }
 
 /// The faults that are still to come. Each comes once before any comes again.

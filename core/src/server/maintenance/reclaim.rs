@@ -279,7 +279,7 @@ impl Thread {
         Ok(())
     }
 
-    /// A due task waits for at most one merge.
+    /// Stops merging files when a task is due.
     fn tidy_files(&self) -> Result<(), Fault> {
         let engine = self.store.engine();
         let has_space = || self.status.space.level() == Level::Ample;

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -51,6 +51,7 @@ pub struct RocksEngine {
     read_ahead: ReadAhead,
     level_zero: LevelZero,
     write_load: WriteLoad,
+    has_compacted_tombstones: AtomicBool,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
 }
@@ -93,6 +94,7 @@ impl RocksEngine {
             read_ahead: ReadAhead::default(),
             level_zero: LevelZero::default(),
             write_load: WriteLoad::default(),
+            has_compacted_tombstones: AtomicBool::new(false),
             memory: None,
         }
     }
@@ -340,11 +342,23 @@ impl Engine for RocksEngine {
             return Ok(());
         }
         let files = || self.db.live_files().map_err(|error| self.fault(&error));
-        for file in files()? {
+        let mut chosen = files()?;
+        chosen.retain(|file| {
+            file.column_family_name == column.name() && file.num_deletions >= TOMBSTONES_MIN
+        });
+        // Scans skip most tombstones of this process, but none from before its start.
+        let is_first = !self.has_compacted_tombstones.swap(true, Ordering::Relaxed);
+        if !is_first && !chosen.is_empty() {
+            // A small file may overlap the whole column, which the next backup would upload again.
+            let tombstones: u64 = chosen.iter().map(|file| file.num_deletions).sum();
+            let rows: u64 = self.files(column)?.iter().map(|file| file.rows).sum();
+            if tombstones < rows / 4 {
+                return Ok(());
+            }
+        }
+        for file in chosen {
             // A rewrite also replaces the files that overlap its own.
-            if file.column_family_name == column.name()
-                && file.num_deletions >= TOMBSTONES_MIN
-                && files()?.iter().any(|live| live.name == file.name)
+            if files()?.iter().any(|live| live.name == file.name)
                 && let (Some(first), Some(last)) = (file.start_key, file.end_key)
             {
                 self.rewrite(column, &first, &last)?;

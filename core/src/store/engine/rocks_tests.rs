@@ -370,3 +370,25 @@ fn the_small_files_of_an_earlier_process_are_merged_in_every_column() {
         assert!((0..FLUSHES).all(has), "{column:?}");
     }
 }
+
+#[test]
+fn tombstones_are_compacted_after_a_start_and_when_they_are_a_quarter_of_the_rows() {
+    const COLUMN: Column = Column::LeaseKeys;
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let mut batch = Batch::default();
+    (0..10_000_u32).for_each(|key| batch.put(COLUMN, &[&key.to_be_bytes()], &[]));
+    engine.write(&batch).unwrap();
+    engine.flush().unwrap();
+    let rows_after_deleting = |keys: std::ops::Range<u32>| -> u64 {
+        let mut batch = Batch::default();
+        keys.for_each(|key| batch.delete(COLUMN, &[&key.to_be_bytes()]));
+        engine.write(&batch).unwrap();
+        engine.flush().unwrap();
+        engine.compact_tombstones(COLUMN).unwrap();
+        engine.files(COLUMN).unwrap().iter().map(|file| file.rows).sum()
+    };
+    assert_eq!(rows_after_deleting(0..1000), 9000);
+    assert_eq!(rows_after_deleting(1000..2000), 9000 + 1000);
+    assert_eq!(rows_after_deleting(2000..5000), 5000);
+}

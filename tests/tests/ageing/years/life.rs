@@ -19,6 +19,10 @@ use crate::state::checkpoint;
 use crate::{CORE_MIB, SIDECAR_MIB};
 
 const SECONDS: u64 = 540;
+/// Retention must have reached its steady state before the last third.
+const SHIFT_MIN_S: i64 = 3 * 3600;
+/// How much longer a slow machine may take for that shift of the clocks.
+const OVERTIME: Duration = Duration::from_secs(600);
 /// The number of keys with each size of values.
 const KEYS: usize = 200;
 /// A prime number, so that samples fall on all phases of RocksDB's cycles.
@@ -56,11 +60,10 @@ async fn age(life: &Life) {
     let young_start = life.begin().await.cost_of_start().await;
     let mut pod = life.begin().await;
     let client = pod.core().client();
-    let seconds = seconds(SECONDS);
-    let end = Instant::now() + Duration::from_secs(seconds);
+    let end = Instant::now() + Duration::from_secs(seconds(SECONDS));
     let mut samples = Vec::new();
     let mut rounds = 0;
-    while Instant::now() < end {
+    while Instant::now() < end || pod.shift_s <= SHIFT_MIN_S && end.elapsed() < OVERTIME {
         life.round(&pod, &client, rounds).await;
         pod.shift_clocks();
         rounds += 1;
@@ -86,7 +89,7 @@ async fn age(life: &Life) {
     assert!(growing.is_empty(), "these grow with age: {growing:?}");
     assert!(peaks_mib[0] < CORE_MIB && peaks_mib[1] < SIDECAR_MIB);
     assert!(old_start <= (2 * young_start).max(Duration::from_secs(1)));
-    assert!(pod.shift_s > 3 * 3600, "retention has had too little time to delete anything");
+    assert!(pod.shift_s > SHIFT_MIN_S, "retention has had too little time to delete anything");
     pod.members.assert_same_history().await;
     pod.verify_backups().await;
 }

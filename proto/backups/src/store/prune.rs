@@ -43,6 +43,10 @@ impl Archive {
                 if the time is right, restart the sidecar to end the pause";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
+        let mut check_cancelled = || match is_cancelled() {
+            true => Err(Error::new(ErrorKind::Unavailable, "retention was cancelled")),
+            false => Ok(()),
+        };
         let lock = Lock::for_prune(self, holder).or_else(|error| {
             if !matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) {
                 return Err(error);
@@ -50,17 +54,12 @@ impl Archive {
             // A full object store takes no lock. Only the deletion of pieces needs one.
             let written = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
             let now_ms = now_ms.min(written.into_iter().max().unwrap_or_default());
-            self.delete_expired(keep, now_ms, &mut || Ok(()))?.0?;
+            self.delete_expired(keep, now_ms, &mut check_cancelled)?.0?;
             Lock::for_prune(self, holder)
         });
         let Some(mut lock) = lock? else { return Ok(None) };
         let now_ms = now_ms.min(lock.taken_ms);
-        let mut renew = || {
-            if is_cancelled() {
-                return Err(Error::new(ErrorKind::Unavailable, "retention was cancelled"));
-            }
-            lock.renew()
-        };
+        let mut renew = || check_cancelled().and_then(|()| lock.renew());
         let (pruned, named) = self.delete_expired(keep, now_ms, &mut renew)?;
         let mut unnamed = Vec::new();
         self.objects.visit(FILES, None, |object| {

@@ -57,6 +57,8 @@ struct State {
     /// The requests that a fault has hit.
     hits: usize,
     puts: usize,
+    /// The number of objects in all listings.
+    listed: usize,
     /// The names of the objects that were downloaded.
     gets: Vec<String>,
     generated: Option<GeneratedLog>,
@@ -124,6 +126,10 @@ impl Mock {
 
     pub fn puts(&self) -> usize {
         self.state.lock().puts
+    }
+
+    pub fn take_listed(&self) -> usize {
+        std::mem::take(&mut self.state.lock().listed)
     }
 
     pub fn take_gets(&self) -> Vec<String> {
@@ -270,7 +276,11 @@ impl State {
                 Some(Vec::new())
             }
             "POST" => Some(self.delete(&String::from_utf8(body).unwrap()).into()),
-            _ if name.is_empty() => Some(self.list(query).into()),
+            _ if name.is_empty() => {
+                let page = self.list(query);
+                self.listed += page.matches("<Contents>").count();
+                Some(page.into())
+            }
             _ => {
                 self.gets.push(name.to_owned());
                 self.objects.get(name).map(|(bytes, _)| bytes.clone())
@@ -292,6 +302,7 @@ impl State {
         let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name)).unwrap_or("");
         let (prefix, after) = (parameter("prefix="), parameter("start-after="));
         if let Some((log, cluster)) = self.generated.as_ref().zip(prefix.strip_suffix("log/"))
+            && parameter("delimiter=").is_empty()
             && let Some(page) = log.page(cluster, parameter("continuation-token="))
         {
             return page;

@@ -1,4 +1,4 @@
-//! A year of stored log, within the chart's memory limits. Its listing is generated.
+//! The memory and the requests that a long stored log costs. Its listing is generated.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use metastore_backups::{
 use metastore_tests::backups::commands::{temporary, text};
 use metastore_tests::backups::mock::Mock;
 use metastore_tests::backups::remote::Remote;
+use metastore_tests::bucket;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::Core;
+use metastore_tests::member::{Core, Sidecar};
 
 use crate::{CORE_MIB, SIDECAR_MIB};
 
@@ -50,10 +51,7 @@ fn store_daily_backups(archive: &Archive, start_ms: i64) {
 /// A core with one key, whose backups follow the generated log. Also returns a stored moment.
 async fn after_a_year(mock: &Mock, remote: &Remote, page_delay: Duration) -> (Core, String) {
     let start_ms = now_ms() - i64::from(DAYS) * 86_400_000 - 3_600_000;
-    let core = Core::start_with(&remote.variables(&[])).await;
-    let mut sidecar = remote.sidecar(&core, &[]).await;
-    remote.has(1).await;
-    remote.has(core.client().set("key", "old").await).await;
+    let (core, mut sidecar) = with_one_key(remote).await;
     let moment = shown_time(now_ms());
     remote.has(core.client().set("key", "new").await).await;
     sidecar.process().stop().await;
@@ -121,7 +119,59 @@ async fn restore_to_a_time() {
     let mock = Mock::start();
     let remote = Remote::s3(&mock.address, &[]);
     let (core, moment) = after_a_year(&mock, &remote, Duration::ZERO).await;
-    let restore = ["restore", &remote.url, "--bump-revision=0", "--to-time", &moment, "--data-dir"];
+    let restore = ["restore", &remote.url, "--to-time", &moment, "--data-dir"];
     let output = assert_fits(&core, &restore).await;
-    assert!(output.contains("revision 2"), "{output}");
+    assert!(output.contains("restored revision 2"), "{output}");
+}
+
+async fn with_one_key(remote: &Remote) -> (Core, Sidecar) {
+    let core = Core::start_with(&remote.variables(&[])).await;
+    let sidecar = remote.sidecar(&core, &[]).await;
+    remote.has(1).await;
+    remote.has(core.client().set("key", "old").await).await;
+    (core, sidecar)
+}
+
+#[tokio::test]
+async fn a_sidecar_that_starts_lists_only_the_end_of_the_log() {
+    const SEGMENTS: u32 = 10_100;
+    let mock = Mock::start();
+    let remote = Remote::s3(&mock.address, &[]);
+    let (core, mut sidecar) = with_one_key(&remote).await;
+    sidecar.process().stop().await;
+    let last = remote.catalog().await.segments().next_back().unwrap();
+    let cluster = mock.names(&last.path())[0].replace(&last.path(), "");
+    for number in last.number + 1..SEGMENTS {
+        mock.put(&format!("{cluster}{}", SegmentName { number, ..last }.path()));
+    }
+    core.client().set("key", "new").await;
+    mock.take_listed();
+
+    let _sidecar = remote.sidecar(&core, &[]).await;
+    let next = async || mock.names("/0000010/100-").pop();
+    eventually("the sidecar continues the log", bucket::LIMIT, next).await;
+    let listed = mock.take_listed();
+    assert!(listed < 1000, "{listed} objects were listed");
+}
+
+#[tokio::test]
+async fn a_restore_lists_the_log_once() {
+    let mock = Mock::start();
+    let remote = Remote::s3(&mock.address, &[]);
+    let _running = with_one_key(&remote).await;
+    mock.generate_log(5000, Duration::ZERO, |number| segment(1, number));
+    mock.take_listed();
+    remote.attempt("restore", &remote.url, &[]).await.succeeded();
+    assert_eq!(mock.take_listed() / 5000, 1);
+}
+
+#[tokio::test]
+async fn a_quiet_store_is_restored_to_the_present_although_the_listing_is_slow() {
+    let mock = Mock::start();
+    let remote = Remote::s3(&mock.address, &[]);
+    let (core, _sidecar) = with_one_key(&remote).await;
+    mock.generate_log(70_000, Duration::from_millis(500), |number| segment(1, number));
+    // This moment passes during the listing.
+    let moment = shown_time(now_ms() + 20_000);
+    assert_fits(&core, &["restore", &remote.url, "--to-time", &moment, "--data-dir"]).await;
 }

@@ -95,7 +95,11 @@ impl Archive {
     /// The same for the holder of a lock. Listing a long log takes longer than a lock is valid.
     pub(super) fn catalog_with(&self, renew: Renew<'_>) -> Result<Catalog> {
         let heartbeat = |name: &str| Heartbeat::parse(name).filter(|it| self.covers(it.timeline));
-        let heartbeats = self.objects.list(HEARTBEATS, None, |it| heartbeat(&it.name))?;
+        let mut heartbeats = Vec::new();
+        self.objects.visit(HEARTBEATS, None, |object| {
+            heartbeats.extend(heartbeat(&object.name));
+            renew()
+        })?;
         // Retention deletes backups before their log. In this order, a listed backup has its log.
         let mut segments = Sorter::default();
         self.objects.visit(LOG, None, |object| {
@@ -136,6 +140,17 @@ impl Archive {
         }))
     }
 
+    /// The highest revision of a backup, or at the end of a timeline's log.
+    pub(super) fn highest_revision(&self) -> Result<i64> {
+        let mut highest = self.backups()?.iter().map(|backup| backup.revision).max();
+        for timeline in self.objects.below(LOG).directories()?.into_iter().flat_map(Id::try_from) {
+            // The revision of the last segment may be unknown, or below that of another branch.
+            let segments = self.last_directory(timeline)?;
+            highest = highest.max(segments.iter().map(|segment| segment.revision).max());
+        }
+        Ok(highest.unwrap_or_default())
+    }
+
     /// Lists the pieces, and returns a function that counts those that a manifest lacks.
     pub fn missing_pieces(&self) -> Result<impl Fn(&Manifest) -> usize + use<>> {
         let stored = BTreeSet::<_>::from_iter(
@@ -172,23 +187,41 @@ impl Archive {
         Ok(())
     }
 
-    /// The segment of a timeline whose path sorts last. With `known`, the listing is short.
+    /// The segment of a timeline whose path sorts last. With `known`, the listing is shorter.
     pub fn last_segment(
         &self,
         timeline: Id,
         known: Option<SegmentName>,
     ) -> Result<Option<SegmentName>> {
-        let whole = format!("{LOG}/{timeline}");
+        let search =
+            || Ok(self.last_directory(timeline)?.into_iter().max_by_key(SegmentName::path));
         let Some(known) = known.filter(|known| known.timeline == timeline) else {
-            return self.last_in(&whole, None);
+            return search();
         };
         if self.location().directory().is_none() {
-            return self.last_in(&whole, Some(&known.path()));
+            return self.last_in(&format!("{LOG}/{timeline}"), Some(&known.path()));
         }
         // A file system would walk all directories to find the later names.
         let found = known.directories().map(|directory| self.last_in(&directory, None));
         let found = found.map_while(Result::transpose).try_fold(None, |_, last| last.map(Some))?;
-        if found.is_some() { Ok(found) } else { self.last_in(&whole, None) }
+        if found.is_some() { Ok(found) } else { search() }
+    }
+
+    /// The segments of the last directory that has any. Listing a long log would take minutes.
+    fn last_directory(&self, timeline: Id) -> Result<Vec<SegmentName>> {
+        let log = format!("{LOG}/{timeline}");
+        self.objects.check_root()?;
+        let mut names = self.objects.below(&log).directories()?;
+        names.retain(|name| name.parse::<u32>().is_ok());
+        names.sort_unstable();
+        for directory in names.iter().rev().map(|name| format!("{log}/{name}")) {
+            let segments =
+                self.objects.list(&directory, None, |object| SegmentName::parse(&object.name))?;
+            if !segments.is_empty() {
+                return Ok(segments);
+            }
+        }
+        Ok(Vec::new())
     }
 
     fn last_in(&self, directory: &str, after: Option<&str>) -> Result<Option<SegmentName>> {

@@ -183,14 +183,7 @@ impl Repository {
     pub fn highest_revision(&self) -> Result<i64> {
         let mut highest = 0;
         for archive in self.top()?.archives()? {
-            let catalog = archive.catalog()?;
-            let logged = catalog.segments().map(|it| it.revision);
-            highest = catalog
-                .backups()
-                .iter()
-                .map(|it| it.revision)
-                .chain(logged)
-                .fold(highest, i64::max);
+            highest = highest.max(archive.highest_revision()?);
         }
         Ok(highest)
     }

@@ -343,10 +343,27 @@ fn the_last_segment_is_found_across_directories() {
             archive.put_segment(segment, &Recipients::default()).unwrap().0
         };
         let stored = [998, 999, 1000, 2000].map(put);
+        for directory in ["0000003", "notes"] {
+            let foreign = format!("log/{}/{directory}/foreign", Id(0));
+            archive.objects.put(&foreign, Vec::new()).wait().unwrap();
+        }
         for known in stored.map(Some).into_iter().chain([None]) {
             assert_eq!(archive.last_segment(Id(0), known), Ok(Some(stored[3])));
         }
     }
+}
+
+#[test]
+fn the_highest_revision_may_be_in_an_older_timeline_and_before_its_last_segment() {
+    let repository = repository();
+    for (timeline, number, revision) in [(1, 999_u32, 5), (1, 1000, 9), (1, 1001, 0), (2, 0, 7)] {
+        let follows = entry(number.into(), "a").position();
+        let entries = vec![Entry { revision, ..entry(follows.index + 1, "a") }];
+        let timeline = Id(timeline);
+        let segment = Segment { timeline, number, follows, entries, ..Segment::default() };
+        repository.archive(1).put_segment(segment, &Recipients::default()).unwrap();
+    }
+    assert_eq!(repository.highest_revision(), Ok(9));
 }
 
 #[test]

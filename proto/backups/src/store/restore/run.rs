@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::attempt::Attempt;
 use super::request::{Outcome, Restore, Target};
-use crate::clock::CLOCK_TOLERANCE_MS;
+use crate::clock::{CLOCK_TOLERANCE_MS, Reading};
 use crate::error::{Error, ErrorKind, Result};
 use crate::moment::Until;
 use crate::rules::catalog::Catalog;
@@ -59,12 +59,14 @@ impl Restore<'_> {
 
     /// Waits if a running cluster is about to store the moment.
     fn first_catalog(&self, lock: &mut ReadLock) -> Result<Catalog> {
-        let mut catalog = self.catalog(lock)?;
         let clocks = self.archive.clocks();
-        let (started, asked_ms) = (clocks.monotonic(), clocks.now().latest_ms());
+        // After a listing that takes minutes, a running cluster would seem to have stopped.
+        let asked = clocks.now();
+        let mut catalog = self.catalog(lock)?;
+        let started = clocks.monotonic();
         let is_late = || clocks.elapsed(started) > STORED_WITHIN;
         while !is_late()
-            && self.is_about_to_be_stored(&catalog, asked_ms)
+            && self.is_about_to_be_stored(&catalog, asked)
             && Attempt::new(self, &catalog).plan().is_err()
         {
             while !is_late() {
@@ -80,13 +82,13 @@ impl Restore<'_> {
     }
 
     /// A revision was made before the restore was `asked` for it.
-    fn is_about_to_be_stored(&self, catalog: &Catalog, asked_ms: i64) -> bool {
+    fn is_about_to_be_stored(&self, catalog: &Catalog, asked: Reading) -> bool {
         let now = self.archive.clocks().now();
         let is_beyond =
             |revision| catalog.spans().last().is_some_and(|it| revision > it.last_revision);
         let unix_ms = match self.until {
             Until::Time(unix_ms) => unix_ms,
-            Until::Revision(wanted) if is_beyond(wanted) => asked_ms,
+            Until::Revision(wanted) if is_beyond(wanted) => asked.latest_ms(),
             _ => return false,
         };
         let latest_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);
@@ -94,7 +96,7 @@ impl Restore<'_> {
         let logged_ms = catalog.segments().next_back().map(|it| it.until_ms).max(beats);
         logged_ms.or(catalog.backups().last().map(|it| it.unix_ms)).is_some_and(|logged_ms| {
             (logged_ms + 1..=latest_ms).contains(&unix_ms)
-                && now.earliest_ms().saturating_sub(logged_ms) < RUNNING_WITHIN_MS
+                && asked.earliest_ms().saturating_sub(logged_ms) < RUNNING_WITHIN_MS
         })
     }
 }

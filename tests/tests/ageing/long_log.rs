@@ -88,7 +88,9 @@ async fn retention() {
     })
     .await;
     eprintln!("retention: {} MiB", sidecar.process().peak_bytes() >> 20);
-    assert!(line.contains(&format!("segments: {SEGMENTS_PER_DAY},")), "{line}");
+    // The first backup of the second timeline contains that timeline's first segment.
+    let expired = SEGMENTS_PER_DAY + 1;
+    assert!(line.contains(&format!("segments: {expired},")), "{line}");
 }
 
 /// `arguments` end with the option that takes a directory. Returns the output.

@@ -126,6 +126,7 @@ impl World {
         };
         self.writes().any(is_of_one_host)
             || self.shared_skew_ms != 0
+            || self.shared_skew_before_restore_ms != 0
             || self.bucket.objects.keys().any(starts_behind)
     }
 }
@@ -136,6 +137,7 @@ fn source(timeline: Option<Id>) -> String {
 
 pub(crate) fn restore(source: &str, until: Until) -> Result<(Store, Outcome)> {
     let (process, holder) = with(|world| (world.new_process(), Id(world.rng.random())));
+    with(|world| world.shared_skew_before_restore_ms = world.shared_skew_ms);
     let (mut store, identities) = (Store::default(), &Identities::default());
     let repository = connect_restore(process, source);
     let retry = &Retry::new(repository.location(), repository.clocks(), &|_| {});

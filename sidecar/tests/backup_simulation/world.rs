@@ -26,6 +26,8 @@ pub(crate) struct World {
     pub now_ms: i64,
     /// How far the clock is ahead that all hosts and the object store share.
     pub shared_skew_ms: i64,
+    /// A restore may have read the clocks before they were corrected.
+    pub shared_skew_before_restore_ms: i64,
     /// By index, the true time of the last checkpoint that had it.
     pub checkpoints_ms: BTreeMap<u64, i64>,
     pub settings: BackupSettings,
@@ -113,6 +115,7 @@ pub(crate) fn begin(seed: u64, settings: BackupSettings, is_traced: bool) {
         origin: Instant::now(),
         now_ms: START_MS,
         shared_skew_ms: 0,
+        shared_skew_before_restore_ms: 0,
         checkpoints_ms: BTreeMap::new(),
         settings,
         clusters: Vec::new(),

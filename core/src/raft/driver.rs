@@ -95,6 +95,10 @@ pub struct Driver {
     /// member has applied all committed entries. The library refuses to campaign while a change of
     /// members is not applied, but it checks only the first entries.
     pub(super) timeout_now: Option<(Message, usize)>,
+    /// For how many ticks this member's vote has waited for its sync.
+    pub(super) vote_ticks: usize,
+    /// The last tick at which a vote of this member, or for it, waited for a sync.
+    pub(super) voting_at: Option<usize>,
     /// See [`Self::withhold_committed`].
     withholds_committed: bool,
 }
@@ -139,6 +143,8 @@ impl Driver {
             ticks: 0,
             responded_at: BTreeMap::new(),
             timeout_now: None,
+            vote_ticks: 0,
+            voting_at: None,
             withholds_committed: false,
         };
         driver.campaign_if_alone();
@@ -200,6 +206,12 @@ impl Driver {
             && raft.prs().get(from).is_some()
         {
             self.responded_at.insert(from, self.ticks);
+            if raft.state == StateRole::Candidate && kind == MessageType::MsgHeartbeatResponse {
+                self.wait_for_vote();
+            }
+        }
+        if kind == MessageType::MsgRequestPreVote && self.is_voting() {
+            return Ok(());
         }
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
             self.timeout_now = Some((message, self.ticks));
@@ -243,7 +255,7 @@ impl Driver {
     pub fn begin(&mut self) -> Result<Option<Iteration>, Fault> {
         self.node.mut_store().begin_iteration();
         let released = self.unsynced.release();
-        if !self.node.has_ready() {
+        if !self.node.has_ready() && !self.owes_commit() {
             let iteration = Iteration { messages: released, ..Iteration::default() };
             return Ok((!iteration.messages.is_empty()).then_some(iteration));
         }
@@ -267,14 +279,14 @@ impl Driver {
         let entries = ready.take_entries();
         let log = self.node.mut_store();
         log.check_reads()?;
-        let must_sync = ready.must_sync();
+        let must_sync = ready.must_sync() || self.unsynced.owes_commit();
         if must_sync {
             let before = log.hard_state;
             log.append(entries, ready.hs())?;
             Failpoint::AfterAppend.reach();
             let is_vote_new =
                 (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
-            self.unsynced.appended(number, is_vote_new);
+            self.unsynced.appended(number, is_vote_new, log.hard_state.commit);
         } else if let Some(state) = ready.hs() {
             // The next append writes the commit index. If a crash loses it, a quorum determines it
             // again.
@@ -312,11 +324,13 @@ impl Driver {
         );
     }
 
-    /// Makes it durable that the entries up to `index` are committed, and waits for the disk. To be
-    /// called before a change of members takes effect: the quorum that could commit it again after
-    /// a crash may be gone by then.
-    pub fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
-        self.node.mut_store().sync_commit(index)
+    /// Whether it is durable that the entries up to `index` are committed. If not, later iterations
+    /// make it so. A change of members must wait for that: the quorum that could commit it again
+    /// after a crash may be gone by then.
+    pub fn sync_commit(&mut self, index: u64) -> bool {
+        let commit = self.node.store().hard_state.commit;
+        debug_assert!(index <= commit, "I4: an uncommitted entry changes members");
+        self.unsynced.request_commit(index)
     }
 
     /// Reports that the entries up to `index` are applied.

@@ -1,9 +1,16 @@
 //! When this member campaigns, and how it transfers the leadership.
+//!
+//! An election needs two syncs in a row, the candidate's and the voter's. The time in which a vote
+//! is being synced counts towards no election timeout, so elections also complete on slow disks.
 
 use raft::StateRole;
+use raft::eraftpb::{Message, MessageType};
 
 use super::driver::Driver;
 use super::status::Role;
+
+/// A candidate waits for at most this many election timeouts for a voter's disk, which may hang.
+const VOTE_TIMEOUTS: usize = 5;
 
 impl Driver {
     /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig)
@@ -14,6 +21,7 @@ impl Driver {
         self.responded_at.retain(|_, tick| *tick >= since);
         // The leader has given the transfer up by now, and takes writes again.
         self.timeout_now.take_if(|(_, tick)| *tick < since);
+        self.follow_own_vote();
         // This member must not campaign before it has applied all committed entries and synced its
         // log: the library would read all entries to look for a change of members, and a sole voter
         // wins at once, also with a log that is not durable. Until then the tick that would start a
@@ -28,6 +36,38 @@ impl Driver {
         if !would_campaign || is_ready {
             self.node.tick();
         }
+    }
+
+    /// While this member syncs its vote, it asks the candidate to wait. It does so with heartbeat
+    /// responses, which promise nothing, and which candidates of earlier releases ignore.
+    fn follow_own_vote(&mut self) {
+        let raft = &mut self.node.raft;
+        if !self.unsynced.has_vote() || raft.leader_id != 0 {
+            self.vote_ticks = 0;
+            return;
+        }
+        self.vote_ticks += 1;
+        let has_candidate = ![0, raft.id].contains(&raft.vote);
+        if has_candidate && self.vote_ticks <= VOTE_TIMEOUTS * self.election_ticks {
+            let mut message = Message::default();
+            message.set_msg_type(MessageType::MsgHeartbeatResponse);
+            message.to = raft.vote;
+            message.term = raft.term;
+            raft.msgs.push(message);
+        }
+        self.wait_for_vote();
+    }
+
+    /// Restarts the election timeout, because a vote of this member, or for it, is being synced.
+    pub(super) fn wait_for_vote(&mut self) {
+        self.node.raft.election_elapsed = 0;
+        self.voting_at = Some(self.ticks);
+    }
+
+    /// Whether the election of this term may still succeed. This member then supports no later one.
+    pub(super) fn is_voting(&self) -> bool {
+        let is_recent = |tick| self.ticks - tick <= self.election_ticks / 2;
+        self.unsynced.has_vote() || self.voting_at.is_some_and(is_recent)
     }
 
     /// The election timeout in ticks. It varies by voter and by term, to avoid split votes. A voter

@@ -33,6 +33,16 @@ impl Driver {
         self.node.store().hard_state.term
     }
 
+    /// Whether [`Self::sync_commit`] needs another iteration.
+    pub fn owes_commit(&self) -> bool {
+        self.unsynced.owes_commit()
+    }
+
+    /// See [`LogStore::rollover_stages`](super::LogStore::rollover_stages).
+    pub fn rollover_stages(&self) -> u64 {
+        self.node.store().store.rollover_stages()
+    }
+
     /// Whether something was appended that no sync covers.
     pub fn needs_sync(&self) -> bool {
         self.unsynced.needs_sync()

@@ -18,6 +18,10 @@ pub(super) struct Unsynced {
     /// For each sync under way, the oldest first: the newest iteration that it makes durable.
     covered: VecDeque<u64>,
     synced: u64,
+    /// The commit index that has to become durable.
+    wanted_commit: u64,
+    /// The iteration that has appended a wanted commit index, and that index.
+    appended_commit: (u64, u64),
     /// Messages, each with the iteration that must be durable before it leaves.
     held: VecDeque<(u64, Addressed)>,
 }
@@ -27,11 +31,30 @@ impl Unsynced {
         self.appended <= self.synced
     }
 
-    pub(super) fn appended(&mut self, iteration: u64, is_vote_new: bool) {
+    pub(super) fn appended(&mut self, iteration: u64, is_vote_new: bool, commit: u64) {
         self.appended = iteration;
+        if self.owes_commit() {
+            self.appended_commit = (iteration, commit);
+        }
         if is_vote_new {
             self.voted = iteration;
         }
+    }
+
+    /// Whether the newest term or vote is not durable yet.
+    pub(super) fn has_vote(&self) -> bool {
+        self.voted > self.synced
+    }
+
+    /// Returns whether a commit index of at least `index` is durable, and asks for one if not.
+    pub(super) fn request_commit(&mut self, index: u64) -> bool {
+        self.wanted_commit = index;
+        !self.owes_commit() && self.appended_commit.0 <= self.synced
+    }
+
+    /// Whether the next iteration has to append the commit index.
+    pub(super) fn owes_commit(&self) -> bool {
+        self.wanted_commit > self.appended_commit.1
     }
 
     /// Whether a message must wait. A message reports this member's vote or log, and the report
@@ -39,14 +62,10 @@ impl Unsynced {
     ///
     /// * A leader sends its entries while it syncs them itself: it counts itself only after that.
     ///   But its term and vote must be durable, or the same term could have two leaders.
-    /// * A heartbeat response says only that this member follows. Otherwise a slow disk would look
-    ///   like a lost member.
+    /// * A heartbeat response says only that this member follows, or is syncing its vote. Otherwise
+    ///   a slow disk would look like a lost member.
     pub(super) fn must_hold(&self, leads: bool, kind: MessageType) -> bool {
-        if leads {
-            self.voted > self.synced
-        } else {
-            !self.is_empty() && !is_heartbeat_response(kind)
-        }
+        if leads { self.has_vote() } else { !self.is_empty() && !is_heartbeat_response(kind) }
     }
 
     pub(super) fn hold(&mut self, message: Addressed) {

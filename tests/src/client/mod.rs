@@ -5,6 +5,7 @@ pub mod errors;
 pub mod etcd;
 pub mod gateway;
 pub mod http;
+pub mod keep_alive;
 pub mod raw;
 pub mod requests;
 pub mod response;

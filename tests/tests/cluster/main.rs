@@ -23,6 +23,7 @@ mod processes;
 mod random;
 mod readiness;
 mod renewals;
+mod slow_disks;
 mod slow_syncs;
 mod stalled_disks;
 mod stepping_aside;

@@ -93,7 +93,7 @@ async fn syncs_overlap_and_each_put_waits_for_one_that_began_after_it() {
 async fn small_writes_get_no_large_ones_refused_on_a_slow_disk() {
     let disk = Preload::new();
     let core = Core::start_with(&disk.with(&[])).await;
-    std::fs::write(disk.file("delay"), "600").unwrap();
+    disk.delay_syncs(600);
     let mut small = JoinSet::new();
     for _ in 0..4 {
         let client = core.client();

@@ -3,8 +3,6 @@
 use std::fs;
 use std::time::Duration;
 
-use metastore_messages::etcdserverpb as pb;
-use metastore_messages::etcdserverpb::lease_client::LeaseClient;
 use metastore_messages::health::HealthCheckRequest;
 use metastore_messages::health::health_check_response::ServingStatus;
 use metastore_messages::health::health_client::HealthClient;
@@ -17,31 +15,15 @@ use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::operator::{logged, make_leader};
 use metastore_tests::rounds::rounds;
 use metastore_tests::volume::Volume;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::sleep;
 
+use crate::harness::leases::keep_alive;
 use crate::harness::preload::Preload;
 
 const TTL: Duration = Duration::from_secs(6);
 const STALL: Duration = Duration::from_secs(30);
 const HANGS: &str = "the disk of this member hangs";
-
-/// Renews a lease as etcd's client does, which requires a leader and gives the lease up after a TTL
-/// without a response. Returns only by panicking.
-async fn keep_alive(client: Client, id: i64) {
-    let (requests, stream) = mpsc::channel(1);
-    let request = client.led_request(ReceiverStream::new(stream));
-    let opened = LeaseClient::new(client.channel()).lease_keep_alive(request).await;
-    let mut responses = opened.unwrap().into_inner();
-    loop {
-        requests.send(pb::LeaseKeepAliveRequest { id }).await.unwrap();
-        let response = timeout(TTL * 2 / 3, responses.message()).await.expect("a renewal in time");
-        assert!(response.unwrap().unwrap().ttl > 0, "the lease has ended");
-        sleep(TTL / 3).await;
-    }
-}
 
 /// Keeps a write under way, so that the member's disk has something to hang in.
 async fn write(client: Client) {
@@ -65,7 +47,7 @@ async fn outlive<T>(members: &Members, span: Duration, stall: impl AsyncFnOnce()
     for client in members.cores.iter().map(Core::client) {
         let id = client.granted(TTL.as_secs().cast_signed()).await;
         watches.push(Watching::led(&client, watch("after")).await.unwrap());
-        clients.spawn(keep_alive(client.clone(), id));
+        clients.spawn(keep_alive(client.clone(), id, TTL));
         clients.spawn(write(client));
     }
     let scenario = async {

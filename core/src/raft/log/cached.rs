@@ -33,8 +33,6 @@ pub(crate) struct CachedLog {
     pub(crate) store: Box<dyn LogStore>,
     /// The newest state. Its commit may be ahead of what is written.
     pub(crate) hard_state: HardState,
-    /// A commit index that no crash can lose.
-    synced_commit: u64,
     /// The members of the cluster.
     pub(crate) configuration: ConfState,
     terms: Terms,
@@ -86,7 +84,6 @@ impl CachedLog {
             lineage: Lineage::open(lineage, &terms, &*store)?,
             store,
             hard_state: HardState { commit, ..hard_state },
-            synced_commit: applied,
             configuration,
             terms,
             cache: VecDeque::new(),
@@ -154,17 +151,6 @@ impl CachedLog {
             self.cache_bytes <= CACHE_BYTES_MAX || cached == 1,
             "I7: the cache of the log exceeds its bound"
         );
-    }
-
-    /// Writes and syncs the hard state, unless a commit index of at least `index` is durable.
-    pub(crate) fn sync_commit(&mut self, index: u64) -> Result<(), Fault> {
-        debug_assert!(index <= self.hard_state.commit, "I4: an uncommitted entry changes members");
-        if self.synced_commit < index {
-            self.append(Vec::new(), None)?;
-            self.store.sync()?;
-            self.synced_commit = self.hard_state.commit;
-        }
-        Ok(())
     }
 
     /// Removes entries up to `index`. The newest `keep` of them stay, as far as they are in memory.

@@ -89,8 +89,8 @@ pub trait LogStore: Send {
     /// Appends entries. They are durable after the next [`Self::sync`].
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault>;
 
-    /// Starts to sync in the background all that was appended. Fewer than [`SYNCS_MAX`] syncs must
-    /// be under way.
+    /// Starts to sync in the background all that was appended. [`Self::sync_delay`] must not be
+    /// `None`.
     fn start_sync(&mut self) -> Result<(), Fault>;
 
     /// Takes the results of background syncs, and returns how many of the newest have not ended. A
@@ -118,6 +118,12 @@ pub trait LogStore: Send {
 
     /// How long the newest sync took, in microseconds.
     fn last_sync_us(&self) -> u64 {
+        0
+    }
+
+    /// Counts the stages of changes to a new file. They make no entry durable, but show that the
+    /// disk works.
+    fn rollover_stages(&self) -> u64 {
         0
     }
 

@@ -3,5 +3,6 @@
 pub(super) mod behind;
 pub(super) mod checksums;
 pub(super) mod read_index;
+pub(super) mod slow_leader;
 pub(super) mod spares;
 pub(super) mod vacancies;

@@ -14,7 +14,6 @@ use super::replica::Replica;
 use crate::raft::ProposalId;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Hold, Outcome, Outputs, ProposalOutcome, Unavailable};
-use crate::replica::status::Operation;
 use crate::replica::timing::stages::WriteTimes;
 use crate::replica::write::groups::{Decided, Decisions, GROUP_MAX};
 use crate::replica::write::prefetch::{NextGroup, Prefetch};
@@ -48,8 +47,8 @@ impl Replica {
         Ok((group.entries >= entries_min).then(|| group.prefetch(&self.store)))
     }
 
-    /// The next group of committed entries. `None`: there is none, or a job is out. The caller runs
-    /// the job on any thread, and then gives it to [`Self::finish_job`].
+    /// The next group of committed entries. `None`: there is none, it waits for a sync, or a job is
+    /// out. The caller runs the job on any thread, and then gives it to [`Self::finish_job`].
     pub fn next_job(&mut self) -> Result<Option<Job>, Fault> {
         let has_work = !self.backlog.is_empty() || self.expiry.counts.is_wanted();
         let Some(mut applier) = self.applier.take_if(|_| has_work) else { return Ok(None) };
@@ -62,10 +61,12 @@ impl Replica {
             "I4: an entry is applied before it is committed"
         );
         debug_assert!(last <= self.driver.durable(), "I4: an entry is applied before it is synced");
-        if group.iter().any(|entry| entry.has_command(Command::concerns_members)) {
-            self.status.enter(Operation::LogSync);
-            self.driver.sync_commit(last)?;
-            self.status.leave();
+        let change = group.iter().rfind(|entry| entry.has_command(Command::concerns_members));
+        if change.is_some_and(|entry| !self.driver.sync_commit(entry.position.index)) {
+            self.backlog.put_back(group.into_iter());
+            self.next_group = prefetched;
+            self.applier = Some(applier);
+            return Ok(None);
         }
         applier.writer.records_revisions = self.time_of_day.is_some();
         Ok(Some(Job {

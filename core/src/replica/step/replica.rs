@@ -20,6 +20,7 @@ use crate::raft::{Driver, DriverConfig, LogStore, RaftStatus, Role, Stored, Trac
 use crate::replica::cluster::behind::Behind;
 use crate::replica::cluster::checksums::{ConsistencyCheck, OwnSums};
 use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
+use crate::replica::cluster::slow_leader::SlowLeader;
 use crate::replica::cluster::spares::{Spares, Survey};
 use crate::replica::cluster::vacancies::Scan;
 use crate::replica::config::ReplicaConfig;
@@ -63,6 +64,7 @@ pub struct Replica {
     pub(super) flushed: Option<u64>,
     /// When the current sync of the log began. `None`: no sync is under way.
     pub(super) syncing_since: Option<i64>,
+    rollover_stages: u64,
     /// The newest entry that the previous iteration knew to be committed.
     pub(super) last_commit: u64,
     /// When the commit index last advanced. It is the current time while this member does not lead,
@@ -192,6 +194,7 @@ impl Replica {
             is_recovered: false,
             leadership: None,
             syncing_since: None,
+            rollover_stages: 0,
             commit_moved_at: None,
             followed_at: 0,
             now_ms: 0,
@@ -341,7 +344,7 @@ impl Replica {
     }
 
     /// The third part: takes the result of the log's sync, and publishes the new state. Returns
-    /// whether something has become durable, so that there may be more to do.
+    /// whether there may be more to do.
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let (status, wait) = (Arc::clone(&self.status), self.waits_for_syncs());
         let synced = self.driver.finish(wait, &mut |is_syncing| {
@@ -360,9 +363,11 @@ impl Replica {
                 .extend(late.map(|(trace, times)| (trace, WriteTimes { synced, ..times })));
             outputs.synced = true;
         }
+        let stages = self.driver.rollover_stages();
+        let has_rolled = std::mem::replace(&mut self.rollover_stages, stages) != stages;
         if !self.driver.is_syncing() {
             self.syncing_since = None;
-        } else if synced.is_some() || self.syncing_since.is_none() {
+        } else if synced.is_some() || has_rolled || self.syncing_since.is_none() {
             self.syncing_since = Some(self.now_ms);
         }
         self.status.set_syncing(self.syncing_since);
@@ -377,7 +382,7 @@ impl Replica {
         }
         self.publish(&raft_status);
         self.read_index.take_ready(self.applied.index, &mut outputs.reads);
-        Ok(synced.is_some())
+        Ok(synced.is_some() || self.driver.owes_commit())
     }
 
     /// Whether this member leads, and has applied the entries of earlier terms.
@@ -443,6 +448,7 @@ pub(super) struct Leadership {
     pub(super) caught_up_in: Option<u64>,
     pub(super) foreign: ForeignProposals,
     pub(super) consistency: ConsistencyCheck,
+    pub(super) slow_leader: SlowLeader,
     /// `None` until the leader has first determined the spare members.
     pub(super) survey: Option<Survey>,
 }

@@ -340,6 +340,8 @@ fn a_sole_voter_with_a_learner_reads_at_once_only_when_it_has_applied_all() {
     settle(&mut replica);
     let (outputs, removal) = (&mut Outputs::default(), MemberChange::Remove { id: 2 });
     commit(&mut replica, [Command::ChangeMember(removal)]);
+    assert!(replica.next_job().unwrap().is_none(), "the commit index is not durable");
+    commit(&mut replica, []);
     let mut job = replica.next_job().unwrap().unwrap();
     commit(&mut replica, [put("k")]);
     job.run().unwrap();

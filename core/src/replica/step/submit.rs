@@ -86,12 +86,17 @@ impl Replica {
     /// the term can name this leadership (`raft/log/lineage.rs`).
     fn name_leadership(&mut self) {
         if !self.driver.is_alone() && self.driver.lacks_second_entry() {
-            let proposer = Proposer { member: self.config.member, boot: self.config.boot };
-            let no_op = proposer.proposal(self.internal_counters.issue(), Command::NO_OP);
-            let entry = payload::with_time_of_day(payload::entry(&no_op), self.time_of_day);
             // If the entry is refused, the next iteration tries again.
-            let _tried = self.driver.propose(vec![entry]);
+            self.append_no_op();
         }
+    }
+
+    /// On the leader: appends a command without effect, unless the log refuses entries.
+    pub(super) fn append_no_op(&mut self) {
+        let proposer = Proposer { member: self.config.member, boot: self.config.boot };
+        let no_op = proposer.proposal(self.internal_counters.issue(), Command::NO_OP);
+        let entry = payload::with_time_of_day(payload::entry(&no_op), self.time_of_day);
+        let _tried = self.driver.propose(vec![entry]);
     }
 
     /// Whether the proposals that wait are worth a group of their own: each group costs every

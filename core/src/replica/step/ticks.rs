@@ -11,6 +11,7 @@ use metastore_messages::peer::{LateMember, Progress};
 use super::replica::Replica;
 use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::cluster::checksums::CAUGHT_UP_LAG_MAX;
+use crate::replica::cluster::slow_leader::{LogState, Verdict};
 use crate::replica::deadline::CallTimes;
 use crate::replica::lease::expiry::Counts;
 use crate::replica::outputs::Outputs;
@@ -23,6 +24,8 @@ const OWN_PROPOSALS_MS: i64 = 500;
 const POLLS_PER_CHECKPOINT: i64 = 30;
 /// Election timeouts after which a call to the store counts as stuck. A write may wait for a flush.
 const STORE_TIMEOUTS: i64 = 3;
+/// It also gets the time of this many syncs, which a flush of all columns takes.
+const FLUSH_SYNCS: i64 = 10;
 
 impl Replica {
     /// One tick of the consensus clock.
@@ -40,7 +43,7 @@ impl Replica {
             self.propose_disk_alarms(&raft_status, &followers);
         }
         if raft_status.role == Role::Leader {
-            self.transfer_leadership_if_stuck(&followers);
+            self.transfer_leadership_if_stuck(raft_status.commit, &followers);
             if is_due {
                 self.set_progress(&raft_status, &followers);
             }
@@ -65,13 +68,27 @@ impl Replica {
         }
     }
 
-    /// Transfers the leadership to the most advanced voter if a sync of the log takes longer than
-    /// an election timeout, or if a job is stuck.
-    fn transfer_leadership_if_stuck(&mut self, followers: &[Follower]) {
+    /// Transfers the leadership to the most advanced voter if the log syncs far slower than those
+    /// of the others, or if a job is stuck.
+    fn transfer_leadership_if_stuck(&mut self, commit: u64, followers: &[Follower]) {
+        if self.driver.is_transferring() {
+            return;
+        }
         let timeout_ms = self.config.election_timeout_ms;
-        let is_log_stuck = self.syncing_since.is_some_and(|since| self.now_ms - since > timeout_ms);
-        let is_store_stuck = self.status.apply_call_ms() > STORE_TIMEOUTS * timeout_ms;
-        if !is_log_stuck && !is_store_stuck || self.driver.is_transferring() {
+        let log = LogState {
+            syncing_since_ms: self.syncing_since,
+            durable: self.driver.durable(),
+            commit,
+            last: self.driver.last_index(),
+        };
+        let slow_leader = &mut self.leadership.get_or_insert_default().slow_leader;
+        let is_log_stuck = match slow_leader.judge(log, self.now_ms, timeout_ms) {
+            Verdict::Probe => return self.append_no_op(),
+            verdict => verdict == Verdict::Transfer,
+        };
+        let flush_ms = FLUSH_SYNCS * (self.status.last_sync_us() / 1000).cast_signed();
+        let is_store_stuck = self.status.apply_call_ms() > STORE_TIMEOUTS * timeout_ms + flush_ms;
+        if !is_log_stuck && !is_store_stuck {
             return;
         }
         let own = if is_log_stuck { self.driver.durable() } else { self.applied.index };
@@ -86,7 +103,7 @@ impl Replica {
                 "a call to the store takes several election timeouts, so the leadership is transferred"
             );
         }
-        self.driver.transfer(next.id);
+        self.driver.transfer(slow_leader.successor(next.id, self.now_ms, timeout_ms));
     }
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its

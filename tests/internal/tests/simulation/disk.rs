@@ -4,7 +4,7 @@
 //! until the world crashes it. The log's wrapper also keeps the ledger: every entry that was
 //! appended, which the checkers replay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -96,8 +96,31 @@ impl Power {
 /// Every entry that was appended and not lost, by index.
 pub(crate) type Ledger = Arc<Mutex<BTreeMap<u64, LogEntry>>>;
 
+/// How long the syncs of a log take.
+#[derive(Debug, Default)]
+pub(crate) struct Latency {
+    pub(crate) sync_ms: i64,
+    now_ms: i64,
+    blocked_until_ms: i64,
+}
+
+impl Latency {
+    /// Sets the time. Returns whether the consensus thread still waits for a sync.
+    pub(crate) fn blocks_at(&mut self, now_ms: i64) -> bool {
+        self.now_ms = now_ms;
+        now_ms < self.blocked_until_ms
+    }
+
+    fn end_ms(&self) -> i64 {
+        self.now_ms + self.sync_ms
+    }
+}
+
 pub(crate) struct FragileLog {
     pub(crate) log: MemoryLog,
+    pub(crate) latency: Arc<Mutex<Latency>>,
+    /// When each sync under way ends, the oldest first.
+    pub(crate) sync_ends_ms: VecDeque<i64>,
     pub(crate) power: Arc<Power>,
     pub(crate) ledger: Ledger,
     /// The entries that were appended since a checker took them.
@@ -142,16 +165,20 @@ impl LogStore for FragileLog {
     fn start_sync(&mut self) -> Result<(), Fault> {
         if !self.is_announced_early {
             self.log.start_sync()?;
+            self.sync_ends_ms.push_back(self.latency.lock().end_ms());
         }
         self.power.pass(Point::LogSyncStarted)
     }
 
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
         if std::mem::take(&mut self.is_announced_early) {
-            Ok(0)
-        } else {
-            self.log.syncs_under_way()
+            return Ok(0);
         }
+        let ends_ms = &mut self.sync_ends_ms;
+        if ends_ms.front().is_none_or(|end_ms| *end_ms <= self.latency.lock().now_ms) {
+            ends_ms.drain(..ends_ms.len() - self.log.syncs_under_way()?);
+        }
+        Ok(ends_ms.len())
     }
 
     fn sync_delay(&self) -> Option<std::time::Duration> {
@@ -163,6 +190,9 @@ impl LogStore for FragileLog {
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
+        let mut latency = self.latency.lock();
+        latency.blocked_until_ms = latency.end_ms();
+        self.sync_ends_ms.clear();
         self.log.sync()?;
         self.power.pass(Point::LogSynced)
     }

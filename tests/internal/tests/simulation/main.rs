@@ -74,7 +74,8 @@ fn the_first_seeds_of_one_member_pass() {
 
 #[test]
 fn the_first_seeds_of_a_cluster_pass() {
-    for plan in [Plan::Honest, Plan::Grow, Plan::Operate, Plan::RestoreCopies, Plan::Load] {
+    use Plan::{Grow, Honest, Load, Operate, RestoreCopies, SlowDisks};
+    for plan in [Honest, Grow, Operate, RestoreCopies, Load, SlowDisks] {
         passing(FIRST_SEEDS, plan, run_cluster);
     }
 }
@@ -175,6 +176,11 @@ fn a_cluster_keeps_the_history_of_the_majority_after_a_restore_of_old_copies() {
 #[test]
 fn a_cluster_keeps_its_leader_and_its_leases_under_load() {
     clusters(Plan::Load, 10);
+}
+
+#[test]
+fn a_cluster_has_a_leader_while_its_disks_are_slow() {
+    clusters(Plan::SlowDisks, 1);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use metastore_domain::Fault;
 use metastore_domain::cluster::member::Member as ClusterMember;
 use parking_lot::Mutex;
 
-use crate::disk::{FragileEngine, FragileLog, Ledger, Power};
+use crate::disk::{FragileEngine, FragileLog, Latency, Ledger, Power};
 use crate::meter::Meter;
 use crate::probe::Probe;
 use crate::rng::Rng;
@@ -44,6 +44,7 @@ pub(crate) struct Machine {
     pub(crate) ledger: Ledger,
     pub(crate) appended: Arc<Mutex<Vec<LogEntry>>>,
     pub(crate) power: Arc<Power>,
+    pub(crate) latency: Arc<Mutex<Latency>>,
     pub(crate) plan: Plan,
 }
 
@@ -131,7 +132,12 @@ impl Member {
         // A planted bug has a script that counts on prompt syncs and jobs.
         let is_honest =
             matches!(machine.plan, Plan::Honest | Plan::Traced | Plan::Grow | Plan::Operate);
-        machine.log.set_slow(is_honest && config.boot.is_multiple_of(3));
+        if machine.plan == Plan::SlowDisks {
+            // A checkpoint would make a renewal wait for the disks.
+            config.lease_checkpoint_ms = 300_000;
+        }
+        let may_overlap = is_honest || machine.plan == Plan::SlowDisks;
+        machine.log.set_slow(may_overlap && config.boot.is_multiple_of(3));
         if machine.plan.is_loaded() {
             config.backlog_bytes_max = SMALL_BACKLOG_BYTES;
         } else if is_honest && config.boot % 7 < 2 {
@@ -144,6 +150,8 @@ impl Member {
             ledger: Arc::clone(&machine.ledger),
             appended: Arc::clone(&machine.appended),
             plan: machine.plan,
+            latency: Arc::clone(&machine.latency),
+            sync_ends_ms: VecDeque::new(),
             term: 0,
             is_announced_early: false,
         };

@@ -93,6 +93,8 @@ pub(crate) enum Plan {
     CountEntries,
     /// A planted bug of such a cluster: a follower with a full backlog waits for its job.
     BlockWhenFull,
+    /// Nothing is wrong in a cluster whose syncs take up to 2 s.
+    SlowDisks,
     /// A planted bug: a flush leaves out the newest rows of one column.
     TearFlushes,
     /// A planted bug: other values are deleted with those of compacted versions.
@@ -190,6 +192,9 @@ pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
     let play = |cluster: &mut Cluster| {
         if plan.is_loaded() {
             return cluster.bear_load().and_then(|()| cluster.finish());
+        }
+        if plan == Plan::SlowDisks {
+            return cluster.bear_slow_disks().and_then(|()| cluster.finish());
         }
         for step in 0..STEPS_OF_CLUSTER {
             if plan.restores_copies() && step == STEPS_OF_CLUSTER / 2 {

@@ -30,6 +30,11 @@ impl Preload {
         self.dir.path().join(name)
     }
 
+    /// Makes each sync take this much longer.
+    pub(crate) fn delay_syncs(&self, delay_ms: u64) {
+        std::fs::write(self.file("delay"), delay_ms.to_string()).unwrap();
+    }
+
     /// These variables, and those that make a process use the library.
     pub(crate) fn with<'v>(&'v self, variables: &[(&'v str, &'v str)]) -> Vec<(&'v str, &'v str)> {
         let own = self.variables.iter().map(|(name, value)| (*name, value.as_str()));

@@ -5,7 +5,7 @@
 //! | `getaddrinfo` | `slow-N.test` is 127.0.0.1 after N ms. A name `….pods.test` has the address in the file of that name. Other names do not exist, except that a search domain has 127.0.0.1 for every `….svc.…` without a final dot. No name server is asked |
 //! | `connect` | an IPv4 connection comes from the address in `PRELOAD_SOURCE_ADDRESS`, if that is set |
 //! | `unlink`, `rename` | for a file of the raft log: makes the file `held`, and waits while the file `hold` exists |
-//! | `fsync` | adds the path to the file `synced` |
+//! | `fsync` | adds the path to the file `synced`, and waits for the milliseconds in the file `delay` |
 //! | `fdatasync` | waits while the file `stall` exists, and then for the milliseconds in the file `delay` |
 //!
 //! If the file `terminate` exists, a program receives SIGTERM before its `main` runs.
@@ -118,6 +118,11 @@ unsafe extern "C" fn rename(from: *const c_char, to: usize) -> c_int {
     }
 }
 
+fn delay() {
+    let delay_ms = std::fs::read_to_string(file("delay")).ok().and_then(|it| it.parse().ok());
+    std::thread::sleep(Duration::from_millis(delay_ms.unwrap_or(0)));
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
     let synced = std::fs::File::options().create(true).append(true).open(file("synced"));
@@ -126,6 +131,7 @@ unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
     {
         synced.write_all(format!("{}\n", path.display()).as_bytes()).ok();
     }
+    delay();
     unsafe { real::<unsafe extern "C" fn(c_int) -> c_int>(c"fsync")(descriptor) }
 }
 
@@ -134,7 +140,6 @@ unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
     while file("stall").exists() {
         std::thread::sleep(Duration::from_millis(10));
     }
-    let delay_ms = std::fs::read_to_string(file("delay")).ok().and_then(|it| it.parse().ok());
-    std::thread::sleep(Duration::from_millis(delay_ms.unwrap_or(0)));
+    delay();
     unsafe { real::<unsafe extern "C" fn(c_int) -> c_int>(c"fdatasync")(descriptor) }
 }

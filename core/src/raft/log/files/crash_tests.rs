@@ -182,6 +182,9 @@ impl World {
         }
         let active = self.log().active.header().number;
         self.log().append(&LogWrite { entries, hard_state }).unwrap();
+        if self.log().rollover.is_some() {
+            self.log().settle(Duration::MAX).unwrap();
+        }
         if self.log().active.header().number != active {
             // The log has waited for the sync, and its records say what is durable since then.
             self.durable.extend(self.started.take().into_iter().flatten());

@@ -68,22 +68,32 @@ impl LogDirectory {
         self.path.join(format!("{number:010}.log"))
     }
 
-    /// Creates a segment without records, from a spare file if there is one. It is durable on
-    /// return.
+    /// Creates a segment without records. It is durable on return.
     pub(super) fn create(&self, header: Header) -> Result<Segment, Fault> {
-        let spare = self.take_spare(header.salt);
-        let segment = Segment::create(&spare, header)?;
-        let path = self.path_of(header.number);
-        self.rename(&spare, &path)?;
-        Ok(segment.renamed(path))
+        let mut segment = self.prepare(header)?;
+        segment.file()?.sync_all().map_err(|error| io_fault(segment.path(), "write", &error))?;
+        self.name(&mut segment)?;
+        self.sync().map(|()| segment)
+    }
+
+    /// Writes the header of a segment to a spare file, without a sync.
+    pub(super) fn prepare(&self, header: Header) -> Result<Segment, Fault> {
+        Segment::create(&self.take_spare(header.salt), header)
+    }
+
+    /// Makes a prepared segment part of the log, without a sync. Its contents must be durable.
+    pub(super) fn name(&self, segment: &mut Segment) -> Result<(), Fault> {
+        let path = self.path_of(segment.header().number);
+        rename(segment.path(), &path).map(|()| segment.set_path(path))
     }
 
     /// Replaces a segment by a copy without compression, atomically. Durable on return.
     pub(super) fn decompress(&self, segment: &Segment) -> Result<(), Fault> {
         let header = Header { salt: rand::random(), is_compressed: false, ..*segment.header() };
-        let spare = self.take_spare(header.salt);
-        Segment::create(&spare, header)?.copy_records(segment)?;
-        self.rename(&spare, segment.path())
+        let mut copy = self.prepare(header)?;
+        copy.copy_records(segment)?;
+        self.name(&mut copy)?;
+        self.sync()
     }
 
     /// Takes a segment out of the log. It becomes a spare file if there are not enough of them.
@@ -98,7 +108,8 @@ impl LogDirectory {
             return self.remove(segment);
         }
         let spare = self.spare_path(segment.header().salt);
-        self.rename(segment.path(), &spare)?;
+        rename(segment.path(), &spare)?;
+        self.sync()?;
         self.spares.lock().push((spare, segment.bytes()));
         Ok(())
     }
@@ -119,14 +130,17 @@ impl LogDirectory {
         self.path.join(format!("{salt:016x}.spare"))
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> Result<(), Fault> {
-        std::fs::rename(from, to).map_err(|error| io_fault(from, "rename", &error))?;
-        self.sync()
+    /// Opens the directory for a sync.
+    pub(super) fn file(&self) -> Result<File, Fault> {
+        File::open(&self.path).map_err(|error| io_fault(&self.path, "sync", &error))
     }
 
     /// Makes the names of the files durable.
     fn sync(&self) -> Result<(), Fault> {
-        let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| io_fault(&self.path, "sync", &error))
+        self.file()?.sync_all().map_err(|error| io_fault(&self.path, "sync", &error))
     }
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), Fault> {
+    std::fs::rename(from, to).map_err(|error| io_fault(from, "rename", &error))
 }

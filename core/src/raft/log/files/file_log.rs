@@ -1,19 +1,19 @@
 //! The log of production: appends records to the active segment, and removes old segments.
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
-use metastore_messages::failpoints::{Failpoint, Limit};
+use metastore_messages::failpoints::Limit;
 
 use super::compression::Compressor;
 use super::directory::LogDirectory;
 use super::record::{Header, Record};
 use super::recovery::{Contents, Recovered, recover};
 use super::retirer::Retirer;
+use super::rollover::{Rollover, Stage};
 use super::segment::Segment;
 use super::syncer::{self, Pacing, Synced, Syncer};
 use crate::clock;
@@ -24,10 +24,12 @@ use crate::raft::log::terms::LogPosition;
 
 /// A segment with this many bytes, counted without compression, is full.
 const SEGMENT_BYTES: usize = 4 << 20;
-/// While the disk hangs, a full segment keeps growing, up to 16 times its usual size.
+/// A rollover delays writes by three syncs. So while a sync takes this long, a full segment keeps
+/// growing, up to [`GROWN`] times its usual size.
+const SLOW_SYNC_US: u64 = 500_000;
 const GROWN: u64 = 16;
-/// A rollover waits this long for a sync. If that takes longer, the disk may hang.
-const ROLLOVER_TIMEOUT: Duration = Duration::from_millis(100);
+/// If more bytes are appended during a rollover, the append waits for it.
+const DEFERRED_BYTES_MAX: u64 = 32 << 20;
 /// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
 const RECORD_BYTES: u64 = 64 << 10;
 
@@ -45,8 +47,8 @@ pub struct FileLog {
     ballast: Arc<Ballast>,
     syncer: Syncer,
     pacing: Pacing,
-    /// Whether a rollover has waited in vain for the oldest sync under way.
-    is_late: bool,
+    rollover: Option<Rollover>,
+    rollover_stages: u64,
     retirer: Retirer,
     last_sync_us: u64,
 }
@@ -64,7 +66,11 @@ impl FileLog {
 
     /// Compresses large entries from now on, also after the log is opened again.
     pub fn compress(&mut self) -> Result<(), Fault> {
-        if self.active.header().is_compressed { Ok(()) } else { self.begin_segment(true) }
+        self.settle(Duration::MAX)?;
+        if !self.active.header().is_compressed {
+            self.begin_rollover(true)?;
+        }
+        self.settle(Duration::MAX)
     }
 
     /// Ends compression, and writes each compressed segment again without it. Durable on return.
@@ -114,7 +120,8 @@ impl FileLog {
         Ok(Self {
             syncer: Syncer::start(active.path(), syncer::sync)?,
             pacing: Pacing::default(),
-            is_late: false,
+            rollover: None,
+            rollover_stages: 0,
             compressor: Compressor::default(),
             retirer: Retirer::start(directory.clone())?,
             last_sync_us: 0,
@@ -140,22 +147,12 @@ impl FileLog {
         self.retirer.flush()
     }
 
-    /// Rolls over to a new segment.
-    ///
-    /// The order matters. The full segment is marked as full only when the next one exists: then a
-    /// start notices when a segment is missing. The next one is used only when the full one is
-    /// durable: then only the newest segment can have a torn end.
-    fn begin_segment(&mut self, is_compressed: bool) -> Result<(), Fault> {
+    fn begin_rollover(&mut self, is_compressed: bool) -> Result<(), Fault> {
         let Contents { hard_state, terms, .. } = &self.contents;
-        let hard_state = *hard_state;
         let number = self.active.header().number + 1;
-        let next = Header { is_compressed, ..header(number, terms.last(), hard_state, false) };
-        let next = self.directory.create(next)?;
-        Failpoint::BetweenSegments.reach();
-        let last = Record { is_last: true, hard_state, entries: Cow::default() };
-        self.active.append(&last, &mut self.compressor)?;
-        self.sync()?;
-        self.activate(next)
+        let next = Header { is_compressed, ..header(number, terms.last(), *hard_state, false) };
+        self.rollover = Some(Rollover::begin(&self.directory, next)?);
+        Ok(())
     }
 
     fn activate(&mut self, next: Segment) -> Result<(), Fault> {
@@ -166,31 +163,76 @@ impl FileLog {
     /// Takes the result of a sync of the active segment.
     fn take_sync(&mut self, done: Synced) -> Result<(), Fault> {
         self.pacing.ended(done.took_us);
-        (self.last_sync_us, self.is_late) = (done.took_us, false);
+        self.last_sync_us = done.took_us;
         self.active.synced(done)
     }
 
-    /// Takes the results of the syncs under way, and waits at most `timeout` for each.
-    fn take_syncs(&mut self, timeout: Duration) -> Result<(), Fault> {
-        while let Some(done) = self.syncer.take(timeout)? {
+    fn syncs_for_rollover(&self) -> bool {
+        self.rollover.as_ref().is_some_and(|rollover| rollover.stage != Stage::Records)
+    }
+
+    /// Takes the results of the syncs under way, and continues a rollover. Waits at most `timeout`
+    /// for each sync.
+    fn settle(&mut self, timeout: Duration) -> Result<(), Fault> {
+        while !self.syncs_for_rollover()
+            && let Some(done) = self.syncer.take(timeout)?
+        {
             self.take_sync(done)?;
+        }
+        while let Some(rollover) = &mut self.rollover
+            && rollover.advance(&self.directory, &mut self.active, &mut self.syncer, timeout)?
+        {
+            self.rollover_stages += 1;
+            if let Some(done) = self.rollover.take_if(|rollover| rollover.stage == Stage::Done) {
+                self.activate(done.next)?;
+                done.deferred.iter().try_for_each(|write| self.write(write))?;
+            }
         }
         Ok(())
     }
 
-    /// Whether to roll over to a new segment now. A rollover syncs, and would block the consensus
-    /// thread on a hung disk. So it is deferred while a sync hangs, up to 16 times the segment
-    /// size.
-    fn may_begin_segment(&mut self) -> Result<bool, Fault> {
-        self.take_syncs(if self.is_late { Duration::ZERO } else { ROLLOVER_TIMEOUT })?;
-        self.is_late = self.syncer.under_way() > 0;
-        Ok(!self.is_late || self.active.plain_end() >= GROWN * self.directory.segment_bytes)
+    /// The size at which the active segment is full.
+    fn full_at(&self) -> u64 {
+        let waited_us = match self.syncer.under_way() {
+            0 => 0,
+            _ => self.pacing.passed_us(clock::monotonic_us()),
+        };
+        let is_slow = self.last_sync_us.max(waited_us) >= SLOW_SYNC_US;
+        self.directory.segment_bytes * if is_slow { GROWN } else { 1 }
+    }
+
+    /// Appends records until the active segment is full, and defers the rest.
+    fn write(&mut self, write: &LogWrite) -> Result<(), Fault> {
+        self.ballast.before_write();
+        let hard_state = write.hard_state;
+        let mut left = write.entries.as_slice();
+        loop {
+            if self.rollover.is_none() && self.active.plain_end() >= self.full_at() {
+                self.begin_rollover(self.active.header().is_compressed)?;
+            }
+            if let Some(rollover) = &mut self.rollover {
+                rollover.defer(LogWrite { entries: left.to_vec(), hard_state });
+                return Ok(());
+            }
+            let (entries, later) = left.split_at(count_for_record(left));
+            self.append_record(&Record { is_last: false, hard_state, entries: entries.into() })?;
+            if later.is_empty() {
+                break;
+            }
+            left = later;
+        }
+        // A sync of a small write is much faster when the file already has its blocks. A new
+        // segment gets them here, a quarter at a time; a spare file has them all. Not for large
+        // writes: they come when many clients share a sync, and there the zeros would cost more
+        // than they save.
+        let quarter = self.directory.segment_bytes / 4;
+        if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
+            self.active.preallocate(quarter, self.directory.segment_bytes);
+        }
+        Ok(())
     }
 
     fn append_record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
-        if self.active.plain_end() >= self.directory.segment_bytes && self.may_begin_segment()? {
-            self.begin_segment(self.active.header().is_compressed)?;
-        }
         // The kernel writes a page once at a time, so syncs overlap only if they share no page.
         if self.pacing.is_slow() && self.syncer.requested_end() == Some(self.active.end()) {
             self.active.end_page();
@@ -223,13 +265,19 @@ impl FileLog {
     /// Reads entries from index `low` on and below `high`, up to the next point of the index: at
     /// least one, and about 64 KiB or one large entry.
     fn read_to_next_point(&self, low: u64, high: u64) -> Result<Vec<LogEntry>, Fault> {
+        let deferred = self.rollover.as_ref().and_then(|rollover| rollover.deferred.as_ref());
+        let deferred = deferred.map_or(&[][..], |write| &write.entries);
+        let first_deferred = deferred.first().map_or(u64::MAX, |entry| entry.index);
         let missing =
             || damaged(format!("{}: entry {low} of the raft log is missing", self.location()));
+        if let Some(offset) = low.checked_sub(first_deferred) {
+            return Ok(vec![deferred.get(offset as usize).ok_or_else(missing)?.clone()]);
+        }
         let (point, end) = self.contents.index.find(low).ok_or_else(missing)?;
         let mut segments = self.full.iter().chain([&self.active]);
         let segment = segments.find(|it| it.header().number == point.segment);
         let segment = segment.ok_or_else(missing)?;
-        let wanted = low..end.min(high);
+        let wanted = low..end.min(high).min(first_deferred);
         let mut reader = segment.reader(point.offset)?;
         let mut entries = Vec::new();
         while low + (entries.len() as u64) < wanted.end {
@@ -249,26 +297,13 @@ impl LogStore for FileLog {
     }
 
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
-        self.ballast.before_write();
-        let hard_state = write.hard_state;
-        let mut left = write.entries.as_slice();
-        loop {
-            let (entries, later) = left.split_at(count_for_record(left));
-            self.append_record(&Record { is_last: false, hard_state, entries: entries.into() })?;
-            if later.is_empty() {
-                break;
+        self.write(write)?;
+        match &self.rollover {
+            Some(rollover) if rollover.deferred_bytes > DEFERRED_BYTES_MAX => {
+                self.settle(Duration::MAX)
             }
-            left = later;
+            _ => Ok(()),
         }
-        // A sync of a small write is much faster when the file already has its blocks. A new
-        // segment gets them here, a quarter at a time; a spare file has them all. Not for large
-        // writes: they come when many clients share a sync, and there the zeros would cost more
-        // than they save.
-        let quarter = self.directory.segment_bytes / 4;
-        if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
-            self.active.preallocate(quarter, self.directory.segment_bytes);
-        }
-        Ok(())
     }
 
     fn start_sync(&mut self) -> Result<(), Fault> {
@@ -277,12 +312,13 @@ impl LogStore for FileLog {
     }
 
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
-        self.take_syncs(Duration::ZERO)?;
-        Ok(self.syncer.under_way())
+        self.settle(Duration::ZERO)?;
+        Ok(if self.syncs_for_rollover() { 0 } else { self.syncer.under_way() })
     }
 
     fn sync_delay(&self) -> Option<Duration> {
-        self.pacing.delay(self.syncer.under_way(), clock::monotonic_us())
+        let delay = self.pacing.delay(self.syncer.under_way(), clock::monotonic_us());
+        delay.filter(|_| self.rollover.is_none())
     }
 
     fn is_slow(&self) -> bool {
@@ -290,7 +326,7 @@ impl LogStore for FileLog {
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.take_syncs(Duration::MAX)?;
+        self.settle(Duration::MAX)?;
         // More may have been appended since the newest background sync began.
         if !self.active.is_durable() {
             let done = syncer::sync(&*self.active.file()?, self.active.end());
@@ -309,6 +345,10 @@ impl LogStore for FileLog {
 
     fn last_sync_us(&self) -> u64 {
         self.last_sync_us
+    }
+
+    fn rollover_stages(&self) -> u64 {
+        self.rollover_stages
     }
 
     fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault> {

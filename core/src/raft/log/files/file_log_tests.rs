@@ -63,6 +63,9 @@ fn entry(index: u64, term: u64) -> LogEntry {
 fn append(log: &mut FileLog, entries: &[LogEntry]) {
     let hard_state = log.contents.hard_state;
     log.append(&LogWrite { entries: entries.to_vec(), hard_state }).unwrap();
+    if log.rollover.is_some() {
+        log.settle(Duration::MAX).unwrap();
+    }
 }
 
 fn entries(log: &FileLog) -> Vec<LogEntry> {
@@ -108,6 +111,7 @@ fn a_full_segment_grows_while_the_disk_hangs() {
     .unwrap();
     append(&mut log, &[entry(2, 1)]);
     log.start_sync().unwrap();
+    log.pacing.started(clock::monotonic_us() - SLOW_SYNC_US.cast_signed());
     let mut last = 2;
     while log.active.end() < 3 * SEGMENT_BYTES {
         last += 1;
@@ -119,6 +123,36 @@ fn a_full_segment_grows_while_the_disk_hangs() {
     append(&mut log, &[entry(last + 1, 1)]);
     assert_eq!(log.full.len(), 1);
     assert_eq!(log.read(2, last + 2, u64::MAX).unwrap().len() as u64, last);
+}
+
+#[test]
+fn a_rollover_defers_writes_and_a_crash_at_any_stage_loses_only_those() {
+    for stages in 0..=4 {
+        let (dir, mut log) = TestDir::new();
+        append(&mut log, &list(2, 200, 1));
+        log.sync().unwrap();
+        log.last_sync_us = 0;
+        let hard_state = HardState { term: 3, vote: 2, commit: 5 };
+        for entries in [list(190, 210, 2), list(205, 207, 3), Vec::new()] {
+            log.append(&LogWrite { entries, hard_state }).unwrap();
+        }
+        let all = [list(2, 189, 1), list(190, 204, 2), list(205, 207, 3)].concat();
+        for _ in 0..stages.min(3) {
+            let FileLog { rollover, directory, active, syncer, .. } = &mut log;
+            let rollover = rollover.as_mut().unwrap();
+            assert!(rollover.advance(directory, active, syncer, Duration::MAX).unwrap());
+        }
+        assert_eq!(log.read(2, 208, u64::MAX).unwrap(), all);
+        assert_eq!(log.sync_delay(), None, "no sync could cover the deferred entries");
+        let is_synced = stages == 4;
+        if is_synced {
+            log.sync().unwrap();
+        }
+        drop(log);
+        let log = dir.open().unwrap();
+        assert_eq!(entries(&log), if is_synced { all } else { list(2, 200, 1) }, "{stages}");
+        assert_eq!(log.contents.hard_state == hard_state, is_synced);
+    }
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub mod record;
 mod record_reader;
 mod recovery;
 mod retirer;
+mod rollover;
 mod segment;
 mod sparse_index;
 mod syncer;

@@ -53,14 +53,12 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Writes `header` to the file at `path`, which may be a spare file with old records. Durable
-    /// on return.
+    /// Writes `header` to the file at `path`, which may be a spare file with old records.
     pub(super) fn create(path: &Path, header: Header) -> Result<Self, Fault> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path);
         let file = file.map_err(|error| io_fault(path, "open", &error))?;
-        let written = file.write_all_at(&header.encode(), 0).and_then(|()| file.sync_all());
-        written.map_err(|error| io_fault(path, "write", &error))?;
+        file.write_all_at(&header.encode(), 0).map_err(|error| io_fault(path, "write", &error))?;
         Self::new(path, file, header)
     }
 
@@ -96,9 +94,9 @@ impl Segment {
         &self.path
     }
 
-    /// The same segment after its file was renamed.
-    pub(super) fn renamed(self, path: PathBuf) -> Self {
-        Self { path, ..self }
+    /// Records that its file was renamed.
+    pub(super) fn set_path(&mut self, path: PathBuf) {
+        self.path = path;
     }
 
     /// The same segment without an open file. Each read then opens it.
@@ -250,7 +248,7 @@ impl Segment {
             self.append(&found.ok_or_else(torn)?.record, &mut Compressor::default())?;
             self.durable_end = self.end;
         }
-        self.file()?.sync_data().map_err(|error| io_fault(&self.path, "sync", &error))
+        self.file()?.sync_all().map_err(|error| io_fault(&self.path, "sync", &error))
     }
 
     /// Writes a record after the last one, and returns its offset.

@@ -36,6 +36,13 @@ pub(super) fn sync(file: &File, end: u64) -> Synced {
     Synced { result, end, took_us }
 }
 
+enum Request {
+    /// The records of the active segment before this offset.
+    Records(Arc<File>, u64),
+    /// Another file or a directory, with its metadata.
+    Whole(Arc<File>),
+}
+
 /// What a thread calls after each sync.
 type Wake = Arc<Mutex<Option<Box<dyn Fn() + Send>>>>;
 
@@ -50,7 +57,7 @@ pub(super) struct Syncer {
 struct Thread {
     /// The active segment.
     file: Option<Arc<File>>,
-    requests: SyncSender<(Arc<File>, u64)>,
+    requests: SyncSender<Request>,
     results: Receiver<Synced>,
     handle: JoinHandle<()>,
 }
@@ -123,8 +130,16 @@ impl Syncer {
         let idle = self.threads.iter().enumerate().find(|(number, _)| is_idle(number));
         let (number, thread) = idle.ok_or_else(ended)?;
         let file = thread.file.clone().ok_or_else(ended)?;
-        thread.requests.send((file, end)).map_err(|_gone| ended())?;
+        thread.requests.send(Request::Records(file, end)).map_err(|_gone| ended())?;
         self.under_way.push_back((number, end));
+        Ok(())
+    }
+
+    /// Starts to sync a file other than the active segment. No sync must be under way.
+    pub(super) fn request_whole(&mut self, file: Arc<File>) -> Result<(), Fault> {
+        let thread = self.threads.first().ok_or_else(ended)?;
+        thread.requests.send(Request::Whole(file)).map_err(|_gone| ended())?;
+        self.under_way.push_back((0, 0));
         Ok(())
     }
 
@@ -154,11 +169,15 @@ impl Thread {
         sync: impl Fn(&File, u64) -> Synced + Send + 'static,
         wake: Wake,
     ) -> Result<Self, Fault> {
-        let (requests, requested) = sync_channel::<(Arc<File>, u64)>(1);
+        let (requests, requested) = sync_channel(1);
         let (result, results) = sync_channel(1);
         let work = move || {
-            while let Ok((file, end)) = requested.recv() {
-                if result.send(sync(&file, end)).is_err() {
+            while let Ok(request) = requested.recv() {
+                let synced = match request {
+                    Request::Records(file, end) => sync(&file, end),
+                    Request::Whole(file) => Synced { result: file.sync_all(), end: 0, took_us: 0 },
+                };
+                if result.send(synced).is_err() {
                     return;
                 }
                 if let Some(wake) = &*wake.lock() {
@@ -206,14 +225,18 @@ impl Pacing {
         self.usual_us >= SLOW_US
     }
 
+    /// The time since the newest sync started.
+    pub(super) fn passed_us(&self, now_us: i64) -> u64 {
+        (now_us - self.started_at_us).max(0).cast_unsigned()
+    }
+
     /// The time until another sync may start. `None`: not before one has ended. Syncs are spread
     /// evenly: otherwise a few small groups would take all places, and the rest would wait.
     pub(super) fn delay(&self, under_way: usize, now_us: i64) -> Option<Duration> {
         if under_way == 0 {
             return Some(Duration::ZERO);
         }
-        let passed_us = (now_us - self.started_at_us).max(0).cast_unsigned();
-        let left_us = (self.usual_us / SYNCS_MAX as u64).saturating_sub(passed_us);
+        let left_us = (self.usual_us / SYNCS_MAX as u64).saturating_sub(self.passed_us(now_us));
         (self.is_slow() && under_way < SYNCS_MAX).then(|| Duration::from_micros(left_us))
     }
 }

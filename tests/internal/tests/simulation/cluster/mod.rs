@@ -4,8 +4,9 @@
 //! [`world`] has the members and checks what they do, [`network`] carries their packets, [`steps`]
 //! are the random steps of clients, [`faults`] and [`volumes`] what goes wrong, [`changes`] the
 //! steps of an operator, [`joins`] those of an empty directory, and [`copies`] a restore of all
-//! volumes. [`calls`] checks that no proposal outlives its call, and [`load`] that heavy requests
-//! cost no leader and no lease. The checkers of a single member check each of these as well.
+//! volumes. [`calls`] checks that no proposal outlives its call, [`load`] that heavy requests cost
+//! no leader and no lease, and [`slow_disks`] that slow syncs do not either. The checkers of a
+//! single member check each of these as well.
 
 mod calls;
 pub(crate) mod changes;
@@ -18,6 +19,7 @@ mod load;
 pub(crate) mod network;
 pub(crate) mod node;
 mod scripts;
+mod slow_disks;
 pub(crate) mod steps;
 mod volumes;
 mod watching;

@@ -267,7 +267,7 @@ impl Cluster {
         leaders == 1 && is_idle && are_complete && has_all(self.history.applied)
     }
 
-    fn what_is_missing(&self) -> String {
+    pub(super) fn what_is_missing(&self) -> String {
         let members = self.members();
         let states = self.nodes.iter().enumerate().filter_map(|(slot, node)| {
             let member = node.member.as_ref()?;

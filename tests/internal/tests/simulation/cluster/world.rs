@@ -96,7 +96,8 @@ impl Cluster {
             ..ClusterMember::default()
         };
         let first: Vec<_> = (1..=count).map(member).collect();
-        let speeds = if rng.percent(30) && !plan.is_loaded() { (50, 200) } else { RIGHT };
+        let has_deadlines = plan.is_loaded() || plan == Plan::SlowDisks;
+        let speeds = if rng.percent(30) && !has_deadlines { (50, 200) } else { RIGHT };
         let node = |member: &ClusterMember| {
             // One wrong disk is no majority.
             let plan = if plan == Plan::LoseRows && member.id > 1 { Plan::Honest } else { plan };
@@ -257,6 +258,9 @@ impl Cluster {
         self.measure_space(slot);
         let node = &mut self.nodes[slot];
         let now_ms = node.clock(self.now_ms);
+        if node.machine.latency.lock().blocks_at(now_ms) {
+            return Ok(());
+        }
         let Some(member) = node.member.as_mut().filter(|it| it.blocked_until <= now_ms) else {
             return Ok(());
         };

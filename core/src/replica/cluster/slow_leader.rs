@@ -1,0 +1,125 @@
+//! Whether a leader whose log syncs slowly should transfer the leadership.
+//!
+//! An election costs several syncs, so it pays only if the other voters commit far faster without
+//! the leader. They may have become slow just after their last sync, as on shared storage. So they
+//! first have to commit one more entry, the probe.
+
+/// The others must be this many times as fast as the leader.
+const FASTER: i64 = 3;
+/// A sync that takes this many election timeouts hangs. Any disk that works is better.
+const HANG_TIMEOUTS: i64 = 5;
+/// A successor gets this many election timeouts to sync its vote. A second candidate would split
+/// the votes.
+const SUCCESSOR_TIMEOUTS: i64 = 3;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LogState {
+    /// When the current sync began.
+    pub syncing_since_ms: Option<i64>,
+    pub durable: u64,
+    pub commit: u64,
+    pub last: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Stay,
+    /// Append an entry without effect.
+    Probe,
+    Transfer,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Probe {
+    index: u64,
+    appended_ms: i64,
+    /// How long the leader had waited for its sync by then.
+    waited_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SlowLeader {
+    syncing_since_ms: Option<i64>,
+    /// How long the others have taken for a commit during the current sync.
+    others_ms: Option<i64>,
+    probe: Option<Probe>,
+    /// The member that was last asked to lead, and when.
+    successor: Option<(u64, i64)>,
+}
+
+impl SlowLeader {
+    /// To be called at each tick. `timeout_ms` is the election timeout.
+    pub(crate) fn judge(&mut self, log: LogState, now_ms: i64, timeout_ms: i64) -> Verdict {
+        if self.syncing_since_ms != log.syncing_since_ms {
+            self.syncing_since_ms = log.syncing_since_ms;
+            self.others_ms = None;
+        }
+        if let Some(probe) = self.probe.take_if(|probe| probe.index <= log.commit) {
+            let others_ms = *self.others_ms.insert(now_ms - probe.appended_ms);
+            if log.commit > log.durable && probe.waited_ms > FASTER * others_ms {
+                return Verdict::Transfer;
+            }
+        }
+        if self.probe.is_some() || log.commit <= log.durable {
+            return Verdict::Stay;
+        }
+        let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
+        let others_ms = *self.others_ms.get_or_insert(waited_ms);
+        let is_transferring = waited_ms > timeout_ms && self.asked(now_ms, timeout_ms).is_some();
+        if is_transferring || waited_ms > HANG_TIMEOUTS * timeout_ms {
+            Verdict::Transfer
+        } else if waited_ms > timeout_ms.max(FASTER * others_ms) {
+            self.probe = Some(Probe { index: log.last + 1, appended_ms: now_ms, waited_ms });
+            Verdict::Probe
+        } else {
+            Verdict::Stay
+        }
+    }
+
+    /// The member that was recently asked to lead, or else `best`.
+    pub(crate) fn successor(&mut self, best: u64, now_ms: i64, timeout_ms: i64) -> u64 {
+        self.asked(now_ms, timeout_ms).unwrap_or_else(|| self.successor.insert((best, now_ms)).0)
+    }
+
+    fn asked(&self, now_ms: i64, timeout_ms: i64) -> Option<u64> {
+        let (id, asked_ms) = self.successor?;
+        (now_ms - asked_ms < SUCCESSOR_TIMEOUTS * timeout_ms).then_some(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When a leader transfers whose sync of entry 1 takes `own_ms`. The others take `first_ms`
+    /// for that entry, and `later_ms` for each probe.
+    fn transfer_ms(own_ms: i64, first_ms: i64, later_ms: i64) -> Option<i64> {
+        let mut leader = SlowLeader::default();
+        let mut commits_ms = vec![first_ms];
+        (0..own_ms).step_by(100).find(|now_ms| {
+            let commit = commits_ms.iter().filter(|at_ms| *at_ms <= now_ms).count() as u64;
+            let last = commits_ms.len() as u64;
+            let log = LogState { syncing_since_ms: Some(0), durable: 0, commit, last };
+            let verdict = leader.judge(log, *now_ms, 1000);
+            commits_ms.extend((verdict == Verdict::Probe).then_some(now_ms + later_ms));
+            verdict == Verdict::Transfer
+        })
+    }
+
+    #[test]
+    fn a_leader_gives_way_only_to_disks_that_are_far_faster() {
+        for (own_ms, first_ms, later_ms, expected) in [
+            (2000, 5, 5, Some(1200)),
+            (900, 5, 5, None),
+            (2000, 1200, 1200, None),
+            (3000, 2000, 2000, None),
+            (1500, 900, 900, None),
+            (2000, 5, 600, None),
+            (60_000, 2000, 2000, Some(5100)),
+            (60_000, 5, 60_000, None),
+        ] {
+            let found = transfer_ms(own_ms, first_ms, later_ms);
+            assert_eq!(found, expected, "{own_ms} {first_ms} {later_ms}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! A keep-alive stream that stays open. Its end is a failure of the test.
+
+use std::time::Duration;
+
+use metastore_messages::etcdserverpb as pb;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use super::Client;
+
+const RESPONSE_LIMIT: Duration = Duration::from_secs(30);
+const QUEUE: usize = 4096;
+
+#[derive(Debug)]
+pub struct KeepAlive {
+    requests: mpsc::Sender<pb::LeaseKeepAliveRequest>,
+    responses: Streaming<pb::LeaseKeepAliveResponse>,
+}
+
+impl KeepAlive {
+    /// Opens a stream that requires a leader, as etcd's client does.
+    pub async fn led(client: &Client) -> Self {
+        let (requests, queue) = mpsc::channel(QUEUE);
+        let request = client.led_request(ReceiverStream::new(queue));
+        let responses = client.lease().lease_keep_alive(request).await.unwrap().into_inner();
+        Self { requests, responses }
+    }
+
+    pub fn send(&self, id: i64) {
+        self.requests.try_send(pb::LeaseKeepAliveRequest { id }).unwrap();
+    }
+
+    /// The id and the TTL in the next response.
+    pub async fn response(&mut self) -> (i64, i64) {
+        let next = timeout(RESPONSE_LIMIT, self.responses.message()).await.expect("a response");
+        let response = next.unwrap().expect("the stream stays open");
+        (response.id, response.ttl)
+    }
+
+    /// Returns the TTL. The next response must be for this lease.
+    pub async fn renew(&mut self, id: i64) -> i64 {
+        self.send(id);
+        let (renewed, ttl) = self.response().await;
+        assert_eq!(renewed, id);
+        ttl
+    }
+}

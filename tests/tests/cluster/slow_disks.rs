@@ -1,0 +1,133 @@
+//! Disks whose syncs take seconds slow a cluster down, but cost it neither its leader nor its
+//! leases.
+
+use std::time::Duration;
+
+use metastore_messages::etcdserverpb as pb;
+use metastore_messages::failpoints::{self, Limit};
+use metastore_tests::client::requests::put;
+use metastore_tests::cluster::{LIMIT, Members, launch};
+use metastore_tests::eventually::eventually;
+use metastore_tests::operator::{id_of, make_leader};
+use metastore_tests::relay::Network;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::harness::leases::keep_alive;
+use crate::harness::preload::Preload;
+use crate::harness::world::World;
+
+const TTL: Duration = Duration::from_secs(10);
+const SLOW_SPAN: Duration = Duration::from_secs(13);
+/// The longest time without a write if an election is needed.
+const ELECTION_LIMIT: Duration = Duration::from_secs(20);
+
+/// Three members that are 30 ms apart, each with its own disk. The first one leads.
+async fn start(settings: &[(&str, &str)]) -> ([Preload; 3], World) {
+    let disks = [(); 3].map(|()| Preload::new());
+    let world = World::start_by(3, settings, |list, index, more| {
+        launch(list, index, &disks[index].with(more))
+    })
+    .await;
+    make_leader(&world.members, 0).await;
+    (1..3).for_each(|index| world.relays.set(index, Network::DISTANT));
+    world.members.client(0).set("first", "").await;
+    (disks, world)
+}
+
+/// The leader's disk comes first, so the followers may complete one more sync quickly.
+async fn slow_down(disks: &[Preload; 3], syncs_ms: [u64; 3]) {
+    eprintln!("syncs take {syncs_ms:?} ms");
+    for (disk, sync_ms) in disks.iter().zip(syncs_ms) {
+        disk.delay_syncs(sync_ms);
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// The term stays during `scenario`, and each member renews a lease.
+async fn keeps_leader_and_leases(members: &Members, scenario: impl Future<Output = ()>) {
+    let term = async || {
+        let written = members.client(0).put(put("term", "")).await.unwrap();
+        written.header.unwrap().raft_term
+    };
+    let before = term().await;
+    let mut clients = JoinSet::new();
+    for client in (0..3).map(|index| members.client(index)) {
+        let id = client.granted(TTL.as_secs().cast_signed()).await;
+        clients.spawn(keep_alive(client, id, TTL));
+    }
+    tokio::select! {
+        () = scenario => {}
+        ended = clients.join_next() => panic!("a client has ended: {ended:?}"),
+    }
+    assert_eq!(term().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_stays_unless_a_majority_is_far_faster() {
+    for syncs_ms in [
+        [2000, 1200, 1200],
+        [3000, 2000, 2000],
+        [1500, 1200, 1200],
+        [1500, 900, 900],
+        [1500; 3],
+        [2000; 3],
+        [2500; 3],
+        [2000, 2000, 0],
+    ] {
+        let (disks, world) = start(&[]).await;
+        let write = async {
+            let until = Instant::now() + SLOW_SPAN;
+            while Instant::now() < until {
+                world.members.client(0).set("k", "1").await;
+            }
+        };
+        keeps_leader_and_leases(&world.members, async {
+            tokio::join!(write, slow_down(&disks, syncs_ms));
+        })
+        .await;
+    }
+    let (disks, world) = start(&[]).await;
+    slow_down(&disks, [2000, 0, 0]).await;
+    eventually("a faster member leads", LIMIT, async || {
+        world.members.client(1).put(put("k", "1")).await.ok()?;
+        (world.members.leader().await != 0).then_some(())
+    })
+    .await;
+}
+
+/// Both need syncs besides those of their entries.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_stays_through_a_new_segment_and_a_change_of_members() {
+    let limits = tempfile::tempdir().unwrap();
+    Limit::SegmentBytes.shrink(limits.path(), Limit::SegmentBytes.smallest()).unwrap();
+    let (disks, world) = start(&[(failpoints::DIRECTORY, limits.path().to_str().unwrap())]).await;
+    let members = &world.members;
+    let client = members.client(0);
+    let segments = || std::fs::read_dir(members.cores[0].data().join("log")).unwrap().count();
+    keeps_leader_and_leases(members, async {
+        slow_down(&disks, [1400, 700, 700]).await;
+        let before = segments();
+        client.set("large", vec![b'x'; 20 * Limit::SegmentBytes.smallest()]).await;
+        client.set("next", "").await;
+        assert!(segments() > before);
+        slow_down(&disks, [2000, 1200, 1200]).await;
+        let id = id_of(&members.cores[2]).await;
+        let peer_ur_ls = vec![members.urls().remove(2)];
+        client.member_update(pb::MemberUpdateRequest { id, peer_ur_ls }).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_election_completes() {
+    for syncs_ms in [[2000; 3], [0, 2000, 0], [2000, 1200, 1200]] {
+        let (disks, mut world) = start(&[]).await;
+        slow_down(&disks, syncs_ms).await;
+        world.members.cores[0].kill();
+        let killed = Instant::now();
+        let written = async || world.members.client(1).put(put("k", "1")).await.ok();
+        eventually("a write succeeds", ELECTION_LIMIT, written).await;
+        eprintln!("a write has succeeded after {:.1?}", killed.elapsed());
+    }
+}

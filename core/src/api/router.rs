@@ -17,6 +17,7 @@ use super::auth::Remote;
 use super::etcd::auth::{changes, login, reads};
 use super::etcd::locks::services;
 use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, snapshot, watch};
+use super::forward;
 use super::grpc::call_memory::CallMemory;
 use super::grpc::counted::{Counted, ResponseFuture, Started};
 use super::grpc::request_body::{BodySource, RequestBody};
@@ -103,23 +104,28 @@ fn start(
     if matches!(is_gzip, Ok(true)) {
         body.accept_gzip(context.max_message_bytes());
     }
-    let member = &context.replica.status;
-    let response = if let Err(unknown) = is_gzip {
-        refuse(unknown)
-    } else if context.serves_as_learner() && !is_for_learners(rpc.rpc) {
-        refuse(status::NOT_FOR_LEARNER.into())
-    } else if call.needs_leader() && lacks_leader(context, rpc.rpc) {
-        refuse(status::NO_LEADER.into())
-    } else if let Some(refused) = member.unfit().and_then(|why| refusal_when_unfit(rpc.rpc, why)) {
-        refuse(refused)
-    } else if let Some(refused) =
-        member.withholds_data().and_then(|why| refusal_when_withheld(rpc.rpc, why))
-    {
-        refuse(refused)
-    } else {
-        dispatch(call, body)
+    let response = match is_gzip.err().or_else(|| refusal(&call)) {
+        Some(refused) => refuse(refused),
+        None => dispatch(call, body),
     };
     Started { response, call: Some(counted), memory: Some(memory) }
+}
+
+/// The error for a call that this member does not serve in its present state.
+fn refusal(call: &Call) -> Option<Status> {
+    let context = &call.worker.context;
+    let member = &context.replica.status;
+    let rpc = call.record.rpc.rpc;
+    let withheld = || refusal_when_withheld(rpc, member.withholds_data()?);
+    if context.serves_as_learner() && !is_for_learners(rpc) {
+        Some(status::NOT_FOR_LEARNER.into())
+    } else if rpc.method == "LeaseKeepAlive" && forward::renews_at_source(context) {
+        withheld()
+    } else if call.needs_leader() && lacks_leader(context, rpc) {
+        Some(status::NO_LEADER.into())
+    } else {
+        member.unfit().and_then(|why| refusal_when_unfit(rpc, why)).or_else(withheld)
+    }
 }
 
 /// Whether a call that requires a leader is refused.

@@ -28,9 +28,9 @@ impl Driver {
         !self.unsynced.is_empty()
     }
 
-    /// The term that was last appended to the log. Votes for it leave only after a sync.
-    pub fn logged_term(&self) -> u64 {
-        self.node.store().hard_state.term
+    /// The term of the newest durable entry. No later entry has been acknowledged.
+    pub fn synced_term(&self) -> u64 {
+        self.node.raft.raft_log.term(self.durable()).unwrap_or_default()
     }
 
     /// Whether [`Self::sync_commit`] needs another iteration.

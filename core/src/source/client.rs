@@ -133,7 +133,7 @@ impl SourceClient {
         self.log_in(self.token().0).await.map(Token)
     }
 
-    pub(super) async fn status(&self) -> Result<pb::StatusResponse, SourceError> {
+    pub async fn status(&self) -> Result<pb::StatusResponse, SourceError> {
         let send = async |channel, request| MaintenanceClient::new(channel).status(request).await;
         self.call(TIMEOUT, pb::StatusRequest {}, send).await
     }

@@ -12,6 +12,9 @@ use super::error::SourceError;
 #[derive(Debug, Default)]
 pub struct Link {
     connected: watch::Sender<Connected>,
+    /// The same for renewals. They also use a connection whose reads fail, or whose history this
+    /// standby cannot continue.
+    renewing: watch::Sender<Connected>,
     /// Asks for a check of the connection, because a request has failed.
     pub suspected: Notify,
     /// The number of reads of the source's revision that have begun.
@@ -32,15 +35,41 @@ pub enum Connected {
 
 impl Link {
     pub fn set(&self, connected: Connected) {
+        self.renewing.send_replace(connected.clone());
         self.connected.send_replace(connected);
+    }
+
+    /// Like [`Self::set`], but renewals keep their connection if they have one.
+    pub fn suspend(&self, connected: Connected) {
+        match self.for_renewals() {
+            Some(_kept) => drop(self.connected.send_replace(connected)),
+            None => self.set(connected),
+        }
+    }
+
+    /// With `None`, renewals are treated like all other requests.
+    pub fn set_for_renewals(&self, source: Option<Arc<SourceClient>>) {
+        let usual = || self.connected.borrow().clone();
+        self.renewing.send_replace(source.map_or_else(usual, Connected::To));
+    }
+
+    pub fn for_renewals(&self) -> Option<Arc<SourceClient>> {
+        match &*self.renewing.borrow() {
+            Connected::To(source) => Some(Arc::clone(source)),
+            Connected::Soon | Connected::Failed => None,
+        }
+    }
+
+    pub fn is_connected(&self) -> bool {
+        matches!(*self.connected.borrow(), Connected::To(_))
     }
 
     pub fn has_failed(&self) -> bool {
         matches!(*self.connected.borrow(), Connected::Failed)
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<Connected> {
-        self.connected.subscribe()
+    pub fn subscribe(&self, is_for_renewals: bool) -> watch::Receiver<Connected> {
+        if is_for_renewals { &self.renewing } else { &self.connected }.subscribe()
     }
 
     /// The source's revision, by a linearizable read that begins after this call. Calls that arrive

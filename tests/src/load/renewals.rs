@@ -1,7 +1,7 @@
 //! A client that renews many leases on one stream, as etcd's client does. That client gives a lease
 //! up after a TTL without a response, so this must not happen while the members must renew leases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,6 +24,8 @@ use crate::client::{CallResult, Client};
 const GRANTERS: usize = 10;
 /// Between the beginnings of two rounds of renewals.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// Other leases may overtake a renewal that has been blocked for this time.
+const BLOCKED_MS: i64 = 1000;
 const TICK: Duration = Duration::from_millis(250);
 
 pub(super) struct Renewer {
@@ -95,14 +97,16 @@ impl Renewer {
         loop {
             let next_round = Instant::now() + INTERVAL;
             let since_ms = self.shared.now_ms();
-            let ids: Vec<_> = self.confirmed_ms.lock().keys().copied().collect();
+            let mut ids: BTreeSet<_> = self.confirmed_ms.lock().keys().copied().collect();
             for &id in &ids {
                 requests.send(pb::LeaseKeepAliveRequest { id }).await.map_err(|_| ended())?;
             }
-            for id in ids {
+            while let Some(&first) = ids.first() {
                 let response = within(timeout, responses.message()).await?.ok_or_else(ended)?;
-                session.assert_ok(require(response.id == id, || {
-                    format!("the response to the renewal of lease {id} is {response:?}")
+                let id = response.id;
+                let is_in_order = id == first || self.shared.now_ms() - since_ms >= BLOCKED_MS;
+                session.assert_ok(require(ids.remove(&id) && is_in_order, || {
+                    format!("the response to the renewal of lease {first} is {response:?}")
                 }));
                 session.renewed(&response, since_ms);
                 if response.ttl > 0 {

@@ -3,9 +3,12 @@
 use std::fs;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use metastore_messages::etcdserverpb as pb;
 use metastore_messages::health::HealthCheckRequest;
 use metastore_messages::health::health_check_response::ServingStatus;
 use metastore_messages::health::health_client::HealthClient;
+use metastore_tests::client::keep_alive::KeepAlive;
 use metastore_tests::client::requests::{put, watch};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, http};
@@ -16,7 +19,7 @@ use metastore_tests::operator::{logged, make_leader};
 use metastore_tests::rounds::rounds;
 use metastore_tests::volume::Volume;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::leases::keep_alive;
 use crate::harness::preload::Preload;
@@ -113,17 +116,78 @@ async fn leases_and_watches_outlive_followers_that_stall_one_after_the_other() {
     .await;
 }
 
+/// Three members, of which the first `count` have their data on `volume`.
+async fn start_on(volume: &Volume, count: usize) -> Members {
+    let list = list(3);
+    let start = |index: usize| match index < count {
+        true => launch_on(&volume.path().join(index.to_string()), &list, index, &[]),
+        false => launch(&list, index, &[]),
+    };
+    let mut members = Members { cores: (0..3).map(start).collect(), list };
+    members.ready().await;
+    members
+}
+
 /// Here the consensus threads wait too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_and_watches_outlive_a_stall_of_all_writes() {
     let Some(volume) = Volume::new(2048, "a volume of three members") else { return };
-    let list = list(3);
-    let start = |index: usize| launch_on(&volume.path().join(index.to_string()), &list, index, &[]);
-    let mut members = Members { cores: (0..3).map(start).collect(), list };
-    members.ready().await;
+    let members = start_on(&volume, 3).await;
     for _ in 0..rounds(1) {
         outlive(&members, STALL, async || volume.freeze()).await;
     }
+}
+
+/// A renewal of the revoked lease needs a linearizable read, which waits for the disks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_renewal_neither_holds_back_other_leases_nor_ends_the_stream() {
+    let Some(volume) = Volume::new(2048, "a volume of three members") else { return };
+    let members = start_on(&volume, 3).await;
+    let urls = members.cores.iter().map(Core::url).collect::<Vec<_>>().join(",");
+    let settings = [("METASTORE_FOLLOW", urls.as_str()), ("METASTORE_FOLLOW_FORWARD", "true")];
+    let standby = Core::start_with(&settings).await;
+    standby.client().set("forwarded", "").await;
+    let client = members.client(0);
+    let live = client.granted(10).await;
+    let revoked = client.granted(10).await;
+    client.revoke(pb::LeaseRevokeRequest { id: revoked }).await.unwrap();
+    let frozen = volume.freeze();
+    let _writes: JoinSet<_> = [write(client)].into_iter().collect();
+    sleep(Duration::from_secs(1)).await;
+    let until = Instant::now() + STALL * 2 / 3;
+    let renew = async |core: &Core| {
+        let mut stream = KeepAlive::led(&core.client()).await;
+        let mut unanswered = 0;
+        while Instant::now() < until {
+            stream.send(revoked);
+            unanswered += 1;
+            assert_eq!(timeout(TTL, stream.renew(live)).await, Ok(10));
+            sleep(Duration::from_millis(500)).await;
+        }
+        (stream, unanswered)
+    };
+    let streams = join_all(members.cores.iter().chain([&standby]).map(renew)).await;
+    drop(frozen);
+    for (mut stream, unanswered) in streams {
+        for _ in 0..unanswered {
+            assert_eq!(stream.response().await, (revoked, 0));
+        }
+        assert_eq!(stream.renew(live).await, 10);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_passes_renewals_to_its_successor() {
+    let Some(volume) = Volume::new(1024, "the volume of a leader") else { return };
+    let members = start_on(&volume, 1).await;
+    make_leader(&members, 0).await;
+    let id = members.client(0).granted(600).await;
+    let mut stream = KeepAlive::led(&members.client(0)).await;
+    let _frozen = volume.freeze();
+    // Only a successor can grant this lease. The stream ends when the disk has hung for 5 s.
+    let later = members.client(1).granted(700).await;
+    assert_eq!(stream.renew(id).await, 600);
+    assert_eq!(stream.renew(later).await, 700);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

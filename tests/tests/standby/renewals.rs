@@ -1,17 +1,21 @@
-//! The renewals of one keep-alive stream overlap on their way to the source.
+//! A standby forwards renewals whenever its source accepts them, and those of one stream overlap.
 
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use metastore_messages::etcdserverpb as pb;
+use metastore_tests::client::keep_alive::KeepAlive;
 use metastore_tests::client::{Client, http};
+use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::site::Site;
-use metastore_tests::relay::Relays;
+use metastore_tests::eventually::eventually;
+use metastore_tests::operator::logged;
+use metastore_tests::relay::{Network, Relays};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::harness::{FORWARD, standby_of};
+use crate::harness::{FORWARD, copy, standby_of, three_on};
 use crate::proxy::{Proxies, When};
 use crate::source::SourceCluster;
 
@@ -40,6 +44,49 @@ async fn a_stream_that_stalls_at_the_source_blocks_no_renewal_and_responses_keep
         assert_eq!((response.id, response.ttl), (id, ttl));
     }
     assert_eq!(responses.message().await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_renews_with_an_alarm_and_after_following_has_stopped() {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let source = etcd.client();
+    let id = source.granted(600).await;
+    let relays = Relays::distant(std::slice::from_ref(&etcd.url));
+    let quota = ("METASTORE_QUOTA_BACKEND_BYTES", "4MiB");
+    let full = standby_of(&site, &etcd.url, &[FORWARD, quota]).await;
+    let stopped = standby_of(&site, &relays.urls[0], &[FORWARD]).await;
+    let mut stream = KeepAlive::led(&full.client()).await;
+    relays.set(0, Network::CUT);
+    for number in 0..6 {
+        source.set(format!("large{number}"), vec![b'x'; 1_000_000]).await;
+    }
+    logged(&full, "NOSPACE").await;
+    assert_eq!(stream.renew(id).await, 600);
+
+    source.compact_to(source.set("missed", "").await).await;
+    relays.set(0, Network::DISTANT);
+    logged(&stopped, "following has stopped").await;
+    let renewed = async || stopped.client().keep_alive(&[id]).await.ok();
+    assert_eq!(eventually("the standby has reconnected", LIMIT, renewed).await[0].ttl, 600);
+    let short = source.granted(TTL).await;
+    keep_alive(&stopped.client(), &[short], Duration::from_secs(12)).await;
+    assert_eq!(stream.renew(id).await, 600);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_renews_without_a_leader() {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let data = copy(&site, &etcd.url, &[]).await;
+    let mut standby = three_on(&data, &[("METASTORE_FOLLOW", &etcd.url), FORWARD]).await;
+    let client = standby.client(0);
+    let id = client.granted(600).await;
+    let mut stream = KeepAlive::led(&client).await;
+    standby.cores[1..].iter_mut().for_each(|core| core.kill());
+    logged(&standby.cores[0], "this member is not ready").await;
+    assert_eq!(stream.renew(id).await, 600);
+    assert_eq!(KeepAlive::led(&client).await.renew(id).await, 600);
 }
 
 #[tokio::test(flavor = "multi_thread")]

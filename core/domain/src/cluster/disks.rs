@@ -11,8 +11,8 @@ pub struct Report {
     pub applies_entries: bool,
     /// It sends its clients away, or at least those that require a leader.
     pub refuses_keep_alives: bool,
-    /// No vote for a later term has left it. 0: not known.
-    pub voted_term: u64,
+    /// It has no acknowledged entry of a later term. 0: not known.
+    pub synced_term: u64,
 }
 
 /// One element for each voter. `None`: it has not responded recently.
@@ -49,10 +49,11 @@ impl Voters<'_> {
         self.count(|it| !it.refuses_keep_alives) == 0
     }
 
-    /// Whether no leader after that of `term` had been elected when the voters were asked. That
-    /// member may then renew leases, even if it has stepped down: a successor restarts all of them.
+    /// Whether no leader after that of `term` had committed an entry when the voters were asked.
+    /// That member may then renew leases, even if it has stepped down: a successor restarts all of
+    /// them after its first commit.
     pub fn confirm(self, term: u64) -> bool {
-        self.count(|it| (1..=term).contains(&it.voted_term)) >= self.majority()
+        self.count(|it| (1..=term).contains(&it.synced_term)) >= self.majority()
     }
 }
 
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_must_have_voted_in_no_later_term() {
+    fn a_majority_must_have_no_entry_of_a_later_term() {
         for (terms, is_confirmed) in [
             ([Some(5), Some(5), Some(6)], true),
             ([Some(5), Some(4), None], true),
@@ -112,7 +113,7 @@ mod tests {
             ([Some(5), Some(0), Some(0)], false),
         ] {
             let reports =
-                terms.map(|it| it.map(|voted_term| Report { voted_term, ..Report::default() }));
+                terms.map(|it| it.map(|synced_term| Report { synced_term, ..Report::default() }));
             assert_eq!(Voters(&reports).confirm(5), is_confirmed, "{terms:?}");
         }
     }

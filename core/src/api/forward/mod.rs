@@ -11,5 +11,5 @@ mod route;
 mod writes;
 
 pub use reads::{ask, catch_up, linearize};
-pub use route::{SourceConnection, forwards, is_read_only};
+pub use route::{Kind, SourceConnection, forwards, is_read_only, renews_at_source};
 pub use writes::{Written, key_hash, write, write_as_member};

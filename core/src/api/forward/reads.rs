@@ -34,9 +34,8 @@ pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
     let context = &worker.context;
     let link = &worker.context.following.link;
     while !route::is_read_only(context) {
-        if let Some(revision) =
-            ask(worker, async |source: SourceConnection| link.revision(&source).await).await?
-        {
+        let read = async |source: SourceConnection| link.revision(&source).await;
+        if let Some(revision) = ask(worker, Kind::Read, read).await? {
             return reach(worker, revision).await;
         }
         worker.linearize().await?;
@@ -58,6 +57,7 @@ pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestE
 /// Makes a call at the source until it succeeds. `None`: this cluster has to respond itself.
 pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     worker: &Worker,
+    kind: Kind,
     call: impl Fn(SourceConnection) -> F,
 ) -> Result<Option<T>, RequestError> {
     if !route::forwards(&worker.context) {
@@ -65,8 +65,8 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     }
     let link = &worker.context.following.link;
     let asking = async {
-        while let Some(source) = route::source(worker, Kind::Read).await? {
-            let mut connected = link.subscribe();
+        while let Some(source) = route::source(worker, kind).await? {
+            let mut connected = link.subscribe(kind == Kind::Renewal);
             let is_replaced = |now: &Connected| !matches!(now, Connected::To(current) if SourceConnection::ptr_eq(current, &source));
             // A member that hangs, or has been fenced, does not respond.
             let outcome = tokio::select! {

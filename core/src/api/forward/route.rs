@@ -19,7 +19,9 @@ pub(super) const UNREACHABLE: &str = "this member of the standby cannot reach th
 pub type SourceConnection = Arc<SourceClient>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
+    /// It needs neither space nor a current copy of the keys.
+    Renewal,
     Read,
     Write,
 }
@@ -33,6 +35,12 @@ pub fn forwards(context: &Context) -> bool {
     context.replica.status.is_standby() && context.settings().follow.forward
 }
 
+/// Whether this member passes renewals to the source now. It needs neither its leader nor its disk
+/// for that.
+pub fn renews_at_source(context: &Context) -> bool {
+    forwards(context) && context.following.link.for_renewals().is_some()
+}
+
 /// The connection for a request; `None` if this cluster has become a primary. Waits for a
 /// connection. A write also waits for a leader, and while the source is being fenced. The caller
 /// sets the timeout.
@@ -41,11 +49,11 @@ pub(super) async fn source(
     kind: Kind,
 ) -> Result<Option<SourceConnection>, Status> {
     let status = &worker.context.replica.status;
-    let mut link = worker.context.following.link.subscribe();
+    let mut link = worker.context.following.link.subscribe(kind == Kind::Renewal);
     loop {
         let state = Arc::clone(&status.state());
         let Some(standby) = state.standby else { return Ok(None) };
-        if standby.stopped.is_some() || !state.alarms.is_empty() {
+        if kind != Kind::Renewal && (standby.stopped.is_some() || !state.alarms.is_empty()) {
             return Err(status::NOT_FOLLOWING.into());
         }
         let is_fencing = state.take_over_is(Phase::Fencing);
@@ -58,7 +66,9 @@ pub(super) async fn source(
                 continue;
             }
             (Connected::To(source), _) => return Ok(Some(source)),
-            (Connected::Failed, Kind::Read) => return Err(status::unfit(UNREACHABLE)),
+            (Connected::Failed, Kind::Read | Kind::Renewal) => {
+                return Err(status::unfit(UNREACHABLE));
+            }
             (Connected::Failed, Kind::Write) => return Err(status::unfit_to_write(UNREACHABLE)),
             (Connected::Soon, _) => {}
         }

@@ -9,7 +9,7 @@ use metastore_domain::lease::expiry::Checkpointed;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::peer::LeaseRequest;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::client;
 use crate::api::error::RequestError;
@@ -25,8 +25,11 @@ const RETRY: Duration = Duration::from_millis(50);
 /// If the last confirmation of a leadership is older, no further one is expected.
 const CONFIRMATION_GAP_MS: i64 = 1000;
 const CONFIRMATION_POLL: Duration = Duration::from_millis(20);
-/// The codes with which the leader refuses a caller.
-const REFUSALS: [Code; 3] = [Code::PermissionDenied, Code::Unauthenticated, Code::InvalidArgument];
+
+/// Whether the leader has refused the caller.
+pub fn is_refusal(status: &Status) -> bool {
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
+}
 
 /// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew`,
 /// the lease gets its full time again. The rights of `caller` must have been checked here.
@@ -57,7 +60,7 @@ pub async fn ask(
                 }
                 Ok(Err(refused)) => match peer_errors::decode(refused) {
                     standby @ RequestError::Rejected(Rejection::Standby) => return Err(standby),
-                    RequestError::Other(status) if REFUSALS.contains(&status.code()) => {
+                    RequestError::Other(status) if is_refusal(&status) => {
                         return Err(status.into());
                     }
                     _ => {}
@@ -82,8 +85,7 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
         if leases.may_renew(now_ms) || confirmed_at > arrived_ms {
             return true;
         }
-        let has_successor =
-            ![0, context.identity.member_id].contains(&context.replica.status.leader());
+        let has_successor = ![0, context.identity.member_id].contains(&newest_leader(context));
         if confirmed_at == 0 || now_ms - confirmed_at > CONFIRMATION_GAP_MS || has_successor {
             return false;
         }
@@ -91,10 +93,22 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
     }
 }
 
+/// 0: none is known. While the consensus thread waits for the disk, only the reports of the other
+/// voters show a new leader.
+fn newest_leader(context: &Context) -> u64 {
+    let state = context.replica.status.state();
+    let reported = state.members.iter().filter_map(|member| {
+        let report = context.peers.get(member.id)?.disk_report()?;
+        let is_newer = report.is_leader && report.synced_term > state.term;
+        is_newer.then_some((report.synced_term, member.id))
+    });
+    reported.max().map_or(state.leader, |(_term, id)| id)
+}
+
 /// The last leader still renews leases if the disks hang, so that no election completes
 /// (`api/peer/disks.rs`).
 fn renewing_member(context: &Context) -> u64 {
-    match context.replica.status.leader() {
+    match newest_leader(context) {
         0 => context.peers.last_leader(),
         leader => leader,
     }

@@ -30,7 +30,7 @@ pub(super) fn own_report(context: &Context) -> Report {
         is_leader: status.role() == Role::Leader,
         refuses_keep_alives: context.readiness.refuses_keep_alives(),
         applies_entries: false,
-        voted_term: status.voted_term(),
+        synced_term: status.synced_term(),
     }
 }
 

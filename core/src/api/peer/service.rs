@@ -406,7 +406,7 @@ impl Peers for PeerService {
             response.is_leader = disk.is_leader;
             response.waits_for_disk = disk.waits_for_disk;
             response.refuses_keep_alives = disk.refuses_keep_alives;
-            response.voted_term = disk.voted_term;
+            response.voted_term = disk.synced_term;
             response.sync_us = replica.status.last_sync_us();
             response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();
             let availability = context.availability();

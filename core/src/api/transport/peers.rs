@@ -235,7 +235,7 @@ impl Peer {
             waits_for_disk: introduction.waits_for_disk,
             is_leader: introduction.is_leader,
             refuses_keep_alives: introduction.refuses_keep_alives,
-            voted_term: introduction.voted_term,
+            synced_term: introduction.voted_term,
         };
         *self.disk.lock() = (report, now_ms);
         self.sync_us.store(introduction.sync_us, Ordering::Relaxed);

@@ -56,14 +56,14 @@ impl MemberStatus {
         self.consensus.applied_index.load(Ordering::Acquire)
     }
 
-    /// No vote for a later term has left this member. 0: not known yet.
-    pub fn voted_term(&self) -> u64 {
-        self.consensus.voted_term.load(Ordering::SeqCst)
+    /// The term of the newest durable entry. 0: not known yet.
+    pub fn synced_term(&self) -> u64 {
+        self.consensus.synced_term.load(Ordering::SeqCst)
     }
 
     /// This must be called before the messages that waited for a sync are sent.
-    pub(in crate::replica) fn set_voted_term(&self, term: u64) {
-        self.consensus.voted_term.store(term, Ordering::SeqCst);
+    pub(in crate::replica) fn set_synced_term(&self, term: u64) {
+        self.consensus.synced_term.store(term, Ordering::SeqCst);
     }
 
     /// Term and index of the newest entry in the log.

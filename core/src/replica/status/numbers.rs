@@ -88,7 +88,7 @@ pub(super) struct Revisions {
 
 #[derive(Debug, Default)]
 pub(super) struct Consensus {
-    pub(super) voted_term: AtomicU64,
+    pub(super) synced_term: AtomicU64,
     pub(super) commit_index: AtomicU64,
     pub(super) leader_commit_index: AtomicU64,
     pub(super) applied_index: AtomicU64,

@@ -351,7 +351,7 @@ impl Replica {
             if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
         })?;
         if synced.is_some() || !self.driver.is_syncing() {
-            self.status.set_voted_term(self.driver.logged_term());
+            self.status.set_synced_term(self.driver.synced_term());
         }
         if let Some(took_us) = synced {
             self.status.set_sync(took_us);

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, within};
+use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, reconnect, within};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
-use crate::source::{Connected, SourceClient, SourceError};
+use crate::source::{Connected, Link, SourceClient, SourceError};
 
 /// How often the connection is checked, unless a request fails. A check takes at least the minimum.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -31,6 +31,26 @@ struct Rights {
 
 /// Returns at once if this member forwards nothing.
 pub(super) async fn connect(worker: &Worker, urls: &[String]) {
+    tokio::select! {
+        () = try_each(worker, urls) => {}
+        _never = check_renewals(&worker.context.following.link) => {}
+    }
+}
+
+/// Gives up a connection that only renewals use, if its member no longer responds.
+async fn check_renewals(link: &Link) -> Infallible {
+    loop {
+        sleep(INTERVAL / 4).await;
+        if let Some(source) = link.for_renewals().filter(|_| !link.is_connected())
+            && within(INTERVAL, &source.url, source.status()).await.is_err()
+            && link.for_renewals().is_some_and(|current| Arc::ptr_eq(&current, &source))
+        {
+            link.set_for_renewals(None);
+        }
+    }
+}
+
+async fn try_each(worker: &Worker, urls: &[String]) {
     let context = &worker.context;
     let mut retry = Retry::default();
     let mut rights = Rights::default();
@@ -45,7 +65,10 @@ pub(super) async fn connect(worker: &Worker, urls: &[String]) {
         }
         let pause = retry.after(context, Task::Forwarding, &failure, urls.len()).pause;
         let has_failed = following.is_failing(Task::Forwarding);
-        following.link.set(if has_failed { Connected::Failed } else { Connected::Soon });
+        following.link.suspend(if has_failed { Connected::Failed } else { Connected::Soon });
+        if !rights.allow_renewals() {
+            following.link.set_for_renewals(None);
+        }
         sleep(pause).await;
     }
 }
@@ -53,18 +76,24 @@ pub(super) async fn connect(worker: &Worker, urls: &[String]) {
 async fn keep(worker: &Worker, url: &str, rights: &mut Rights) -> Result<Infallible, Failure> {
     let context = &worker.context;
     let following = &worker.context.following;
-    let source = Arc::new(Session::open(worker, url).await?.source);
-    check(context, &source, rights).await?;
+    let source = Arc::new(reconnect(context, url).await?);
+    if !rights.allow_renewals() {
+        check_rights(context, &source, rights).await?;
+    }
+    following.link.set_for_renewals(Some(Arc::clone(&source)));
+    check_rights(context, &source, rights).await?;
+    Session::verify(worker, SourceClient::clone(&source)).await?;
     following.link.set(Connected::To(Arc::clone(&source)));
     loop {
         following.succeed(Task::Forwarding);
         sleep(INTERVAL_MIN).await;
         let _is_due = timeout(INTERVAL, following.link.suspected.notified()).await;
-        check(context, &source, rights).await?;
+        check_rights(context, &source, rights).await?;
+        prompt_revision(&source).await?;
     }
 }
 
-async fn check(
+async fn check_rights(
     context: &Context,
     source: &SourceClient,
     rights: &mut Rights,
@@ -73,15 +102,20 @@ async fn check(
     let has_credentials = follow.login.is_some() || follow.tls.client_cert_file.is_some();
     // Without credentials, a source that has enabled auth refuses the forwarded calls itself.
     let is_needed = has_credentials || !source.reports_auth_revision();
-    if is_needed && rights.asked_at.is_none_or(|at| at.elapsed() > RIGHTS_INTERVAL) {
-        let of_source = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await?;
+    if !is_needed {
+        rights.asked_at = Some(Instant::now());
+    } else if rights.asked_at.is_none_or(|at| at.elapsed() > RIGHTS_INTERVAL) {
+        let of_source = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await;
+        if matches!(of_source, Err(SourceError::Refused(_))) {
+            rights.asked_at = None;
+        }
         let own = context.replica.status.auth().brief();
-        if !rights.are_usable(own, of_source.unwrap_or_default(), Instant::now()) {
+        if !rights.are_usable(own, of_source?.unwrap_or_default(), Instant::now()) {
             let why = format!("the users of the source {} are not copied yet", source.url);
             return Err(SourceError::Unavailable(why));
         }
     }
-    prompt_revision(source).await.map(drop)
+    Ok(())
 }
 
 /// Ends the leader's session if its member responds, but applies nothing, as when its disk hangs.
@@ -102,6 +136,11 @@ pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
 }
 
 impl Rights {
+    /// A source whose disks hang does not report its auth revision, but it still renews leases.
+    fn allow_renewals(&self) -> bool {
+        self.asked_at.is_some_and(|at| at.elapsed() < RIGHTS_LAG_MAX)
+    }
+
     /// Each pair is whether auth is on, and the auth revision.
     fn are_usable(&mut self, own: (bool, u64), of_source: (bool, u64), now: Instant) -> bool {
         let still_missing = self.missing.filter(|(revision, _since)| own.1 < *revision);

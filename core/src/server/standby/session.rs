@@ -84,6 +84,12 @@ pub(super) async fn connect(
     Ok(source)
 }
 
+/// Connects with the last token: a login at a member whose disk hangs would wait for its timeout.
+pub(super) async fn reconnect(context: &Context, url: &str) -> Result<SourceClient, SourceError> {
+    let token = context.following.token.lock().clone();
+    connect(context, url, token).await
+}
+
 /// Until it accepts writes, the successor may lack this cluster's last revisions and leases. That
 /// would look like another history.
 async fn wait_for_successor(context: &Context, source: &SourceClient) -> Result<(), SourceError> {
@@ -131,11 +137,12 @@ pub(super) async fn connect_with(
 
 impl<'w> Session<'w> {
     pub(super) async fn open(worker: &'w Worker, url: &str) -> Result<Self, Failure> {
+        Self::verify(worker, reconnect(&worker.context, url).await?).await
+    }
+
+    pub(super) async fn verify(worker: &'w Worker, source: SourceClient) -> Result<Self, Failure> {
         let context = &*worker.context;
-        // A login at a member whose disk hangs would wait for the source's own timeout.
-        let token = context.following.token.lock().clone();
-        let source = connect(context, url, token).await?;
-        // The reads below would wait as long.
+        // At a member whose disk hangs, the reads below would wait for the source's own timeout.
         prompt_revision(&source).await?;
         let session = Self { worker, context, source };
         worker.linearize().await?;

@@ -1,18 +1,25 @@
-//! Overlaps the renewals of one keep-alive stream, and returns their responses in order.
+//! Overlaps the renewals of one keep-alive stream.
 //!
 //! A renewal may need a round trip to the leader, or to the source of a standby. One after the
 //! other, a stream could renew only 30 leases per second across 30 ms.
+//!
+//! Responses keep the order of the requests, with one exception: other leases overtake a renewal
+//! that is blocked, so that they do not expire behind it. Clients that renew several leases on one
+//! stream match the responses by their ids.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, Stream, StreamExt};
 use metastore_messages::etcdserverpb as pb;
 use tokio::task::JoinHandle;
-use tonic::Status;
+use tokio::time::{Instant, Sleep, sleep};
+use tonic::{Code, Status};
 
 use crate::api::grpc::request_body::Messages;
 use crate::api::limits::{Held, Share};
@@ -28,18 +35,70 @@ const PENDING_WHEN_SCARCE: usize = 64;
 /// The memory of a renewal with its call to another process, and that of its response alone.
 const RENEWAL_BYTES: usize = 24 << 10;
 const RESPONSE_BYTES: usize = 1 << 10;
+/// After this time, a renewal counts as blocked if it holds back a finished one.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+/// After this time it does so in any case, because its client's repetitions would fill the queue.
+const ALWAYS_BLOCKED_AFTER: Duration = Duration::from_secs(4);
+/// Renewals that finish within this time of each other, as after an election, stay in order.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 type Renewed = Result<EncodedResponse, Status>;
 type Renew = fn(Arc<Call>, i64) -> BoxFuture<'static, Renewed>;
+
+/// A renewal is a task, so that a client which does not read cannot stop it while it holds a lock.
+struct Renewal {
+    id: i64,
+    since: Instant,
+    task: JoinHandle<(Renewed, Share)>,
+    /// Whether the task had ended at the last check.
+    was_finished: bool,
+    is_blocked: bool,
+}
+
+impl Renewal {
+    fn spawn(id: i64, renewing: BoxFuture<'static, Renewed>, mut memory: Share) -> Self {
+        let task = tokio::spawn(async move {
+            let renewed = renewing.await;
+            memory.resize(RESPONSE_BYTES);
+            (renewed, memory)
+        });
+        Self { id, since: Instant::now(), task, was_finished: false, is_blocked: false }
+    }
+}
+
+impl Future for Renewal {
+    /// With the id, and the time at which the renewal began.
+    type Output = (i64, Instant, Renewed);
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let done = ready!(self.task.poll_unpin(context));
+        let renewed = done.map_or(Err(status::STOPPED.into()), |(renewed, _memory)| renewed);
+        Poll::Ready((self.id, self.since, renewed))
+    }
+}
+
+impl Drop for Renewal {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
 
 pub(super) struct Renewals {
     call: Arc<Call>,
     renew: Renew,
     /// `None` after the last request.
     requests: Option<Messages<pb::LeaseKeepAliveRequest>>,
-    /// They are tasks, so that a client which does not read cannot stop them while they hold a
-    /// lock.
-    pending: VecDeque<JoinHandle<(Renewed, Share)>>,
+    /// Why the requests have ended. It follows the responses to the earlier ones.
+    request_error: Option<Status>,
+    /// In the order of the requests.
+    pending: VecDeque<Renewal>,
+    next_check: Option<Pin<Box<Sleep>>>,
+    /// The renewals that have left the order, one for each lease.
+    blocked: FuturesUnordered<Renewal>,
+    /// For each of those leases, the number of further requests. They run one after the other.
+    repetitions: BTreeMap<i64, u64>,
+    /// When a response last overtook the blocked renewals.
+    overtaken_at: Option<Instant>,
 }
 
 impl Renewals {
@@ -48,7 +107,21 @@ impl Renewals {
         requests: Messages<pb::LeaseKeepAliveRequest>,
         renew: Renew,
     ) -> Self {
-        Self { call: Arc::new(call), renew, requests: Some(requests), pending: VecDeque::new() }
+        Self {
+            call: Arc::new(call),
+            renew,
+            requests: Some(requests),
+            request_error: None,
+            pending: VecDeque::new(),
+            next_check: None,
+            blocked: FuturesUnordered::new(),
+            repetitions: BTreeMap::new(),
+            overtaken_at: None,
+        }
+    }
+
+    fn under_way(&self) -> usize {
+        self.pending.len() + self.blocked.len()
     }
 
     /// The memory for one more renewal. The first is part of the stream's own.
@@ -58,8 +131,77 @@ impl Renewals {
         let has_user = !call.is_unauthenticated || !call.remote().memory.is_limited();
         // Renewals that wait for a lost leader must leave memory for new streams.
         let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
-        let may_overlap = has_user && self.pending.len() < limit;
-        (self.pending.is_empty() || may_overlap && memory.grow(RENEWAL_BYTES)).then_some(memory)
+        let may_overlap = has_user && self.under_way() < limit;
+        (self.under_way() == 0 || may_overlap && memory.grow(RENEWAL_BYTES)).then_some(memory)
+    }
+
+    /// Marks the pending renewals that are blocked, at each [`CHECK_INTERVAL`].
+    fn check(&mut self, context: &mut Context<'_>) {
+        while !self.pending.is_empty() {
+            let due = self.next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+            if due.poll_unpin(context).is_pending() {
+                return;
+            }
+            self.next_check = None;
+            let mut limit = ALWAYS_BLOCKED_AFTER;
+            for renewal in self.pending.iter_mut().rev() {
+                renewal.is_blocked = renewal.since.elapsed() >= limit;
+                if std::mem::replace(&mut renewal.was_finished, renewal.task.is_finished()) {
+                    limit = BLOCKED_AFTER;
+                }
+            }
+        }
+    }
+
+    /// The next response in the order of the requests.
+    fn next_pending(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
+        self.check(context);
+        loop {
+            let mut first = self.pending.pop_front()?;
+            if let Some(count) = self.repetitions.get_mut(&first.id) {
+                *count += 1;
+            } else if let Poll::Ready((.., renewed)) = first.poll_unpin(context) {
+                self.overtaken_at = (!self.blocked.is_empty()).then(Instant::now);
+                return Some(renewed);
+            } else if first.is_blocked {
+                self.repetitions.insert(first.id, 0);
+                self.blocked.push(first);
+            } else {
+                self.pending.push_front(first);
+                return None;
+            }
+        }
+    }
+
+    fn next_blocked(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
+        while let Poll::Ready(Some((id, since, renewed))) = self.blocked.poll_next_unpin(context) {
+            if renewed.as_ref().is_err_and(|error| self.should_retry(since, error)) {
+                self.repeat(id);
+                continue;
+            }
+            if let Some(left) = self.repetitions.remove(&id).and_then(|all| all.checked_sub(1)) {
+                self.repetitions.insert(id, left);
+                self.repeat(id);
+            }
+            return Some(renewed);
+        }
+        None
+    }
+
+    /// A timeout ends the stream, so that its client tries another member. That would only harm the
+    /// other leases if this member renews them, or if all members wait for their disks.
+    fn should_retry(&self, since: Instant, error: &Status) -> bool {
+        let has_timed_out = error.code() == Code::Unavailable && since.elapsed() >= BLOCKED_AFTER;
+        let is_useful = self.overtaken_at > Some(since)
+            || self.call.worker.context.readiness.are_disks_stalled();
+        has_timed_out && is_useful && self.requests.is_some()
+    }
+
+    /// Starts a renewal in the place of a blocked one that has ended.
+    fn repeat(&mut self, id: i64) {
+        let mut memory = self.call.memory(Held::Calls);
+        memory.resize(RENEWAL_BYTES);
+        self.blocked.push(Renewal::spawn(id, (self.renew)(Arc::clone(&self.call), id), memory));
     }
 }
 
@@ -68,45 +210,28 @@ impl Stream for Renewals {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
         loop {
-            if let Some(Poll::Ready(done)) =
-                self.pending.front_mut().map(|it| it.poll_unpin(context))
-            {
-                self.pending.pop_front();
-                return Poll::Ready(Some(done.map_or(Err(status::STOPPED.into()), |it| it.0)));
+            let next = self.next_pending(context).or_else(|| self.next_blocked(context));
+            if next.is_some() {
+                return Poll::Ready(next);
             }
-            let Some(mut memory) = self.admit() else { return Poll::Pending };
-            let Some(requests) = &mut self.requests else {
-                return if self.pending.is_empty() { Poll::Ready(None) } else { Poll::Pending };
+            let is_idle = self.under_way() == 0;
+            let Some(memory) = self.admit() else { return Poll::Pending };
+            let request = match &mut self.requests {
+                Some(requests) => ready!(requests.poll_next_unpin(context)),
+                None if is_idle => return Poll::Ready(self.request_error.take().map(Err)),
+                None => return Poll::Pending,
             };
-            let mut renewal = match ready!(requests.poll_next_unpin(context)) {
-                Some(Ok(request)) => (self.renew)(Arc::clone(&self.call), request.id),
-                // The error follows the responses to the requests before it.
-                Some(Err(error)) => {
-                    self.requests = None;
-                    Box::pin(async { Err(error) })
-                }
-                None => {
-                    self.requests = None;
-                    continue;
-                }
+            let Some(Ok(pb::LeaseKeepAliveRequest { id })) = request else {
+                self.requests = None;
+                self.request_error = request.and_then(Result::err);
+                continue;
             };
+            let mut renewing = (self.renew)(Arc::clone(&self.call), id);
             // The leader usually responds at once, and needs no task.
-            if self.pending.is_empty()
-                && let Poll::Ready(renewed) = renewal.poll_unpin(context)
-            {
+            if is_idle && let Poll::Ready(renewed) = renewing.poll_unpin(context) {
                 return Poll::Ready(Some(renewed));
             }
-            self.pending.push_back(tokio::spawn(async move {
-                let renewed = renewal.await;
-                memory.resize(RESPONSE_BYTES);
-                (renewed, memory)
-            }));
+            self.pending.push_back(Renewal::spawn(id, renewing, memory));
         }
-    }
-}
-
-impl Drop for Renewals {
-    fn drop(&mut self) {
-        self.pending.iter().for_each(JoinHandle::abort);
     }
 }

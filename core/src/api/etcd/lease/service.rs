@@ -17,7 +17,7 @@ use tonic::Status;
 use super::keys as lease_keys;
 use super::renewals::Renewals;
 use crate::api::error::RequestError;
-use crate::api::forward::{self, SourceConnection, Written};
+use crate::api::forward::{self, Kind, SourceConnection, Written};
 use crate::api::grpc::request_body::Messages;
 use crate::api::leader::leases;
 use crate::api::limits::{Held, Turn};
@@ -78,7 +78,14 @@ pub async fn keep_alive(
     let responses = Renewals::new(call, requests, |call, id| Box::pin(renew(call, id)));
     let dismissal = tokio_stream::once(()).then(move |()| {
         let context = Arc::clone(&context);
-        async move { Some(Err(context.dismissal(needs_leader).await)) }
+        async move {
+            loop {
+                let error = context.dismissal(needs_leader).await;
+                if !forward::renews_at_source(&context) {
+                    return Some(Err(error));
+                }
+            }
+        }
     });
     // `None` is the end of the requests.
     let responses = responses.map(Some).chain(tokio_stream::once(None));
@@ -87,13 +94,19 @@ pub async fn keep_alive(
 
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     call.check_expiry();
-    let caller = call.authorize_write(&Need::Lease(Access::Write, id)).await?;
+    let need = Need::Lease(Access::Write, id);
+    let caller = call.authorize(&need).await?;
     // Each renewal is a use of the stream's token.
     drop(call.hold_token());
     let worker = &call.worker;
     // Made first, so that its revision is not newer than the renewal.
     let header = Some(header::now(&worker.context));
-    let renewed = ask(worker, &caller, id, true).await?.map(|(ttl, _left)| ttl);
+    let mut found = ask(worker, &caller, id, true).await;
+    // The leader may have enabled auth, and this member has then not read the call's token.
+    if found.as_ref().is_err_and(leases::is_refusal) {
+        found = ask(worker, &call.authorize_write(&need).await?, id, true).await;
+    }
+    let renewed = found?.map(|(ttl, _left)| ttl);
     if renewed.is_some() {
         worker.context.telemetry.metrics.leases_renewed.inc();
     }
@@ -113,8 +126,9 @@ async fn ask(
         true => source.renew(id).await.map(|ttl| ttl.map(|it| (it, it))),
         false => source.time_to_live(id).await,
     };
+    let kind = if renew { Kind::Renewal } else { Kind::Read };
     loop {
-        if let Some(found) = forward::ask(worker, at_source).await? {
+        if let Some(found) = forward::ask(worker, kind, at_source).await? {
             return Ok(found);
         }
         if forward::is_read_only(&worker.context) {
@@ -185,8 +199,8 @@ pub async fn leases(
     let memory = call.memory(Held::Responses).for_message(expected);
     let memory = memory.wait_for(expected.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;
     let mut memory = memory.ok_or_else(status::overloaded)?;
-    let at_source =
-        forward::ask(&call.worker, async |it: SourceConnection| it.leases().await).await?;
+    let list = async |source: SourceConnection| source.leases().await;
+    let at_source = forward::ask(&call.worker, Kind::Read, list).await?;
     let all = AllLeases(at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
     let reader = context.replica.reader.clone();
     let check = move || match reader.check_rights(&caller, &all) {

@@ -5,6 +5,9 @@ use std::path::Path;
 
 use metastore_messages::authpb::Permission;
 use metastore_messages::etcdserverpb as pb;
+use metastore_messages::health::HealthCheckRequest;
+use metastore_messages::health::health_check_response::ServingStatus;
+use metastore_messages::health::health_client::HealthClient;
 use pb::auth_client::AuthClient;
 
 use crate::client::Client;
@@ -29,6 +32,13 @@ pub async fn listed(core: &Core) -> Vec<pb::Member> {
 /// Waits until the log of a member has this text.
 pub async fn logged(core: &Core, text: &str) {
     eventually(text, LIMIT, async || core.output().contains(text).then_some(())).await;
+}
+
+/// What gRPC's health service reports.
+pub async fn is_serving(core: &Core) -> bool {
+    let response =
+        HealthClient::new(core.client().channel()).check(HealthCheckRequest::default()).await;
+    response.unwrap().into_inner().status() == ServingStatus::Serving
 }
 
 /// Writes `DIFFERS` or `DAMAGED`, so that the next start fetches a snapshot before it opens the

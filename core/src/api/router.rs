@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use http::request::Parts;
@@ -11,7 +12,9 @@ use http::{Request, Response, Version, header};
 use metastore_messages::rpcs::{
     AUTH, CLUSTER, ELECTION, HEALTH, KV, LEASE, LOCK, MAINTENANCE, Rpc, SOURCE, WATCH,
 };
+use tokio::time::timeout;
 use tonic::Status;
+use tonic::body::Body;
 
 use super::auth::Remote;
 use super::etcd::auth::{changes, login, reads};
@@ -30,6 +33,9 @@ use super::worker::context::Context;
 use super::worker::state::Worker;
 use super::{hand_over, http as plain, status};
 use crate::replica::{Unfit, Withheld};
+
+/// How long a call waits for a member that is catching up.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 
 pub use super::grpc::counted::CountedBody;
 
@@ -104,11 +110,25 @@ fn start(
     if matches!(is_gzip, Ok(true)) {
         body.accept_gzip(context.max_message_bytes());
     }
-    let response = match is_gzip.err().or_else(|| refusal(&call)) {
-        Some(refused) => refuse(refused),
-        None => dispatch(call, body),
+    let is_catching_up = context.replica.status.withholds_data() == Some(Withheld::CatchingUp);
+    let response = match is_gzip.map(|_| refusal(&call)) {
+        Ok(None) => dispatch(call, body),
+        Ok(Some(refused)) if is_catching_up => Box::pin(after_catching_up(call, body, refused)),
+        Ok(Some(refused)) | Err(refused) => refuse(refused),
     };
     Started { response, call: Some(counted), memory: Some(memory) }
+}
+
+/// A member usually catches up within milliseconds, so a call waits briefly before it is refused.
+async fn after_catching_up(call: Call, body: RequestBody, refused: Status) -> Response<Body> {
+    let context = &call.worker.context;
+    let _is_late = timeout(CATCH_UP_WAIT, context.until(|state| !state.is_catching_up())).await;
+    // The caller was identified without the users that this member has applied since.
+    let has_users = context.replica.status.auth().is_used();
+    match refusal(&call).or(has_users.then_some(refused)) {
+        Some(refused) => refused.into_http(),
+        None => dispatch(call, body).await,
+    }
 }
 
 /// The error for a call that this member does not serve in its present state.
@@ -158,8 +178,10 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
 fn refusal_when_withheld(rpc: &Rpc, why: Withheld) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (HEALTH, _) | (CLUSTER, "MemberList") | (MAINTENANCE, "Status" | "Defragment") => None,
+        // The leader answers renewals.
+        (LEASE, "LeaseKeepAlive") if why == Withheld::CatchingUp => None,
         (KV, "Put" | "Txn" | "DeleteRange" | "Compact") | (LOCK, _)
-            if why == Withheld::OldRights =>
+            if why != Withheld::NeverWritten =>
         {
             Some(status::unfit_to_write(why))
         }

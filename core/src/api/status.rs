@@ -40,6 +40,7 @@ pub const EXPORT_ADVICE: &str =
 /// The error for a call at a member that withholds its data.
 pub fn withheld(why: Withheld) -> Status {
     match why {
+        Withheld::CatchingUp => unfit(why),
         Withheld::OldRights => Status::unavailable(format!(
             "metastore: {why}; ask another member, or, {EXPORT_ADVICE}"
         )),

@@ -1,6 +1,7 @@
 //! The life of the process: takes the port and the directory, opens the store, replays the log,
 //! serves, and stops.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use metastore_domain::Fault;
 use metastore_messages::failpoints::Failpoint;
 use metastore_settings::{Finding, Settings};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
@@ -29,7 +30,7 @@ use crate::api::worker::context::Hooks;
 use crate::api::{Context, Identity, Worker};
 use crate::disk::faults::with_scarce_resource;
 use crate::disk::private;
-use crate::replica::{MemberStatus, Phase};
+use crate::replica::{MemberStatus, Phase, Withheld};
 use crate::store::directory::{Aside, Directory, Name};
 
 /// Faults that threads may report at once. The first one ends the process.
@@ -195,16 +196,13 @@ async fn until_end(
     stop: &mut Signals,
     faulted: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
-    let settings = context.settings().clone();
     context.replica.status.update(|state| state.phase = Phase::Serving);
-    systemd::ready();
-    for url in &settings.listen.metrics_urls {
+    for url in &context.settings().listen.metrics_urls {
         tracing::info!(url = %url.text, "serving metrics");
     }
-    for url in settings.listen.for_clients() {
-        tracing::info!(url = %url.text, "ready to serve client requests");
-    }
     let end = tokio::select! {
+        biased;
+        never = announce_readiness(context) => match never {},
         Some(fault) = faulted.recv() => return Err(fault),
         _ = stop.recv() => End::Stopped,
         due = leaving::due(context) => due?,
@@ -218,6 +216,23 @@ async fn until_end(
     leaving::transfer_leadership(context).await;
     drop(acceptor);
     Ok(end)
+}
+
+/// A member that needs longer to catch up says so in its log.
+const CATCH_UP_UNLOGGED: Duration = Duration::from_secs(1);
+
+/// Tells systemd and the log when this member has caught up, or has found no leader.
+async fn announce_readiness(context: &Context) -> Infallible {
+    let caught_up = || context.until(|state| !state.is_catching_up());
+    if timeout(CATCH_UP_UNLOGGED, caught_up()).await.is_err() {
+        tracing::info!("{}", Withheld::CatchingUp);
+        caught_up().await;
+    }
+    systemd::ready();
+    for url in context.settings().listen.for_clients() {
+        tracing::info!(url = %url.text, "ready to serve client requests");
+    }
+    std::future::pending().await
 }
 
 /// A member that needs its snapshot applies no entries, so writes and linearizable reads cannot

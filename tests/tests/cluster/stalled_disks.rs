@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
-use metastore_messages::health::HealthCheckRequest;
-use metastore_messages::health::health_check_response::ServingStatus;
-use metastore_messages::health::health_client::HealthClient;
 use metastore_tests::client::keep_alive::KeepAlive;
 use metastore_tests::client::requests::{put, watch};
 use metastore_tests::client::watching::Watching;
@@ -15,7 +12,7 @@ use metastore_tests::client::{Client, http};
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::operator::{logged, make_leader};
+use metastore_tests::operator::{is_serving, logged, make_leader};
 use metastore_tests::rounds::rounds;
 use metastore_tests::volume::Volume;
 use tokio::task::JoinSet;
@@ -34,12 +31,6 @@ async fn write(client: Client) {
         client.put(put("load", "1")).await.ok();
         sleep(Duration::from_millis(5)).await;
     }
-}
-
-async fn is_serving(core: &Core) -> bool {
-    let response =
-        HealthClient::new(core.client().channel()).check(HealthCheckRequest::default()).await;
-    response.unwrap().into_inner().status() == ServingStatus::Serving
 }
 
 /// Each member has a watch and a lease through a stall of `span`, which ends when the result of

@@ -12,7 +12,7 @@ use tonic::Status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
-use crate::replica::{MemberStatus, Withheld};
+use crate::replica::MemberStatus;
 
 /// How often a stream looks for a change of the status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,8 +41,7 @@ fn known(request: &pb::HealthCheckRequest) -> Result<(), Status> {
 }
 
 fn status(status: &MemberStatus) -> ServingStatus {
-    let serves =
-        status.unfit().is_none() && status.withholds_data() != Some(Withheld::NeverWritten);
+    let serves = status.unfit().is_none() && status.withholds_data_despite_quorum().is_none();
     if serves { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 

@@ -9,7 +9,7 @@ use tonic::body::Body;
 use super::response::{json, not_found, text};
 use crate::api::worker::context::{Context, ReplicaHandles, Telemetry};
 use crate::api::worker::state::Worker;
-use crate::replica::{Phase, Role, Unfit, Withheld};
+use crate::replica::{Phase, Role, Unfit};
 
 const LINEARIZABLE_READ: &str = "linearizable_read";
 
@@ -72,8 +72,8 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
     if !is_local && status.disk_hangs() {
         return Some(Unfit::DiskHangs.to_string());
     }
-    if !is_local && status.withholds_data() == Some(Withheld::NeverWritten) {
-        return Some(Withheld::NeverWritten.to_string());
+    if let Some(why) = status.withholds_data_despite_quorum().filter(|_| !is_local) {
+        return Some(why.to_string());
     }
     if let Some(why) = worker.context.readiness.accept_failure().filter(|_| !is_local) {
         return Some(why);

@@ -237,7 +237,7 @@ impl Context {
         let status = &self.replica.status;
         let takes_part = self.reaches_leader() && !status.state().is_behind;
         match status.phase() {
-            Phase::Serving if takes_part => Availability::Available,
+            Phase::Serving if takes_part && status.state().has_caught_up => Availability::Available,
             Phase::Draining if takes_part && status.scale.is_waiting() => Availability::Waiting,
             _ => Availability::Unavailable,
         }

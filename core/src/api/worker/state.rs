@@ -432,7 +432,7 @@ impl Worker {
     }
 
     /// Does the same as [`Self::read_index`], without a timeout.
-    pub(super) fn join_read_round(&self) -> impl Future<Output = ()> {
+    pub(crate) fn join_read_round(&self) -> impl Future<Output = ()> {
         let Joined { round, is_first } = self.context.replica.reads.join(self.thread);
         if is_first {
             self.after_batching(|context| {

@@ -25,6 +25,9 @@ pub enum Unfit {
 /// Why a member serves no data. The texts are in errors and probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
+    /// Clients that read serializably would take its old data for the current state.
+    #[error("this member has just started, and serves no data until it has caught up")]
+    CatchingUp,
     /// It has just started, and may have missed the revocation of a right
     /// (`server/cluster/publishing.rs`).
     #[error(
@@ -79,6 +82,16 @@ impl MemberStatus {
         }
         let may_have_old_rights =
             !state.has_caught_up && (state.has_users_in_log || self.auth().is_used());
-        may_have_old_rights.then_some(Withheld::OldRights)
+        if may_have_old_rights {
+            return Some(Withheld::OldRights);
+        }
+        state.is_catching_up().then_some(Withheld::CatchingUp)
+    }
+
+    /// The same for health checks, which report a lost quorum in their own way.
+    pub fn withholds_data_despite_quorum(&self) -> Option<Withheld> {
+        let has_other_cause =
+            |why: &_| *why != Withheld::OldRights || self.state().is_catching_up();
+        self.withholds_data().filter(has_other_cause)
     }
 }

@@ -81,6 +81,8 @@ pub struct MemberState {
     pub can_others_serve: bool,
     /// This process has applied all that a leader had committed at some time after its start.
     pub has_caught_up: bool,
+    /// It has not caught up, and has been without a leader for a request timeout.
+    pub finds_no_leader: bool,
     /// At the start, the log contained a change of users that was not known to be committed.
     pub has_users_in_log: bool,
     /// See `server/standby/unwritten.rs`.
@@ -105,6 +107,11 @@ pub struct MemberState {
 }
 
 impl MemberState {
+    /// Whether this member has just started, and has a leader to catch up with, or expects one.
+    pub fn is_catching_up(&self) -> bool {
+        !self.has_caught_up && (self.leader != 0 || !self.finds_no_leader)
+    }
+
     pub fn take_over_is(&self, phase: role::Phase) -> bool {
         self.take_over.is_some_and(|take_over| take_over.phase == phase)
     }

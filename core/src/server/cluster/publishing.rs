@@ -1,6 +1,7 @@
 //! What a member does between its replay and its first client: it waits for a leader, and tells the
 //! cluster its name and its URLs.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::own_urls;
-use crate::api::{AS_MEMBER, Worker, status};
-use crate::replica::{Phase, Withheld};
+use crate::api::{AS_MEMBER, Context, Worker, status};
+use crate::replica::Withheld;
 use crate::server::running::Running;
 use crate::store::directory::Directory;
 
@@ -80,23 +81,14 @@ pub(crate) async fn prepare_to_serve(
 /// Waits at most for the request timeout. After it, both tasks continue.
 async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
     let status = &worker.context.replica.status;
-    let caught_up = tokio::spawn(catch_up_with_first_leader(Arc::clone(worker)));
-    let ready = async {
-        drop(published.await);
-        if status.withholds_data().is_some() {
-            drop(caught_up.await);
-        }
-    };
+    tokio::spawn(catch_up_with_first_leader(Arc::clone(worker)));
     status.set_waiting("it has its data, and no leader yet");
-    let needs_snapshot = tokio::select! {
-        _is_late = timeout(worker.context.request_timeout(), ready) => false,
+    tokio::select! {
+        _is_late = timeout(worker.context.request_timeout(), published) => {}
         // Without the snapshot it cannot catch up, and only a member that serves fetches one.
-        () = worker.context.until(|state| state.is_behind) => true,
-    };
-    status.set_waiting("");
-    if let Some(why) = status.withholds_data().filter(|_| !needs_snapshot) {
-        tracing::warn!("{why}; {}", status::EXPORT_ADVICE);
+        () = worker.context.until(|state| state.is_behind) => {}
     }
+    status.set_waiting("");
 }
 
 /// Waits for a leader, and proposes the command until it is applied. A member that replaces a lost
@@ -117,22 +109,34 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
 
 /// Waits for a leader and until its commit index is applied, and then lets the member serve data.
 ///
-/// In a cluster that has users, a member serves no data until it has applied what its first leader
-/// had committed. Before that, its users, permissions and tokens may be outdated.
-///
+/// The target is the first ReadIndex that succeeds, so later writes do not prolong the wait.
 /// `MemberStatus::withholds_data` has the condition, and `api/router.rs` refuses the calls.
 async fn catch_up_with_first_leader(worker: Arc<Worker>) {
-    let status = &worker.context.replica.status;
-    loop {
-        worker.context.until(|state| state.leader != 0).await;
-        if status.reads_are_linear() || worker.read_index().await.is_ok() {
-            break;
-        }
+    let context = &worker.context;
+    let caught_up = async {
+        context.until(|state| state.leader != 0).await;
+        worker.join_read_round().await;
+    };
+    tokio::select! {
+        () = caught_up => context.replica.status.update(|state| state.has_caught_up = true),
+        _never = follow_leader(context) => {}
     }
-    let has_refused =
-        status.withholds_data() == Some(Withheld::OldRights) && status.phase() == Phase::Serving;
-    status.update(|state| state.has_caught_up = true);
-    if has_refused {
-        tracing::info!("this member has caught up with a leader, and now serves data");
+}
+
+/// Records whether the leader has been missing for longer than an election takes.
+async fn follow_leader(context: &Context) -> Infallible {
+    let status = &context.replica.status;
+    let led = || context.until(|state| state.leader != 0);
+    loop {
+        if timeout(context.request_timeout(), led()).await.is_err() {
+            status.update(|state| state.finds_no_leader = true);
+            if let Some(why @ Withheld::OldRights) = status.withholds_data() {
+                tracing::warn!("{why}; {}", status::EXPORT_ADVICE);
+            }
+            led().await;
+            status.update(|state| state.finds_no_leader = false);
+            tracing::info!("this member has found a leader, and serves data when it has caught up");
+        }
+        context.until(|state| state.leader == 0).await;
     }
 }

@@ -32,6 +32,7 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             Phase::Migrating => "migrating the data",
             Phase::Restoring => "restoring the data",
             Phase::Replaying => "replaying the log",
+            Phase::Serving if status.state().is_catching_up() => "catching up with the leader",
             Phase::Serving | Phase::Draining | Phase::Faulted => return,
         };
         let text = match status.state().waiting.clone() {
@@ -42,7 +43,9 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             notify(&[NotifyState::Status(&text)]);
             told = text;
         }
-        if std::mem::replace(&mut progress, status.replay()) != progress {
+        // A member that catches up may be fetching a snapshot, and a restart would not help it.
+        let is_catching_up = status.phase() == Phase::Serving;
+        if std::mem::replace(&mut progress, status.replay()) != progress || is_catching_up {
             notify(&[NotifyState::ExtendTimeoutUsec(EXTENSION_USEC)]);
         }
         tokio::time::sleep(POLL).await;

@@ -9,4 +9,5 @@ mod moves;
 mod quotas;
 mod recoveries;
 mod restores;
+mod stale;
 mod stored_urls;

@@ -1,0 +1,81 @@
+//! A member that is behind does not pass its old data off as current.
+
+use std::time::Duration;
+
+use metastore_messages::etcdserverpb as pb;
+use metastore_tests::client::http;
+use metastore_tests::client::requests::key;
+use metastore_tests::cluster::{LIMIT, Members};
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::operator::{is_serving, make_leader};
+use metastore_tests::relay::Network;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use crate::harness::world::World;
+
+const READY: &str = "ready to serve client requests";
+
+fn owner() -> pb::RangeRequest {
+    pb::RangeRequest { serializable: true, ..key("owner") }
+}
+
+async fn status(core: &Core) -> Option<pb::StatusResponse> {
+    core.client().status(pb::StatusRequest {}).await.ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_response_after_a_restart_is_current() {
+    let mut members = Members::start(3, &[]).await;
+    make_leader(&members, 0).await;
+    members.cores[2].kill();
+    for _ in 0..50 {
+        members.client(0).set("large", vec![7; 200_000]).await;
+    }
+    let revision = members.client(0).set("owner", "b").await;
+    members.cores[2].launch_again();
+    let read = async || members.client(2).range(owner()).await.ok();
+    let first = eventually("the member responds", LIMIT, read).await;
+    assert_eq!((first.header.unwrap().revision, first.count), (revision, 1));
+}
+
+/// The member hears its leader, but none of its own messages arrive.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_caught_up() {
+    let World { mut members, relays } = World::start(3).await;
+    make_leader(&members, 0).await;
+    members.client(2).set("owner", "a").await;
+    assert!(members.cores[2].stop().await.success());
+    members.client(0).set("owner", "b").await;
+    relays.set(2, Network { is_egress_blocked: true, ..Network::WHOLE });
+    let earlier = members.cores[2].output().len();
+    members.cores[2].launch_again();
+    let core = &members.cores[2];
+    let sidecar = Sidecar::start(core, &[("METASTORE_READINESS_MODE", "local")]).await;
+    let has_leader = async || status(core).await.filter(|status| status.leader != 0);
+    eventually("the member has a leader", LIMIT, has_leader).await;
+    // This outlasts the wait of a member that finds no leader.
+    let until = Instant::now() + Duration::from_secs(9);
+    while Instant::now() < until {
+        assert_eq!(core.client().range(owner()).await.unwrap_err().code(), Code::Unavailable);
+        assert!(!is_serving(core).await);
+        assert_eq!(http::get(&core.address(), "/health").await.unwrap().status, 503);
+        assert_eq!(sidecar.probe("/readiness").await.status, 503);
+        sleep(Duration::from_millis(100)).await;
+    }
+    for (path, code) in [("/livez", 200), ("/health?serializable=true", 200), ("/readyz", 503)] {
+        assert_eq!(http::get(&core.address(), path).await.unwrap().status, code, "{path}");
+    }
+    for path in ["/startup", "/liveness"] {
+        assert_eq!(sidecar.probe(path).await.status, 200, "{path}");
+    }
+    core.client().member_list(pb::MemberListRequest::default()).await.unwrap();
+    let is_announced = || core.output()[earlier..].contains(READY);
+    assert!(!is_announced());
+
+    relays.set(2, Network::WHOLE);
+    eventually(READY, LIMIT, async || is_announced().then_some(())).await;
+    assert_eq!(core.client().range(owner()).await.unwrap().kvs[0].value, "b");
+    assert!(is_serving(core).await);
+}

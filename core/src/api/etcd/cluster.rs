@@ -17,6 +17,7 @@ use crate::api::leader::{client, members};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
+use crate::api::worker::header;
 
 pub async fn member_list(
     call: Call,
@@ -25,8 +26,8 @@ pub async fn member_list(
     if request.linearizable {
         call.linearize().await?;
     }
-    let members = listed(&call);
-    Ok(EncodedResponse::of(&pb::MemberListResponse { header: Some(header(&call)), members }))
+    let header = Some(header(&call));
+    Ok(EncodedResponse::of(&pb::MemberListResponse { header, members: listed(&call) }))
 }
 
 fn listed(call: &Call) -> Vec<pb::Member> {
@@ -48,13 +49,7 @@ fn listed(call: &Call) -> Vec<pb::Member> {
 
 /// The headers of this service carry no revision.
 fn header(call: &Call) -> pb::ResponseHeader {
-    let context = &call.worker.context;
-    pb::ResponseHeader {
-        cluster_id: context.identity.cluster_id,
-        member_id: context.identity.member_id,
-        revision: 0,
-        raft_term: context.replica.status.term(),
-    }
+    header::at(&call.worker.context, 0)
 }
 
 pub async fn member_add(

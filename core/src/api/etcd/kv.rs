@@ -1,6 +1,5 @@
 //! The service KV: Range, Put, DeleteRange, Txn, Compact. RangeStream is in `range_stream.rs`.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
@@ -76,6 +75,7 @@ fn is_get(query: &Range) -> bool {
 /// then uses `list`, which reads the value while it is sent.
 fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
     let context = &call.worker.context;
+    let header = header::before_read(context);
     let found = context.replica.reader.get(query.range.start());
     let (version, revision) = found.map_err(|fault| status::fault(&fault))?;
     let mut memory = None;
@@ -87,7 +87,7 @@ fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
         }
     }
     let head = pb::RangeResponse {
-        header: Some(header::at(context, revision)),
+        header: Some(header(revision)),
         kvs: Vec::new(),
         more: false,
         count: i64::from(version.is_some()),
@@ -104,7 +104,8 @@ fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
 }
 
 async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
-    let context = Arc::clone(&call.worker.context);
+    let context = &call.worker.context;
+    let header = header::before_read(context);
     let mut rows = context.replica.reader.list(query);
     let mut builder = empty_builder(call);
     if rows.is_unfiltered_by_key() {
@@ -115,7 +116,7 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
     }
     let is_short = !rows.has_more() && rows.is_count_cheap();
     let make = move || {
-        responses::range(&mut builder, &mut rows, |newest| header::at(&context, newest))?;
+        responses::range(&mut builder, &mut rows, header)?;
         Ok(builder.into_response())
     };
     let pool = &call.worker.context.admission.read_pools.lists;
@@ -196,15 +197,16 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
     let txn = convert::txn(request);
     check::check_cost(&call, &txn).await?;
     let kept = context.replica.reader.keep();
-    let (response, revision) = if is_read {
+    let (response, header) = if is_read {
         read_txn(&call, txn, is_serializable).await?
     } else {
         match forward::write(&call, Command::Txn(txn)).await? {
-            Written::Here(Response::Txn(response), revision) => (response, revision),
+            Written::Here(Response::Txn(response), revision) => {
+                (response, header::at(context, revision))
+            }
             other => return other.into_relayed(),
         }
     };
-    let header = header::at(context, revision);
     let (reader, mut builder) = (context.replica.reader.clone(), empty_builder(&call));
     let is_short = response.is_short();
     let make = move || {
@@ -220,7 +222,7 @@ async fn read_txn(
     call: &Call,
     txn: Txn,
     is_serializable: bool,
-) -> Result<(TxnResponse, i64), Status> {
+) -> Result<(TxnResponse, pb::ResponseHeader), Status> {
     if !is_serializable {
         forward::linearize(call).await?;
     }
@@ -228,7 +230,8 @@ async fn read_txn(
     let context = &call.worker.context;
     let timer = context.telemetry.metrics.durations.start(Request::ReadonlyTxn);
     let (reader, checked) = (context.replica.reader.clone(), txn.clone());
-    let response = if txn.compares_few_keys() {
+    let header = header::before_read(context);
+    let (response, revision) = if txn.compares_few_keys() {
         reader.txn(txn).map_err(|error| status::unreadable(&error))?
     } else {
         let pool = &context.admission.read_pools.txns;
@@ -238,7 +241,7 @@ async fn read_txn(
     call.authorize(&checked).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
-    Ok(response)
+    Ok((response, header(revision)))
 }
 
 /// Whether the transaction has only ranges, and whether all of them are serializable.

@@ -23,6 +23,7 @@ use crate::replica::{Role, Unfit};
 pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let status = &context.replica.status;
+    let header = header::now(context);
     let mut errors = Vec::new();
     // While its disk hangs, a leader does not learn that another member leads.
     let is_stale = status.role() == Role::Leader && status.unfit() == Some(Unfit::DiskHangs);
@@ -44,12 +45,12 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedRe
     }
     let bytes = status.size_bytes();
     Ok(EncodedResponse::of(&pb::StatusResponse {
-        header: Some(header::now(context)),
+        header: Some(header),
         version: version::SERVER.to_owned(),
         db_size: bytes,
         leader,
         raft_index: status.commit_index(),
-        raft_term: status.term(),
+        raft_term: header.raft_term,
         raft_applied_index: status.applied_index(),
         errors,
         db_size_in_use: bytes,
@@ -156,8 +157,9 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedRespon
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
     let pool = &context.admission.read_pools.hashes;
+    let header = header::before_read(context);
     let (hashed, revision) = pool.read(call.record.deadline, move || reader.hash_kv(0)).await?;
-    let header = Some(header::at(context, revision));
+    let header = Some(header(revision));
     Ok(EncodedResponse::of(&pb::HashResponse { header, hash: hashed.hash }))
 }
 
@@ -165,10 +167,11 @@ pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedRe
     let context = &call.worker.context;
     let (reader, revision) = (context.replica.reader.clone(), request.revision);
     let pool = &context.admission.read_pools.hashes;
+    let header = header::before_read(context);
     let hashing = pool.read(call.record.deadline, move || reader.hash_kv(revision));
     let (hashed, revision) = hashing.await?;
     Ok(EncodedResponse::of(&pb::HashKvResponse {
-        header: Some(header::at(context, revision)),
+        header: Some(header(revision)),
         hash: hashed.hash,
         compact_revision: hashed.compacted,
         hash_revision: hashed.revision,

@@ -7,7 +7,6 @@
 //! next revision on misses nothing. Header, `more` and `count` are in the last message. Every
 //! message has keys unless the range is empty: clients take a message without keys for an error.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use metastore_domain::KeyRange;
@@ -29,7 +28,6 @@ use crate::api::status;
 use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
-use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::worker::read_pools::on_pool;
 use crate::replica::{Listing, Slices, Unreadable};
@@ -57,9 +55,10 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     call.authorize(&Need::Range(Access::Read, &range)).await?;
     let replica = &call.worker.context.replica;
     replica.status.counters.ranges.fetch_add(1, Ordering::Relaxed);
+    let header = header::before_read(&call.worker.context);
     let rows = replica.reader.list(query);
     let (sender, receiver) = mpsc::channel(QUEUE);
-    tokio::spawn(stream(call, range, rows, sender));
+    tokio::spawn(stream(call, range, header, rows, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
@@ -67,6 +66,7 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
 async fn stream(
     call: Call,
     range: KeyRange,
+    header: impl Fn(i64) -> pb::ResponseHeader + Copy + Send + 'static,
     mut rows: Listing,
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
@@ -75,7 +75,7 @@ async fn stream(
     let mut sorted = call.memory(Held::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
-        let (reading, mut left) = (Arc::clone(context), rows);
+        let mut left = rows;
         let memory = call.memory(Held::Responses);
         let most = if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
         let needed = context.settings().limits.max_request_bytes.min(most).max(longest);
@@ -85,7 +85,7 @@ async fn stream(
         };
         let Some(memory) = memory else { return slot.send(Err(status::overloaded())) };
         let read = on_pool(move || {
-            let response = message(&reading, memory, &mut left)?;
+            let response = message(header, memory, &mut left)?;
             Ok((response, left))
         });
         let checked = async {
@@ -117,7 +117,7 @@ async fn stream(
 
 /// The next message, or the length of its first row if `memory` is too little for that.
 fn message(
-    context: &Context,
+    header: impl Fn(i64) -> pb::ResponseHeader,
     memory: Share,
     rows: &mut Listing,
 ) -> Result<Result<EncodedResponse, usize>, Unreadable> {
@@ -128,7 +128,7 @@ fn message(
         if rows.has_more() {
             return Ok(());
         }
-        responses::range(builder, rows, |newest| header::at(context, newest))
+        responses::range(builder, rows, header)
     })?;
     Ok(builder.refused_first_row.map_or_else(|| Ok(builder.into_response()), Err))
 }

@@ -118,10 +118,11 @@ fn send(
     let replica = &context.replica;
     let scratch = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
     let mut client = Client { blobs, runtime, scratch };
+    let header = header::before_read(context);
     let rows = freeze(context)?;
     let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut client)?;
     let contents = file.contents();
-    let mut header = Some(header::at(context, contents.revision));
+    let mut header = Some(header(contents.revision));
     // As in etcd, the hash is not counted.
     let mut remaining_bytes = contents.bytes - HASH_LEN as u64;
     file.write(&mut |blob| {

@@ -1,20 +1,27 @@
 //! The header that etcd's responses carry.
+//!
+//! As in etcd, its term is that of the last applied entry. Clients recognise a stale member by it,
+//! so it must not be newer than the data.
 
 use metastore_messages::etcdserverpb::ResponseHeader;
 
 use crate::api::worker::context::Context;
 
+/// Call this before a read that may be stale, and the result with the revision that was read.
+pub fn before_read(context: &Context) -> impl Fn(i64) -> ResponseHeader + Copy + use<> {
+    let cluster_id = context.identity.cluster_id;
+    let member_id = context.identity.member_id;
+    let raft_term = context.replica.status.applied_term();
+    move |revision| ResponseHeader { cluster_id, member_id, revision, raft_term }
+}
+
 /// A header with the revision to which the response belongs.
 pub fn at(context: &Context, revision: i64) -> ResponseHeader {
-    ResponseHeader {
-        cluster_id: context.identity.cluster_id,
-        member_id: context.identity.member_id,
-        revision,
-        raft_term: context.replica.status.term(),
-    }
+    before_read(context)(revision)
 }
 
 /// A header with the newest revision, for a response that belongs to no particular revision.
 pub fn now(context: &Context) -> ResponseHeader {
-    at(context, context.replica.status.visible_revision())
+    let header = before_read(context);
+    header(context.replica.status.visible_revision())
 }

@@ -56,6 +56,15 @@ impl MemberStatus {
         self.consensus.applied_index.load(Ordering::Acquire)
     }
 
+    /// The term of the last applied entry. What is read after this has all writes of earlier terms.
+    pub fn applied_term(&self) -> u64 {
+        self.consensus.applied_term.load(Ordering::Acquire)
+    }
+
+    pub(in crate::replica) fn set_applied_term(&self, term: u64) {
+        self.consensus.applied_term.store(term, Ordering::Release);
+    }
+
     /// The term of the newest durable entry. 0: not known yet.
     pub fn synced_term(&self) -> u64 {
         self.consensus.synced_term.load(Ordering::SeqCst)

@@ -92,6 +92,7 @@ pub(super) struct Consensus {
     pub(super) commit_index: AtomicU64,
     pub(super) leader_commit_index: AtomicU64,
     pub(super) applied_index: AtomicU64,
+    pub(super) applied_term: AtomicU64,
     /// The term and the index of the newest entry in the log.
     pub(super) log_end: Mutex<(u64, u64)>,
     /// Bytes of the entries that were applied since the start.

@@ -77,6 +77,7 @@ impl Applier {
         );
         self.status.make_visible(self.machine.revision, self.machine.compacted);
         self.status.set_machine(&self.machine);
+        self.status.set_applied_term(self.applied.term);
     }
 }
 

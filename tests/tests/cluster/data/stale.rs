@@ -5,7 +5,7 @@ use std::time::Duration;
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::http;
 use metastore_tests::client::requests::key;
-use metastore_tests::cluster::{LIMIT, Members};
+use metastore_tests::cluster::{LIMIT, Members, launch};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::operator::{is_serving, make_leader};
@@ -13,6 +13,7 @@ use metastore_tests::relay::Network;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
+use crate::harness::preload::Preload;
 use crate::harness::world::World;
 
 const READY: &str = "ready to serve client requests";
@@ -78,4 +79,56 @@ async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_cau
     eventually(READY, LIMIT, async || is_announced().then_some(())).await;
     assert_eq!(core.client().range(owner()).await.unwrap().kvs[0].value, "b");
     assert!(is_serving(core).await);
+}
+
+/// The terms of Status, and in the headers of the reads that need no leader.
+async fn terms(core: &Core) -> Vec<u64> {
+    let client = core.client();
+    let request = Some(pb::request_op::Request::RequestRange(owner()));
+    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..<_>::default() };
+    let status = status(core).await.unwrap();
+    let headers = [
+        status.header,
+        client.range(owner()).await.unwrap().header,
+        client.range(pb::RangeRequest { keys_only: true, ..owner() }).await.unwrap().header,
+        client.txn(txn).await.unwrap().header,
+        client.member_list(<_>::default()).await.unwrap().header,
+        client.hash_kv(<_>::default()).await.unwrap().header,
+    ];
+    let mut terms = headers.map(|header| header.unwrap().raft_term).to_vec();
+    terms.push(status.raft_term);
+    terms.dedup();
+    terms
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_header_has_the_term_of_the_last_applied_entry() {
+    let disks = [(); 3].map(|()| Preload::new());
+    let mut world =
+        World::start_by(3, &[], |list, index, more| launch(list, index, &disks[index].with(more)))
+            .await;
+    let members = &mut world.members;
+    make_leader(members, 0).await;
+    members.client(2).set("owner", "a").await;
+    let old = terms(&members.cores[2]).await;
+    // The member learns of the new term, but applies nothing.
+    std::fs::write(disks[2].file("stall"), "").unwrap();
+    members.client(0).set("owner", "b").await;
+    make_leader(members, 1).await;
+    members.client(1).set("other", "").await;
+    let new = terms(&members.cores[1]).await;
+    assert!(new.len() == 1 && new > old, "{old:?} {new:?}");
+    assert_eq!(terms(&members.cores[2]).await, old);
+    std::fs::remove_file(disks[2].file("stall")).unwrap();
+    let read = async || members.client(2).range(key("owner")).await.ok();
+    let header = eventually("the member catches up", LIMIT, read).await.header;
+    assert_eq!(vec![header.unwrap().raft_term], new);
+
+    // After a restart without a leader, the term comes from the store.
+    assert!(members.cores[2].stop().await.success());
+    members.cores[..2].iter_mut().for_each(Core::kill);
+    members.cores[2].launch_again();
+    let read = async || members.client(2).range(owner()).await.ok();
+    eventually("the member serves without a leader", LIMIT, read).await;
+    assert_eq!(terms(&members.cores[2]).await, new);
 }

@@ -199,6 +199,7 @@ pub async fn leases(
     let memory = call.memory(Held::Responses).for_message(expected);
     let memory = memory.wait_for(expected.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;
     let mut memory = memory.ok_or_else(status::overloaded)?;
+    let header = Some(header::now(context));
     let list = async |source: SourceConnection| source.leases().await;
     let at_source = forward::ask(&call.worker, Kind::Read, list).await?;
     let all = AllLeases(at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
@@ -212,7 +213,6 @@ pub async fn leases(
     let ids = pool.read_here_if(is_short, call.record.deadline, check).await?;
     let ids = ids.map_err(|error| call.refuse(error))?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    let header = Some(header::now(&call.worker.context));
     let response = EncodedResponse::of(&pb::LeaseLeasesResponse { header, leases });
     memory.resize(response.len());
     Ok(EncodedResponse { memory: Some(memory), ..response })

@@ -146,7 +146,8 @@ impl Restore {
             let request = Request { source, bump_revision, follows: follow };
             let restored = shown(|progress| restore::run(&request, &data_dir, progress));
             let restored = restored.map_err(|fault| with_scarce_resource(fault, &data_dir));
-            let restored = restored.map_err(|it| naming_the_option(it, "--data-dir"))?;
+            let mut restored = restored.map_err(|it| naming_the_option(it, "--data-dir"))?;
+            restored.warnings.extend(restored.revision_warning("--bump-revision"));
             let summary = summary(&request, &restored, &data_dir);
             Ok((summary, restored.warnings))
         })

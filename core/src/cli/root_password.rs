@@ -10,10 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_core::api::auth::new_hash;
 use metastore_messages::admin::SetRootPasswordRequest;
-use metastore_settings::read_password;
+use metastore_settings::{invisible_in_password, read_password};
 
 use crate::cli::admin_call::{self, settings};
 use crate::cli::output::{EX_USAGE, print_line};
+use crate::cli::restore::warn;
 
 /// Longer than core waits for consensus with the default election timeout.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -55,5 +56,6 @@ fn hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {
         None if stdin().is_terminal() => Err("a terminal would show the password".to_owned()),
         None => read_password(stdin()),
     }?;
+    warn("root-password", invisible_in_password(&password).as_slice());
     new_hash(password.expose(), cost).ok_or_else(|| format!("bcrypt refuses the cost {cost}"))
 }

@@ -37,7 +37,9 @@ pub(crate) fn execute() -> ExitCode {
         settings.keep_peer_urls(&last.advertised);
     }
     match secrets {
-        Ok(secrets) if errors.is_empty() => run(&settings, &secrets, &warnings),
+        Ok(secrets) if errors.is_empty() => {
+            run(&settings, &secrets, &[warnings, secrets.warnings.clone()].concat())
+        }
         loaded => {
             errors.extend(loaded.err().into_iter().flatten().map(|it| settings.respelled(it)));
             refuse_settings(&settings, &errors)

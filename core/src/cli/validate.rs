@@ -39,8 +39,10 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     }
     errors.extend(metastore_settings::other_address(&settings, Duration::ZERO));
     errors.extend(metastore_settings::wrong_store(&settings));
-    let of_secrets = Secrets::load(&settings).err().into_iter().flatten();
-    errors.extend(of_secrets.map(|error| settings.respelled(error)));
+    match Secrets::load(&settings) {
+        Ok(secrets) => warnings.extend(secrets.warnings),
+        Err(found) => errors.extend(found.into_iter().map(|error| settings.respelled(error))),
+    }
     let (tls_errors, tls_warnings) = tls::check(&settings);
     errors.extend(tls_errors);
     warnings.extend(tls_warnings);

@@ -66,3 +66,22 @@ pub struct Restored {
     /// Sentences for the operator, about data that may be missing.
     pub warnings: Vec<String>,
 }
+
+impl Restored {
+    /// A warning if the bump has taken the revision beyond what some clients can represent.
+    /// `setting` is the option or the variable that chooses the bump.
+    pub fn revision_warning(&self, setting: &str) -> Option<String> {
+        let limits = [
+            (i64::from(i32::MAX), "32 bits"),
+            (i64::from(u32::MAX), "32 bits"),
+            (1 << f64::MANTISSA_DIGITS, "a floating-point number"),
+        ];
+        let bumped = self.source_revision..self.revision;
+        let (_, what) = limits.into_iter().find(|(limit, _)| bumped.contains(limit))?;
+        Some(format!(
+            "the revision {} no longer fits {what}; if a client keeps revisions in {what}, restore \
+             again with a smaller {setting} before clients connect",
+            self.revision
+        ))
+    }
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_domain::standby::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
-use metastore_settings::{Login, Password, harmless, password_text};
+use metastore_settings::{Login, Password, harmless, invisible_in_password, password_text};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
@@ -287,7 +287,14 @@ impl SourceClient {
             Ok(response) => response.into_inner().token.parse::<AsciiMetadataValue>().ok(),
             Err(status) => match CallFailure::of(&status) {
                 CallFailure::Refused(Refusal::AuthIsOff) => None,
-                _ => return Err(self.explain(&status)),
+                _ => {
+                    return Err(match (self.explain(&status), invisible_in_password(&password)) {
+                        (SourceError::Refused(why), Some(cause)) => {
+                            SourceError::Refused(format!("{why}; {cause}"))
+                        }
+                        (error, _) => error,
+                    });
+                }
             },
         };
         if let Some(token) = &mut token {

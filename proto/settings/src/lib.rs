@@ -47,7 +47,7 @@ pub use etcd::flags::{divide, is_flag};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
 pub use help::{HELP_WIDTH, MORE_HELP, help, version};
-pub use password::{password_text, read_password};
+pub use password::{invisible_in_password, password_text, read_password};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
     AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, Password, Secret, SignMethod,

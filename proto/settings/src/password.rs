@@ -1,4 +1,4 @@
-//! Reads a password from its file.
+//! Reads a password from its file, and finds the characters in it that an editor does not show.
 
 use std::fs::File;
 use std::io::Read;
@@ -26,9 +26,48 @@ pub fn read_password(source: impl Read) -> Result<Secret, String> {
     }
 }
 
+/// Says why the password differs from what an editor shows, if it does. The password is still used
+/// as it is, because clients may read the same file.
+pub fn invisible_in_password(password: &Secret) -> Option<String> {
+    let text = password.expose();
+    // After a letter, a combining mark is visible, and is not escaped.
+    let is_invisible = |letter: &char| {
+        !letter.is_ascii_graphic() && format!("a{letter}").escape_debug().count() > 2
+    };
+    let cause = match text.chars().find(is_invisible) {
+        Some('\u{feff}') => "contains a byte order mark (U+FEFF)".to_owned(),
+        Some('\r' | '\n') => "contains a line break".to_owned(),
+        Some('\0') => "contains a zero byte, as text in UTF-16 does".to_owned(),
+        Some(other) => format!("contains the invisible character U+{:04X}", u32::from(other)),
+        None if text.trim() != text => "begins or ends with a space".to_owned(),
+        None => return None,
+    };
+    Some(format!("the password {cause}, which is part of it"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_an_editor_hides_is_reported() {
+        let found = |text: &str| invisible_in_password(&text.to_owned().into());
+        for text in ["a b", "'\"\\", "pässwört", "e\u{301}", "密码"] {
+            assert_eq!(found(text), None, "{text:?}");
+        }
+        for (text, cause) in [
+            ("\u{feff}a", "byte order mark"),
+            ("a\u{200b}b", "U+200B"),
+            ("a\u{a0}b", "U+00A0"),
+            ("a\t", "U+0009"),
+            ("\na", "line break"),
+            ("a\0b\0", "UTF-16"),
+            ("a ", "space"),
+            (" a", "space"),
+        ] {
+            assert!(found(text).unwrap().contains(cause), "{text:?}");
+        }
+    }
 
     #[test]
     fn a_password_is_its_file_without_the_last_line_break() {

@@ -53,7 +53,13 @@ impl Attempts {
         status.update(|state| state.phase = Phase::Starting);
         status.set_replay(0, 0);
         match outcome {
-            Ok(Restored { source_revision, revision, keys, unix_ms, warnings, .. }) => {
+            Ok(restored) => {
+                // Nearly every restore has this one, so it does not stay on the status page.
+                if let Some(warning) = restored.revision_warning("METASTORE_RESTORE_BUMP_REVISION")
+                {
+                    tracing::warn!("{warning}");
+                }
+                let Restored { source_revision, revision, keys, unix_ms, warnings, .. } = restored;
                 let moment = unix_ms.map(shown_time);
                 tracing::info!(source_revision, moment, revision, keys, "the data is restored");
                 for warning in warnings {

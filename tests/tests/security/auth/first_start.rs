@@ -56,6 +56,20 @@ async fn three_members_with_a_password_file_make_one_root() {
 }
 
 #[tokio::test]
+async fn an_invisible_character_stays_in_the_password_and_is_named() {
+    let files = Files::new();
+    let file = files.write("password", "\u{feff}first\r\n");
+    for (name, value) in [("ROOT_PASSWORD_FILE", &*file), ("ROOT_PASSWORD", "\u{feff}first")] {
+        let server = Server::start(&setting(name, value)).await;
+        server.logged(&["WARN", name, "byte order mark"]).await;
+        server.caller().try_login("root", "\u{feff}first").await.unwrap();
+        let output = root_password(&server, &[], &files.write("input", "second \n"));
+        assert!(format!("{output:?}").contains("ends with a space"), "{output:?}");
+        server.caller().try_login("root", "second ").await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn later_the_variable_changes_nothing() {
     let mut server = Server::start(&setting("ROOT_PASSWORD", "first")).await;
     let root = server.caller().try_login("root", "first").await.unwrap();

@@ -99,6 +99,34 @@ async fn a_zip_of_one_snapshot_restores_and_may_not_expand_beyond_its_pages() {
 }
 
 #[tokio::test]
+async fn a_snapshot_in_an_archive_is_refused_with_the_advice_to_unpack_it() {
+    let Some(site) = Site::new() else { return };
+    let snapshot = site.snapshot(10, 10).await;
+    let packed = site.path("packed");
+    for (command, kind) in [
+        ("tar cP \"$0\"", "a tar archive"),
+        ("tar czP --format=pax \"$0\"", "a tar archive"),
+        ("gzip <\"$0\" | gzip", "gzip data"),
+    ] {
+        run(Path::new("sh"), &[&"-c", &format!("{command} >\"$1\""), &snapshot, &packed]).await;
+        site.assert_refused(&packed, &[], 65, &format!("{kind}; unpack it")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_says_when_the_revision_no_longer_fits_32_bits() {
+    let Some(site) = Site::new() else { return };
+    let snapshot = site.snapshot(10, 10).await;
+    let usual = site.restore(&snapshot, &site.path("usual"), &[]).await;
+    usual.assert(0, "no longer fits 32 bits");
+    usual.assert(0, "--bump-revision");
+    for (bump, warns) in [("1000000000", false), ("2147483647", true)] {
+        let ended = site.restore(&snapshot, &site.path(bump), &["--bump-revision", bump]).await;
+        assert_eq!((ended.code, ended.output.contains("32 bits")), (Some(0), warns), "{ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_compaction_that_was_cut_short_is_finished() {
     let Some(site) = Site::new() else { return };
     let (file, middle) = random_snapshot(&site).await;

@@ -11,6 +11,7 @@ use std::os::unix::fs::FileExt;
 use bytes::{Buf, Bytes};
 use metastore_domain::Fault;
 
+use super::packed;
 use super::page::{Element, Header, META_LEN, Meta, PAGE_SIZES, elements};
 use crate::store::etcd::layout::BUCKET_HEADER_LEN;
 
@@ -84,7 +85,13 @@ impl<'i> Bolt<'i> {
                 newest = Ok(second);
             }
         }
-        let meta = newest.map_err(|why| not_etcd(name, why))?;
+        let meta = newest.map_err(|why| {
+            let mut head = vec![0; len.min(packed::HEAD_BYTES) as usize];
+            match input.read_at(&mut head, 0).ok().and_then(|()| packed::advice(&head)) {
+                Some(advice) => Fault::corrupt(format!("{name}: {advice}")),
+                None => not_etcd(name, why),
+            }
+        })?;
         let bolt = Self { input, name: name.to_owned(), meta };
         if bolt.bytes() > len {
             let pages = bolt.bytes();

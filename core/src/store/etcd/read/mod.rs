@@ -13,6 +13,7 @@ mod contents;
 mod description;
 mod import;
 pub mod members;
+mod packed;
 mod page;
 mod users;
 pub mod wal;

@@ -108,7 +108,7 @@ async fn leases_and_watches_outlive_followers_that_stall_one_after_the_other() {
 }
 
 /// Three members, of which the first `count` have their data on `volume`.
-async fn start_on(volume: &Volume, count: usize) -> Members {
+pub(crate) async fn start_on(volume: &Volume, count: usize) -> Members {
     let list = list(3);
     let start = |index: usize| match index < count {
         true => launch_on(&volume.path().join(index.to_string()), &list, index, &[]),

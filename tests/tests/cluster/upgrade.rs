@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::requests::{key, put};
@@ -12,12 +13,16 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, core_binary, released_binary};
 use metastore_tests::operator::{announce, id_of, kill_and_remove, make_leader};
 use metastore_tests::seed::seeded;
+use metastore_tests::volume::Volume;
 use pb::auth_client::AuthClient;
 use pb::maintenance_client::MaintenanceClient;
 use tempfile::TempDir;
+use tokio::time::sleep;
 use tonic::{Code, Request};
 
 use metastore_tests::load::{Load, Totals};
+
+use crate::stalled_disks::start_on;
 
 /// Acknowledged writes after each step, before the next one begins.
 const WRITES: u64 = 300;
@@ -404,4 +409,35 @@ async fn the_new_undo_deletes_no_key_that_only_a_released_core_takes_for_its_seg
     // The oldest releases do not support an undo.
     assert!(matches!(ran.status.code(), Some(0 | 69)), "{ran:?}");
     assert_eq!(client.value("/registry/namespaces/shop").await, "v");
+}
+
+/// Such a standby expects the responses of its source in the order of the requests.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release: make test-upgrade"]
+async fn a_released_standby_gives_each_renewal_its_own_response_while_one_is_blocked() {
+    let help = Command::new(released_binary()).arg("--help").output().unwrap();
+    // The oldest releases have no standby.
+    if !String::from_utf8_lossy(&help.stdout).contains("take-over") {
+        return;
+    }
+    let Some(volume) = Volume::new(2048, "a volume of three members") else { return };
+    let source = start_on(&volume, 3).await;
+    let url = source.cores[0].url();
+    let data = tempfile::tempdir().unwrap();
+    let settings = [("METASTORE_FOLLOW", url.as_str()), ("METASTORE_FOLLOW_FORWARD", "true")];
+    let mut standby = Core::launch_program(&released_binary(), data.path(), &settings);
+    standby.ready().await;
+    let client = standby.client();
+    let ids = [client.granted(600).await, 404, client.granted(700).await];
+    let frozen = volume.freeze();
+    let writer = source.client(0);
+    let write = tokio::spawn(async move { writer.put(put("k", "")).await });
+    sleep(Duration::from_millis(300)).await;
+    let (responses, ()) = tokio::join!(client.keep_alive(&ids), async {
+        sleep(Duration::from_secs(2)).await;
+        drop(frozen);
+    });
+    write.abort();
+    let ttls: Vec<_> = responses.unwrap().iter().map(|renewed| (renewed.id, renewed.ttl)).collect();
+    assert_eq!(ttls, [(ids[0], 600), (404, 0), (ids[2], 700)]);
 }

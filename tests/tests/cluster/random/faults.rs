@@ -33,7 +33,7 @@ pub(super) enum Fault {
     FillDisk,
     /// Every write and sync waits.
     HangDisk,
-    /// Each sync takes up to 200 ms longer.
+    /// Each sync takes up to 2 s longer.
     SlowDisk,
     /// No sync of a site returns.
     StallAllDisks,
@@ -75,6 +75,8 @@ pub(super) enum Part {
 pub(super) enum Extent {
     One,
     Minority,
+    /// Any number, and often all.
+    Any,
     /// All whose parts no other fault affects.
     All,
 }
@@ -162,8 +164,8 @@ impl Fault {
             | Self::Cut
             | Self::LongCut
             | Self::Delay
-            | Self::SlowDisk
             | Self::ClockJump => Extent::Minority,
+            Self::SlowDisk => Extent::Any,
             _ => Extent::One,
         }
     }

@@ -64,6 +64,7 @@ impl Sites<'_> {
         pods.truncate(match fault.extent() {
             Extent::One => 1,
             Extent::Minority => self.rng.random_range(1..=(size / 2).max(1)),
+            Extent::Any => self.rng.random_range(1..=2 * size),
             Extent::All => size,
         });
         pods
@@ -75,7 +76,7 @@ impl Sites<'_> {
         let pods = self.choose_pods(fault);
         let Some(&first) = pods.first() else { return false };
         self.note(format!("begin {fault:?} {}", self.names(&pods)));
-        if !fault.spares_renewals() {
+        if !(fault.spares_renewals() || fault == Fault::SlowDisk && self.bears_slow_disks()) {
             self.load().disturb();
         }
         self.has_lost_disk[self.site_of(first)] |= fault.loses_disk();
@@ -166,7 +167,10 @@ impl Sites<'_> {
                 filler::fill_at_once(&pod.machine.volume.as_ref().unwrap().path(), left);
             }
             Fault::SlowDisk => {
-                fs::write(disk.file("delay"), rng.random_range(10..200).to_string()).unwrap();
+                let least_ms = *[10, 900, 900].choose(rng).unwrap();
+                let sync_ms = rng.random_range(least_ms..=2000);
+                disk.delay_syncs(sync_ms);
+                self.note(format!("a sync of {} takes {sync_ms} ms", self.pods[index].name));
             }
             Fault::StallAllDisks => fs::write(disk.file("stall"), "").unwrap(),
             Fault::ClockJump => {

@@ -11,6 +11,7 @@
 //! | `overload.rs` | takes the machine's CPU time |
 //! | `operator.rs` | the calls that change members, the leader and the history |
 //! | `checks.rs` | progress, probes, hashes and restores; `metastore_tests::load` checks the rest |
+//! | `slow_disks.rs` | progress while disks stay slow |
 //! | `report.rs` | the timeline of a failure, and the totals |
 
 mod checks;
@@ -23,3 +24,4 @@ mod report;
 mod run;
 mod setup;
 mod sites;
+mod slow_disks;

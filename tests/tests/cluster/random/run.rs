@@ -64,6 +64,8 @@ impl Sites<'_> {
         if self.rng.random_bool(0.1) && self.allows(Fault::StallAllDisks) {
             self.begin(Fault::StallAllDisks).await;
             self.wait(LONG_STALL).await;
+        } else if self.rng.random_bool(0.35) {
+            self.check_slow_disks().await;
         }
         for _ in 0..self.rng.random_range(4..=9) {
             while (self.active.len() >= ACTIVE_MAX || self.rng.random_bool(0.35))

@@ -95,6 +95,8 @@ pub struct Driver {
     /// member has applied all committed entries. The library refuses to campaign while a change of
     /// members is not applied, but it checks only the first entries.
     pub(super) timeout_now: Option<(Message, usize)>,
+    /// See [`Self::transfer`].
+    pub(super) transfer_repeats: u32,
     /// For how many ticks this member's vote has waited for its sync.
     pub(super) vote_ticks: usize,
     /// The last tick at which a vote of this member, or for it, waited for a sync.
@@ -143,6 +145,7 @@ impl Driver {
             ticks: 0,
             responded_at: BTreeMap::new(),
             timeout_now: None,
+            transfer_repeats: 0,
             vote_ticks: 0,
             voting_at: None,
             withholds_committed: false,

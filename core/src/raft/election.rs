@@ -33,8 +33,14 @@ impl Driver {
         raft.set_randomized_election_timeout(timeout);
         let would_campaign =
             raft.state != StateRole::Leader && raft.election_elapsed + 1 >= timeout;
+        let successor = raft.lead_transferee;
         if !would_campaign || is_ready {
             self.node.tick();
+        }
+        if let Some(to) = successor.filter(|_| !self.is_transferring())
+            && let Some(repeats) = self.transfer_repeats.checked_sub(1)
+        {
+            self.transfer(to, repeats);
         }
     }
 
@@ -101,8 +107,10 @@ impl Driver {
     }
 
     /// Transfers the leadership to a voter. The library aborts the transfer after an election
-    /// timeout.
-    pub fn transfer(&mut self, to: u64) {
+    /// timeout, and it then begins again, `repeats` times. If the leader took writes while a slow
+    /// successor syncs its vote, that one would depose it, and then lose with its shorter log.
+    pub fn transfer(&mut self, to: u64, repeats: u32) {
+        self.transfer_repeats = repeats;
         // A follower would send the request to the leader, which refuses it.
         if self.node.raft.state == StateRole::Leader {
             self.node.transfer_leader(to);

@@ -61,6 +61,8 @@ pub enum Input {
     /// Transfers the leadership to another voter.
     Transfer {
         to: u64,
+        /// See [`Driver::transfer`](crate::raft::Driver::transfer).
+        repeats: u32,
     },
     /// Messages to another member were dropped.
     Unreachable {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::harness::leases::keep_alive;
 use crate::harness::preload::Preload;
 use crate::harness::world::World;
+use crate::stalled_disks::write;
 
 const TTL: Duration = Duration::from_secs(10);
 const SLOW_SPAN: Duration = Duration::from_secs(13);
@@ -76,14 +77,14 @@ async fn the_leader_stays_unless_a_majority_is_far_faster() {
         [2000, 2000, 0],
     ] {
         let (disks, world) = start(&[]).await;
-        let write = async {
+        let writes = async {
             let until = Instant::now() + SLOW_SPAN;
             while Instant::now() < until {
                 world.members.client(0).set("k", "1").await;
             }
         };
         keeps_leader_and_leases(&world.members, async {
-            tokio::join!(write, slow_down(&disks, syncs_ms));
+            tokio::join!(writes, slow_down(&disks, syncs_ms));
         })
         .await;
     }
@@ -130,4 +131,16 @@ async fn an_election_completes() {
         eventually("a write succeeds", ELECTION_LIMIT, written).await;
         eprintln!("a write has succeeded after {:.1?}", killed.elapsed());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leadership_moves_on_request_while_clients_write() {
+    let (disks, world) = start(&[]).await;
+    let client = world.members.client(0);
+    slow_down(&disks, [2000; 3]).await;
+    client.set("k", "1").await;
+    let _writes: JoinSet<_> = [write(client.clone())].into_iter().collect();
+    let target_id = id_of(&world.members.cores[1]).await;
+    client.move_leader(pb::MoveLeaderRequest { target_id }).await.unwrap();
+    assert_eq!(world.members.leader().await, 1);
 }

@@ -26,7 +26,7 @@ const STALL: Duration = Duration::from_secs(30);
 const HANGS: &str = "the disk of this member hangs";
 
 /// Keeps a write under way, so that the member's disk has something to hang in.
-async fn write(client: Client) {
+pub(crate) async fn write(client: Client) {
     loop {
         client.put(put("load", "1")).await.ok();
         sleep(Duration::from_millis(5)).await;

@@ -351,8 +351,17 @@ pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> 
 
 /// Transfers leadership to `to`, and waits until that member leads.
 pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
-    let limit = context.settings().raft.election_timeout;
-    context.replica.inbox.put(Input::Transfer { to })?;
+    /// The successor syncs the last entries in up to two parts, and its vote. Then a voter syncs.
+    const SYNCS: u32 = 4;
+    /// No write is accepted meanwhile.
+    const REPEATS_MAX: u32 = 8;
+    let election_timeout = context.settings().raft.election_timeout;
+    let its_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
+    let sync = Duration::from_micros(its_sync_us.max(context.replica.status.last_sync_us()));
+    let repeats = (SYNCS * sync).as_micros() / election_timeout.as_micros();
+    let repeats = repeats.min(REPEATS_MAX.into()) as u32;
+    context.replica.inbox.put(Input::Transfer { to, repeats })?;
+    let limit = (1 + repeats) * election_timeout;
     let transferred = timeout(limit, context.until(|state| state.leader == to)).await;
     transferred.map_err(|_elapsed| status::TRANSFER_TOO_LONG.into())
 }

@@ -37,6 +37,7 @@ pub(super) fn own_report(context: &Context) -> Report {
 /// Never returns.
 pub async fn watch(context: Arc<Context>) {
     let status = &context.replica.status;
+    let leases = &context.replica.leases;
     let own = context.identity.member_id;
     let mut round = tokio::spawn(async {});
     loop {
@@ -51,12 +52,13 @@ pub async fn watch(context: Arc<Context>) {
         };
         let reports: Vec<_> = context.voter_ids().into_iter().map(report).collect();
         status.update(|state| state.can_others_serve = Voters(&reports).can_serve());
-        context.replica.leases.set_refusing(Voters(&reports).refuse_keep_alives());
+        leases.set_refusing(Voters(&reports).refuse_keep_alives());
         if Voters(&reports).are_stalled() {
             context.readiness.note_stalled_disks();
         }
         // The consensus thread allows renewals for a third of an election timeout.
         let needs_fresh_reports = leader == 0
+            || leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms())
             || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
             || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives);
         if needs_fresh_reports && round.is_finished() {

@@ -8,9 +8,6 @@
 const FASTER: i64 = 3;
 /// A sync that takes this many election timeouts hangs. Any disk that works is better.
 const HANG_TIMEOUTS: i64 = 5;
-/// A successor gets this many election timeouts to sync its vote. A second candidate would split
-/// the votes.
-const SUCCESSOR_TIMEOUTS: i64 = 3;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogState {
@@ -43,8 +40,6 @@ pub(crate) struct SlowLeader {
     /// How long the others have taken for a commit during the current sync.
     others_ms: Option<i64>,
     probe: Option<Probe>,
-    /// The member that was last asked to lead, and when.
-    successor: Option<(u64, i64)>,
 }
 
 impl SlowLeader {
@@ -60,13 +55,16 @@ impl SlowLeader {
                 return Verdict::Transfer;
             }
         }
-        if self.probe.is_some() || log.commit <= log.durable {
+        // The log may have refused the entry.
+        self.probe.take_if(|probe| probe.index > log.last);
+        let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
+        let are_others_ahead = log.commit > log.durable;
+        // A sync of the commit index alone gives the others nothing to commit.
+        if self.probe.is_some() || !are_others_ahead && log.last > log.durable {
             return Verdict::Stay;
         }
-        let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
-        let others_ms = *self.others_ms.get_or_insert(waited_ms);
-        let is_transferring = waited_ms > timeout_ms && self.asked(now_ms, timeout_ms).is_some();
-        if is_transferring || waited_ms > HANG_TIMEOUTS * timeout_ms {
+        let others_ms = if are_others_ahead { *self.others_ms.get_or_insert(waited_ms) } else { 0 };
+        if are_others_ahead && waited_ms > HANG_TIMEOUTS * timeout_ms {
             Verdict::Transfer
         } else if waited_ms > timeout_ms.max(FASTER * others_ms) {
             self.probe = Some(Probe { index: log.last + 1, appended_ms: now_ms, waited_ms });
@@ -74,16 +72,6 @@ impl SlowLeader {
         } else {
             Verdict::Stay
         }
-    }
-
-    /// The member that was recently asked to lead, or else `best`.
-    pub(crate) fn successor(&mut self, best: u64, now_ms: i64, timeout_ms: i64) -> u64 {
-        self.asked(now_ms, timeout_ms).unwrap_or_else(|| self.successor.insert((best, now_ms)).0)
-    }
-
-    fn asked(&self, now_ms: i64, timeout_ms: i64) -> Option<u64> {
-        let (id, asked_ms) = self.successor?;
-        (now_ms - asked_ms < SUCCESSOR_TIMEOUTS * timeout_ms).then_some(id)
     }
 }
 

@@ -42,7 +42,7 @@ impl Replica {
             && !self.driver.is_transferring()
             && let Some(next) = self.survey(raft_status.term).and_then(Survey::successor)
         {
-            self.driver.transfer(next);
+            self.driver.transfer(next, 0);
         }
     }
 

@@ -231,7 +231,7 @@ impl Replica {
             }
             Input::Unreachable { peer } => self.driver.unreachable(peer),
             Input::Hashes(hashes) => self.compare_hashes(&hashes, outputs),
-            Input::Transfer { to } => self.driver.transfer(to),
+            Input::Transfer { to, repeats } => self.driver.transfer(to, repeats),
         }
         Ok(())
     }

@@ -26,6 +26,8 @@ const POLLS_PER_CHECKPOINT: i64 = 30;
 const STORE_TIMEOUTS: i64 = 3;
 /// It also gets the time of this many syncs, which a flush of all columns takes.
 const FLUSH_SYNCS: i64 = 10;
+/// The successor's disk may be slow too, and a second candidate would split the votes.
+const TRANSFER_REPEATS: u32 = 2;
 
 impl Replica {
     /// One tick of the consensus clock.
@@ -103,7 +105,8 @@ impl Replica {
                 "a call to the store takes several election timeouts, so the leadership is transferred"
             );
         }
-        self.driver.transfer(slow_leader.successor(next.id, self.now_ms, timeout_ms));
+        let repeats = if is_log_stuck { TRANSFER_REPEATS } else { 0 };
+        self.driver.transfer(next.id, repeats);
     }
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its

@@ -26,7 +26,7 @@ use crate::raft::log::terms::LogPosition;
 const SEGMENT_BYTES: usize = 4 << 20;
 /// A rollover delays writes by three syncs. So while a sync takes this long, a full segment keeps
 /// growing, up to [`GROWN`] times its usual size.
-const SLOW_SYNC_US: u64 = 500_000;
+const SLOW_SYNC_US: u64 = 100_000;
 const GROWN: u64 = 16;
 /// If more bytes are appended during a rollover, the append waits for it.
 const DEFERRED_BYTES_MAX: u64 = 32 << 20;
@@ -184,6 +184,7 @@ impl FileLog {
         {
             self.rollover_stages += 1;
             if let Some(done) = self.rollover.take_if(|rollover| rollover.stage == Stage::Done) {
+                self.last_sync_us = done.mark_us;
                 self.activate(done.next)?;
                 done.deferred.iter().try_for_each(|write| self.write(write))?;
             }

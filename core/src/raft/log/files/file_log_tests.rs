@@ -62,6 +62,8 @@ fn entry(index: u64, term: u64) -> LogEntry {
 
 fn append(log: &mut FileLog, entries: &[LogEntry]) {
     let hard_state = log.contents.hard_state;
+    // On a busy machine the segments would grow.
+    log.last_sync_us = 0;
     log.append(&LogWrite { entries: entries.to_vec(), hard_state }).unwrap();
     if log.rollover.is_some() {
         log.settle(Duration::MAX).unwrap();

@@ -40,12 +40,14 @@ pub(super) struct Rollover {
     /// What was appended meanwhile, as one write. It is in no file yet.
     pub(super) deferred: Option<LogWrite>,
     pub(super) deferred_bytes: u64,
+    /// How long the sync of [`Stage::Mark`] took.
+    pub(super) mark_us: u64,
 }
 
 impl Rollover {
     pub(super) fn begin(directory: &LogDirectory, header: Header) -> Result<Self, Fault> {
         let next = directory.prepare(header)?;
-        Ok(Self { stage: Stage::Records, next, deferred: None, deferred_bytes: 0 })
+        Ok(Self { stage: Stage::Records, next, deferred: None, deferred_bytes: 0, mark_us: 0 })
     }
 
     pub(super) fn defer(&mut self, write: LogWrite) {
@@ -89,6 +91,7 @@ impl Rollover {
                 Stage::Mark
             }
             (Stage::Mark, Some(synced)) => {
+                self.mark_us = synced.took_us;
                 full.synced(synced)?;
                 Stage::Done
             }

@@ -90,7 +90,7 @@ impl Cluster {
                 self.announce(leader, is_learner);
             }
             _ if is_free && self.rng.percent(30) => {
-                self.nodes[leader].give(Input::Transfer { to: chosen });
+                self.nodes[leader].give(Input::Transfer { to: chosen, repeats: 0 });
             }
             _ => self.lose_data(chosen)?,
         }
@@ -113,7 +113,7 @@ impl Cluster {
         let admitted = roster.admit(request);
         if admitted == Err(Refusal::RemovesLeader) {
             let to = roster.connected.iter().copied().find(|id| *id != roster.leader)?;
-            self.nodes[leader].give(Input::Transfer { to });
+            self.nodes[leader].give(Input::Transfer { to, repeats: 0 });
         }
         for change in admitted.iter().flat_map(|it| it.changes.clone()) {
             let counter = self.ask_operator(leader, Command::ChangeMember(change.clone()));

@@ -46,7 +46,7 @@ impl Cluster {
     fn move_on(&mut self) -> Verdict {
         if let Some(leader) = self.leader().filter(|_| self.rng.percent(60)) {
             let to = self.nodes[(leader + 1) % self.nodes.len()].id;
-            self.nodes[leader].give(Input::Transfer { to });
+            self.nodes[leader].give(Input::Transfer { to, repeats: 0 });
         }
         (0..self.rng.below(100)).try_for_each(|_| self.step())
     }

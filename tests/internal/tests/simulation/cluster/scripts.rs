@@ -120,6 +120,23 @@ fn a_leader_whose_disk_hangs_is_replaced() {
     cluster.next_leader(Some(leader));
 }
 
+#[test]
+fn a_leader_whose_disk_hangs_in_the_sync_of_its_commit_index_is_replaced() {
+    let mut cluster = Cluster::new(2, Plan::SlowDisks);
+    cluster.has_faults = false;
+    (0..cluster.nodes.len()).for_each(|slot| cluster.start(slot).unwrap());
+    let leader = cluster.next_leader(None);
+    cluster.elapse_ticks(10).unwrap();
+    for (slot, node) in cluster.nodes.iter().enumerate() {
+        node.machine.latency.lock().sync_ms = if slot == leader { 0 } else { TICK_MS };
+    }
+    cluster.repeat_peer_url(leader);
+    // The leader has synced the entry, and no follower has.
+    (0..10).for_each(|_| cluster.elapse(1).unwrap());
+    cluster.nodes[leader].machine.log.hold_syncs(true);
+    cluster.next_leader(Some(leader));
+}
+
 /// How long members that do not tick at the same moment are without a leader after its power has
 /// failed. `None` if the clocks of this seed are wrong.
 fn without_leader_ms(seed: u64) -> Option<i64> {

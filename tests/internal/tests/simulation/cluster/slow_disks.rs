@@ -75,13 +75,17 @@ impl Cluster {
             require(is_alive, || "slow disks have cost a lease".into())?;
             self.leases.renewed(LEASE, self.now_ms);
             if self.rng.percent(10) {
-                // Each member syncs its commit index before it applies this.
-                let update =
-                    MemberChange::Update { id: node.id, peer_urls: vec![node.url.clone()] };
-                self.ask_operator(leader, Command::ChangeMember(update));
+                self.repeat_peer_url(leader);
             }
         }
         Ok(())
+    }
+
+    /// A change of members without effect. Each member syncs its commit index before it applies it.
+    pub(super) fn repeat_peer_url(&mut self, leader: usize) {
+        let node = &self.nodes[leader];
+        let update = MemberChange::Update { id: node.id, peer_urls: vec![node.url.clone()] };
+        self.ask_operator(leader, Command::ChangeMember(update));
     }
 
     fn cause_election(&mut self) -> Verdict {
@@ -93,7 +97,11 @@ impl Cluster {
         match cause {
             0 => self.cut_off(leader, &[leader]),
             1 => self.nodes[leader].paused_until = self.now_ms + self.rng.between(1000, 6000),
-            2 => self.nodes[leader].give(Input::Transfer { to: self.nodes[other].id }),
+            2 => {
+                // The leader may not know yet that the disks are slow.
+                let repeats = *self.rng.pick(&[0, 8]);
+                self.nodes[leader].give(Input::Transfer { to: self.nodes[other].id, repeats });
+            }
             3 => self.nodes[leader].machine.log.hold_syncs(true),
             4 => {
                 (0..count).try_for_each(|slot| self.crash(slot))?;

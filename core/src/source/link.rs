@@ -33,6 +33,12 @@ pub enum Connected {
     Failed,
 }
 
+impl Connected {
+    pub fn is_to(&self, source: &Arc<SourceClient>) -> bool {
+        matches!(self, Self::To(current) if Arc::ptr_eq(current, source))
+    }
+}
+
 impl Link {
     pub fn set(&self, connected: Connected) {
         self.renewing.send_replace(connected.clone());
@@ -70,6 +76,20 @@ impl Link {
 
     pub fn subscribe(&self, is_for_renewals: bool) -> watch::Receiver<Connected> {
         if is_for_renewals { &self.renewing } else { &self.connected }.subscribe()
+    }
+
+    /// Renews a lease. That it has ended counts only once the source's history is verified: the
+    /// member may have started without its volume. The caller sets the timeout.
+    pub async fn renew(
+        &self,
+        source: Arc<SourceClient>,
+        id: i64,
+    ) -> Result<Option<i64>, SourceError> {
+        let ttl = Arc::clone(&source).renew(id).await?;
+        if ttl.is_none() {
+            drop(self.connected.subscribe().wait_for(|now| now.is_to(&source)).await);
+        }
+        Ok(ttl)
     }
 
     /// The source's revision, by a linearizable read that begins after this call. Calls that arrive

@@ -14,6 +14,7 @@ use metastore_tests::relay::{Network, Relays};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
 
 use crate::harness::{FORWARD, copy, standby_of, three_on};
 use crate::proxy::{Proxies, When};
@@ -71,6 +72,8 @@ async fn a_standby_renews_with_an_alarm_and_after_following_has_stopped() {
     assert_eq!(eventually("the standby has reconnected", LIMIT, renewed).await[0].ttl, 600);
     let short = source.granted(TTL).await;
     keep_alive(&stopped.client(), &[short], Duration::from_secs(12)).await;
+    // A source whose history cannot be verified may have lost its leases.
+    assert_eq!(stopped.client().keep_alive(&[404]).await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(stream.renew(id).await, 600);
 }
 

@@ -67,7 +67,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     let asking = async {
         while let Some(source) = route::source(worker, kind).await? {
             let mut connected = link.subscribe(kind == Kind::Renewal);
-            let is_replaced = |now: &Connected| !matches!(now, Connected::To(current) if SourceConnection::ptr_eq(current, &source));
+            let is_replaced = |now: &Connected| !now.is_to(&source);
             // A member that hangs, or has been fenced, does not respond.
             let outcome = tokio::select! {
                 outcome = call(SourceConnection::clone(&source)) => outcome,

@@ -138,7 +138,8 @@ pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
 impl Rights {
     /// A source whose disks hang does not report its auth revision, but it still renews leases.
     fn allow_renewals(&self) -> bool {
-        self.asked_at.is_some_and(|at| at.elapsed() < RIGHTS_LAG_MAX)
+        let current_at = self.asked_at.map(|at| self.missing.map_or(at, |(_, since)| since));
+        current_at.is_some_and(|at| at.elapsed() < RIGHTS_LAG_MAX)
     }
 
     /// Each pair is whether auth is on, and the auth revision.

@@ -122,8 +122,9 @@ async fn ask(
     id: i64,
     renew: bool,
 ) -> Result<Option<(i64, i64)>, Status> {
+    let link = &worker.context.following.link;
     let at_source = async |source: SourceConnection| match renew {
-        true => source.renew(id).await.map(|ttl| ttl.map(|it| (it, it))),
+        true => link.renew(source, id).await.map(|ttl| ttl.zip(ttl)),
         false => source.time_to_live(id).await,
     };
     let kind = if renew { Kind::Renewal } else { Kind::Read };

@@ -113,19 +113,18 @@ fn start(
     let is_catching_up = context.replica.status.withholds_data() == Some(Withheld::CatchingUp);
     let response = match is_gzip.map(|_| refusal(&call)) {
         Ok(None) => dispatch(call, body),
-        Ok(Some(refused)) if is_catching_up => Box::pin(after_catching_up(call, body, refused)),
+        Ok(Some(_)) if is_catching_up => Box::pin(after_catching_up(call, body)),
         Ok(Some(refused)) | Err(refused) => refuse(refused),
     };
     Started { response, call: Some(counted), memory: Some(memory) }
 }
 
 /// A member usually catches up within milliseconds, so a call waits briefly before it is refused.
-async fn after_catching_up(call: Call, body: RequestBody, refused: Status) -> Response<Body> {
+async fn after_catching_up(call: Call, body: RequestBody) -> Response<Body> {
     let context = &call.worker.context;
     let _is_late = timeout(CATCH_UP_WAIT, context.until(|state| !state.is_catching_up())).await;
     // The caller was identified without the users that this member has applied since.
-    let has_users = context.replica.status.auth().is_used();
-    match refusal(&call).or(has_users.then_some(refused)) {
+    match refusal(&call).or_else(|| call.identify_again().err()) {
         Some(refused) => refused.into_http(),
         None => dispatch(call, body).await,
     }
@@ -136,10 +135,15 @@ fn refusal(call: &Call) -> Option<Status> {
     let context = &call.worker.context;
     let member = &context.replica.status;
     let rpc = call.record.rpc.rpc;
-    let withheld = || refusal_when_withheld(rpc, member.withholds_data()?);
+    let is_renewal = (rpc.service, rpc.method) == (LEASE, "LeaseKeepAlive");
+    let withheld = || match member.withholds_data()? {
+        // The leader answers renewals.
+        Withheld::CatchingUp if is_renewal && !member.may_have_old_rights() => None,
+        why => refusal_when_withheld(rpc, why),
+    };
     if context.serves_as_learner() && !is_for_learners(rpc) {
         Some(status::NOT_FOR_LEARNER.into())
-    } else if rpc.method == "LeaseKeepAlive" && forward::renews_at_source(context) {
+    } else if is_renewal && forward::renews_at_source(context) {
         withheld()
     } else if call.needs_leader() && lacks_leader(context, rpc) {
         Some(status::NO_LEADER.into())
@@ -178,8 +182,6 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
 fn refusal_when_withheld(rpc: &Rpc, why: Withheld) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (HEALTH, _) | (CLUSTER, "MemberList") | (MAINTENANCE, "Status" | "Defragment") => None,
-        // The leader answers renewals.
-        (LEASE, "LeaseKeepAlive") if why == Withheld::CatchingUp => None,
         (KV, "Put" | "Txn" | "DeleteRange" | "Compact") | (LOCK, _)
             if why != Withheld::NeverWritten =>
         {

@@ -174,6 +174,9 @@ fn ready(observed: &ObserveResponse, mode: ReadinessMode) -> (bool, String) {
     if mode == ReadinessMode::Quorum && consensus.leader_id == 0 {
         return (false, "RAFT NO LEADER".to_owned());
     }
+    if !consensus.unfit.is_empty() {
+        return (false, consensus.unfit.clone());
+    }
     (true, describe(phase).to_owned())
 }
 

@@ -28,7 +28,7 @@ pub enum Withheld {
     /// Clients that read serializably would take its old data for the current state.
     #[error("this member has just started, and serves no data until it has caught up")]
     CatchingUp,
-    /// It has just started, and may have missed the revocation of a right
+    /// It has found no leader since its start, and may have missed the revocation of a right
     /// (`server/cluster/publishing.rs`).
     #[error(
         "the cluster has users, so this member serves no data until it has caught up with a leader"
@@ -80,18 +80,20 @@ impl MemberStatus {
         if state.is_never_written {
             return Some(Withheld::NeverWritten);
         }
-        let may_have_old_rights =
-            !state.has_caught_up && (state.has_users_in_log || self.auth().is_used());
-        if may_have_old_rights {
-            return Some(Withheld::OldRights);
+        if state.is_catching_up() {
+            return Some(Withheld::CatchingUp);
         }
-        state.is_catching_up().then_some(Withheld::CatchingUp)
+        self.may_have_old_rights().then_some(Withheld::OldRights)
     }
 
     /// The same for health checks, which report a lost quorum in their own way.
     pub fn withholds_data_despite_quorum(&self) -> Option<Withheld> {
-        let has_other_cause =
-            |why: &_| *why != Withheld::OldRights || self.state().is_catching_up();
-        self.withholds_data().filter(has_other_cause)
+        self.withholds_data().filter(|why| *why != Withheld::OldRights)
+    }
+
+    /// Whether the cluster has users, and this member has not caught up since its start.
+    pub fn may_have_old_rights(&self) -> bool {
+        let state = self.state();
+        !state.has_caught_up && (state.has_users_in_log || self.auth().is_used())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use metastore_settings::harmless;
 use sd_notify::NotifyState;
 
-use crate::replica::{MemberStatus, Phase};
+use crate::replica::{MemberStatus, Phase, Unfit};
 
 const POLL: Duration = Duration::from_millis(500);
 /// Each progress of a replay, a migration or a restore gives the start this much more time.
@@ -32,6 +32,11 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             Phase::Migrating => "migrating the data",
             Phase::Restoring => "restoring the data",
             Phase::Replaying => "replaying the log",
+            // It catches up only when an operator frees space, and `systemctl start` must return.
+            Phase::Serving if status.unfit() == Some(Unfit::DiskFull) => {
+                let why = Unfit::DiskFull.to_string();
+                return notify(&[NotifyState::Ready, NotifyState::Status(&why)]);
+            }
             Phase::Serving if status.state().is_catching_up() => "catching up with the leader",
             Phase::Serving | Phase::Draining | Phase::Faulted => return,
         };

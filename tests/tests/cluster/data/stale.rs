@@ -1,5 +1,6 @@
 //! A member that is behind does not pass its old data off as current.
 
+use std::process::Command;
 use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
@@ -7,7 +8,7 @@ use metastore_tests::client::http;
 use metastore_tests::client::requests::key;
 use metastore_tests::cluster::{LIMIT, Members, launch};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::member::{Core, Sidecar, core_binary};
 use metastore_tests::operator::{is_serving, make_leader};
 use metastore_tests::relay::Network;
 use tokio::time::{Instant, sleep};
@@ -72,6 +73,11 @@ async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_cau
         assert_eq!(sidecar.probe(path).await.status, 200, "{path}");
     }
     core.client().member_list(pb::MemberListRequest::default()).await.unwrap();
+    drop(sidecar);
+    let mut probe = Command::new(core_binary());
+    probe.env_clear().env("METASTORE_DATA_DIR", core.data());
+    let probed = format!("{:?}", probe.args(["probe", "ready"]).output().unwrap());
+    assert!(probed.contains("until it has caught up"), "{probed}");
     let is_announced = || core.output()[earlier..].contains(READY);
     assert!(!is_announced());
 

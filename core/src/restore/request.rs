@@ -74,12 +74,12 @@ impl Restored {
         let limits = [
             (i64::from(i32::MAX), "32 bits"),
             (i64::from(u32::MAX), "32 bits"),
-            (1 << f64::MANTISSA_DIGITS, "a floating-point number"),
+            (1 << f64::MANTISSA_DIGITS, "32 bits or a floating-point number"),
         ];
         let bumped = self.source_revision..self.revision;
-        let (_, what) = limits.into_iter().find(|(limit, _)| bumped.contains(limit))?;
+        let (_, what) = limits.into_iter().rfind(|(limit, _)| bumped.contains(limit))?;
         Some(format!(
-            "the revision {} no longer fits {what}; if a client keeps revisions in {what}, restore \
+            "the revision {} no longer fits {what}; if a client keeps revisions that way, restore \
              again with a smaller {setting} before clients connect",
             self.revision
         ))

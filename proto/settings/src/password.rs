@@ -15,9 +15,13 @@ pub fn password_text(password: &Password) -> Result<Secret, String> {
 
 /// Reads a password to the end of `source`. Line breaks at its end are not part of it.
 pub fn read_password(source: impl Read) -> Result<Secret, String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let most = 2 * PASSWORD_BYTES_MAX as u64;
-    source.take(most).read_to_string(&mut text).map_err(|error| error.to_string())?;
+    source.take(most).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    let text = str::from_utf8(&bytes).map_err(|_invalid| match bytes[..] {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "the password is in UTF-16, and must be in UTF-8",
+        _ => "the password is not valid UTF-8",
+    })?;
     match text.trim_end_matches(['\r', '\n']) {
         password if (1..=PASSWORD_BYTES_MAX).contains(&password.len()) => {
             Ok(password.to_owned().into())
@@ -32,7 +36,9 @@ pub fn invisible_in_password(password: &Secret) -> Option<String> {
     let text = password.expose();
     // After a letter, a combining mark is visible, and is not escaped.
     let is_invisible = |letter: &char| {
-        !letter.is_ascii_graphic() && format!("a{letter}").escape_debug().count() > 2
+        let is_variation_selector = ('\u{fe00}'..='\u{fe0f}').contains(letter);
+        is_variation_selector
+            || !letter.is_ascii_graphic() && format!("a{letter}").escape_debug().count() > 2
     };
     let cause = match text.chars().find(is_invisible) {
         Some('\u{feff}') => "contains a byte order mark (U+FEFF)".to_owned(),
@@ -59,6 +65,7 @@ mod tests {
             ("\u{feff}a", "byte order mark"),
             ("a\u{200b}b", "U+200B"),
             ("a\u{a0}b", "U+00A0"),
+            ("a\u{fe0f}", "U+FE0F"),
             ("a\t", "U+0009"),
             ("\na", "line break"),
             ("a\0b\0", "UTF-16"),
@@ -79,6 +86,7 @@ mod tests {
         for text in [&b""[..], b"\n", b"\xff", format!("{longest}x").as_bytes()] {
             assert!(read_password(text).is_err(), "{text:?}");
         }
+        assert!(read_password(&b"\xff\xfea\0"[..]).unwrap_err().contains("UTF-16"));
         assert!(read_password(std::io::repeat(b'x')).is_err());
     }
 }

@@ -179,6 +179,8 @@ async fn a_member_whose_compaction_finds_damage_installs_a_snapshot() {
     engine.write(&batch).unwrap();
     // The compaction may fail here already. The member repeats it.
     engine.flush().ok();
+    // A compaction needs two tables in level 0, and the damaged one may have left that level.
+    engine.write(&batch).and_then(|()| engine.flush()).ok();
     drop(engine);
     members.cores[0].launch_again();
     eventually(REPLACED, LIMIT, async || {

@@ -93,7 +93,11 @@ async fn with_users_it_fetches_its_snapshot_without_first_waiting_to_catch_up() 
     logged(lagging, "fetches a snapshot from the leader").await;
     let output = lagging.output();
     let (before_fetch, _) = output.split_once("fetches a snapshot from the leader").unwrap();
-    assert!(!before_fetch.contains("serves no data until it has caught up"), "{output}");
+    let (_, since_start) = before_fetch.rsplit_once("metastore-core starts").unwrap();
+    // The first follows the wait for a leader, and the second the catch-up.
+    for line in ["metastore-core export", "ready to serve"] {
+        assert!(!since_start.contains(line), "{output}");
+    }
     until_it_has(lagging, last).await;
 }
 

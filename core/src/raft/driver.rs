@@ -239,6 +239,9 @@ impl Driver {
 
     /// Reports that messages to `member` may be lost.
     pub fn unreachable(&mut self, member: u64) {
+        if self.node.raft.lead_transferee == Some(member) {
+            self.transfer_repeats = 0;
+        }
         self.node.report_unreachable(member);
     }
 

@@ -144,3 +144,22 @@ async fn the_leadership_moves_on_request_while_clients_write() {
     client.move_leader(pb::MoveLeaderRequest { target_id }).await.unwrap();
     assert_eq!(world.members.leader().await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_to_a_dead_member_that_was_slow_times_out_no_write() {
+    let (disks, mut world) = start(&[]).await;
+    let members = &mut world.members;
+    let target_id = id_of(&members.cores[2]).await;
+    disks[2].delay_syncs(2000);
+    // The leader learns the time of these syncs.
+    for _ in 0..3 {
+        members.client(2).set("k", "1").await;
+    }
+    members.cores[2].kill();
+    let client = members.client(0);
+    let (moved, _) = tokio::join!(client.move_leader(pb::MoveLeaderRequest { target_id }), async {
+        sleep(Duration::from_millis(200)).await;
+        client.set("k", "2").await
+    });
+    moved.unwrap_err();
+}

@@ -9,8 +9,8 @@ use raft::eraftpb::{Message, MessageType};
 use super::driver::Driver;
 use super::status::Role;
 
-/// A candidate waits for at most this many election timeouts for a voter's disk, which may hang.
-const VOTE_TIMEOUTS: usize = 5;
+/// A sync that takes this many election timeouts hangs, so the other members stop waiting for it.
+pub(crate) const HANG_TIMEOUTS: u8 = 5;
 
 impl Driver {
     /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig)
@@ -54,7 +54,7 @@ impl Driver {
         }
         self.vote_ticks += 1;
         let has_candidate = ![0, raft.id].contains(&raft.vote);
-        if has_candidate && self.vote_ticks <= VOTE_TIMEOUTS * self.election_ticks {
+        if has_candidate && self.vote_ticks <= usize::from(HANG_TIMEOUTS) * self.election_ticks {
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgHeartbeatResponse);
             message.to = raft.vote;

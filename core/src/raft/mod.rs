@@ -63,6 +63,7 @@ pub mod wire;
 mod hostile_tests;
 
 pub use driver::{Committed, Driver, DriverConfig, Iteration, NotAppended, Stored};
+pub(crate) use election::HANG_TIMEOUTS;
 pub(crate) use log::lineage::Lineage;
 pub use log::terms::{Continuation, LogPosition, Terms};
 pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};

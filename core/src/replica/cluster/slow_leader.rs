@@ -4,10 +4,10 @@
 //! the leader. They may have become slow just after their last sync, as on shared storage. So they
 //! first have to commit one more entry, the probe.
 
+use crate::raft::HANG_TIMEOUTS;
+
 /// The others must be this many times as fast as the leader.
 const FASTER: i64 = 3;
-/// A sync that takes this many election timeouts hangs. Any disk that works is better.
-const HANG_TIMEOUTS: i64 = 5;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogState {
@@ -64,7 +64,8 @@ impl SlowLeader {
             return Verdict::Stay;
         }
         let others_ms = if are_others_ahead { *self.others_ms.get_or_insert(waited_ms) } else { 0 };
-        if are_others_ahead && waited_ms > HANG_TIMEOUTS * timeout_ms {
+        // Any disk that works is better than one that hangs.
+        if are_others_ahead && waited_ms > i64::from(HANG_TIMEOUTS) * timeout_ms {
             Verdict::Transfer
         } else if waited_ms > timeout_ms.max(FASTER * others_ms) {
             self.probe = Some(Probe { index: log.last + 1, appended_ms: now_ms, waited_ms });

@@ -66,6 +66,10 @@ impl Link {
         }
     }
 
+    pub fn renews_at(&self, source: &Arc<SourceClient>) -> bool {
+        self.renewing.borrow().is_to(source)
+    }
+
     pub fn is_connected(&self) -> bool {
         matches!(*self.connected.borrow(), Connected::To(_))
     }

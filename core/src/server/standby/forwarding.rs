@@ -43,7 +43,7 @@ async fn check_renewals(link: &Link) -> Infallible {
         sleep(INTERVAL / 4).await;
         if let Some(source) = link.for_renewals().filter(|_| !link.is_connected())
             && within(INTERVAL, &source.url, source.status()).await.is_err()
-            && link.for_renewals().is_some_and(|current| Arc::ptr_eq(&current, &source))
+            && link.renews_at(&source)
         {
             link.set_for_renewals(None);
         }

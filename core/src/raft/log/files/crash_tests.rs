@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use proptest::sample::select;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
@@ -39,6 +40,11 @@ enum LogCall {
     PowerCut {
         seed: u64,
     },
+    /// Appends until a rollover begins, and cuts the power during the sync of `stage`.
+    PowerCutInRollover {
+        stage: Stage,
+        seed: u64,
+    },
 }
 
 fn step() -> impl Strategy<Value = LogCall> {
@@ -47,6 +53,7 @@ fn step() -> impl Strategy<Value = LogCall> {
         // Most of the time nothing is replaced.
         LogCall::Append { count, back: back.saturating_sub(5), bytes }
     });
+    let stage = select(&[Stage::Records, Stage::Header, Stage::Name, Stage::Mark]);
     prop_oneof![
         10 => append,
         2 => Just(LogCall::Compress),
@@ -56,6 +63,7 @@ fn step() -> impl Strategy<Value = LogCall> {
         1 => (0..30u64).prop_map(|keep| LogCall::Truncate { keep }),
         1 => Just(LogCall::Kill),
         3 => any::<u64>().prop_map(|seed| LogCall::PowerCut { seed }),
+        2 => (stage, any::<u64>()).prop_map(|(stage, seed)| LogCall::PowerCutInRollover { stage, seed }),
     ]
 }
 
@@ -110,7 +118,10 @@ impl World {
 
     fn run(&mut self, step: &LogCall) {
         match *step {
-            LogCall::Append { count, back, bytes } => self.append(count, back, bytes),
+            LogCall::Append { count, back, bytes } => {
+                self.append(count, back, bytes);
+                self.finish_rollover();
+            }
             LogCall::Compress => {
                 self.sync();
                 self.log().compress().unwrap();
@@ -154,6 +165,10 @@ impl World {
                 self.lose_pages(active, &mut StdRng::seed_from_u64(seed));
                 self.open();
             }
+            LogCall::PowerCutInRollover { stage, seed } => {
+                self.cut_rollover(stage, &mut StdRng::seed_from_u64(seed));
+                self.open();
+            }
         }
     }
 
@@ -180,14 +195,45 @@ impl World {
             held.entries.push(entry.clone());
             self.possible.push(held.clone());
         }
-        let active = self.log().active.header().number;
         self.log().append(&LogWrite { entries, hard_state }).unwrap();
+    }
+
+    fn finish_rollover(&mut self) {
         if self.log().rollover.is_some() {
             self.log().settle(Duration::MAX).unwrap();
-        }
-        if self.log().active.header().number != active {
             // The log has waited for the sync, and its records say what is durable since then.
             self.durable.extend(self.started.take().into_iter().flatten());
+        }
+    }
+
+    fn cut_rollover(&mut self, stage: Stage, rng: &mut StdRng) {
+        while self.log().rollover.is_none() {
+            self.append(2, 0, rng.random_range(0..5000));
+        }
+        let mut log = self.log.take().unwrap();
+        while stage != Stage::Records
+            && let Some(done) = log.syncer.take(Duration::MAX).unwrap()
+        {
+            log.take_sync(done).unwrap();
+            self.durable.extend(self.started.take().into_iter().flatten());
+        }
+        let mut rollover = log.rollover.take().unwrap();
+        let spare = rollover.next.path().to_owned();
+        while rollover.stage != stage {
+            let FileLog { directory, active, syncer, .. } = &mut log;
+            assert!(rollover.advance(directory, active, syncer, Duration::MAX).unwrap());
+        }
+        let full = log.active.path().to_owned();
+        drop(log);
+        self.tear(&full, &mut || rng.random());
+        let next = rollover.next.path();
+        match stage {
+            Stage::Records | Stage::Header if rng.random() => {
+                let old = self.durable.get(&inode(next)).cloned().unwrap_or_default();
+                fs::write(next, old).unwrap();
+            }
+            Stage::Name if rng.random() => fs::rename(next, spare).unwrap(),
+            _ => {}
         }
     }
 
@@ -217,9 +263,8 @@ impl World {
         let path =
             |number: u64| self.directory.path().join("log").join(format!("{number:010}.log"));
         let (newest, before) = (path(active), path(active - 1));
-        let is_new = !self.durable.contains_key(&inode(&newest))
-            || self.durable[&inode(&newest)][..Header::BYTES]
-                != fs::read(&newest).unwrap()[..Header::BYTES];
+        let header = &fs::read(&newest).unwrap()[..Header::BYTES];
+        let is_new = self.durable.get(&inode(&newest)).is_none_or(|old| !old.starts_with(header));
         if is_new && before.exists() && rng.random() {
             self.tear(&before, &mut || rng.random());
             self.tear(&newest, &mut || false);

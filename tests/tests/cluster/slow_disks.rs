@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::failpoints::{self, Limit};
 use metastore_tests::client::requests::put;
@@ -116,6 +117,28 @@ async fn the_leader_stays_through_a_new_segment_and_a_change_of_members() {
         let id = id_of(&members.cores[2]).await;
         let peer_ur_ls = vec![members.urls().remove(2)];
         client.member_update(pb::MemberUpdateRequest { id, peer_ur_ls }).await.unwrap();
+    })
+    .await;
+}
+
+/// The entries that arrive during a rollover wait in memory, at all members at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_stays_if_a_burst_of_large_writes_begins_a_new_segment() {
+    let (disks, world) = start(&[]).await;
+    let members = &world.members;
+    let value = vec![b'x'; 1 << 20];
+    keeps_leader_and_leases(members, async {
+        slow_down(&disks, [1500; 3]).await;
+        members.client(0).set("slow", "").await;
+        // The first burst nearly fills a segment that has grown. Writes may time out.
+        for _burst in 0..2 {
+            let write = async |number: usize| {
+                members.client(number % 3).put(put("large", &value)).await.ok()
+            };
+            join_all((0..60).map(write)).await;
+            eventually("writes continue", LIMIT, async || write(0).await).await;
+        }
+        assert!(members.client(0).get("large").await.unwrap().version > 64, "no segment is full");
     })
     .await;
 }

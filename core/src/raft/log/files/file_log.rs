@@ -28,8 +28,9 @@ const SEGMENT_BYTES: usize = 4 << 20;
 /// growing, up to [`GROWN`] times its usual size.
 const SLOW_SYNC_US: u64 = 100_000;
 const GROWN: u64 = 16;
-/// If more bytes are appended during a rollover, the append waits for it.
-const DEFERRED_BYTES_MAX: u64 = 32 << 20;
+/// If more bytes are appended during a rollover, the append waits for it. A leader leaves at most
+/// 64 MiB uncommitted, so it gets here only if a majority commits without it.
+const DEFERRED_BYTES_MAX: u64 = 72 << 20;
 /// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
 const RECORD_BYTES: u64 = 64 << 10;
 
@@ -66,6 +67,7 @@ impl FileLog {
 
     /// Compresses large entries from now on, also after the log is opened again.
     pub fn compress(&mut self) -> Result<(), Fault> {
+        // A second rollover would drop the writes that the first one has deferred.
         self.settle(Duration::MAX)?;
         if !self.active.header().is_compressed {
             self.begin_rollover(true)?;

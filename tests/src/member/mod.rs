@@ -9,6 +9,7 @@ mod ports;
 mod process;
 mod programs;
 mod shifted_clock;
+mod systemd;
 mod unread_log;
 
 pub use admin::admin;
@@ -17,4 +18,5 @@ pub use ports::free_port;
 pub use process::{Process, START_LIMIT, raise_file_limit};
 pub use programs::{Core, Sidecar, copy_directory};
 pub use shifted_clock::ShiftedClock;
+pub use systemd::Systemd;
 pub use unread_log::UnreadLog;

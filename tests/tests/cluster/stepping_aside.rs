@@ -9,7 +9,7 @@ use metastore_tests::client::{assert_refused, numbered};
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::filler;
-use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::member::{Core, Sidecar, Systemd};
 use metastore_tests::operator::{logged, lose_volume, make_leader};
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction;
@@ -88,6 +88,28 @@ async fn a_leader_with_a_full_disk_steps_aside_and_catches_up_when_it_has_space(
     filler::free(&volume.path());
     members.ready().await;
     members.assert_have("k", 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn systemd_does_not_wait_for_a_member_whose_disk_is_too_full_to_catch_up() {
+    let Some(volume) = Volume::new(VOLUME_MIB, "a start with a full disk") else { return };
+    let mut members = on_volumes(&[&volume]).await;
+    assert!(members.cores[0].stop().await.success());
+    filler::fill_at_once(&volume.path(), 8 << 20);
+    for number in 0..150 {
+        members.client(1).set(numbered("k", number), vec![b'x'; 100 << 10]).await;
+    }
+    let systemd = Systemd::listen();
+    let [(name, socket)] = systemd.variable();
+    members.cores[0].set(name, socket);
+    members.cores[0].launch_again();
+    systemd.until(&format!("READY=1\nSTATUS={FULL}")).await;
+    let local = pb::RangeRequest { serializable: true, ..key(numbered("k", 149)) };
+    assert_eq!(members.client(0).range(local.clone()).await.unwrap_err().code(), Code::Unavailable);
+
+    filler::free(&volume.path());
+    systemd.until("STATUS=serving clients").await;
+    assert_eq!(members.client(0).range(local).await.unwrap().count, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

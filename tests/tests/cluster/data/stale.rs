@@ -4,12 +4,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
-use metastore_tests::client::http;
+use metastore_messages::etcdserverpb::auth_client::AuthClient;
 use metastore_tests::client::requests::key;
+use metastore_tests::client::{Client, assert_refused, http};
 use metastore_tests::cluster::{LIMIT, Members, launch};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar, core_binary};
-use metastore_tests::operator::{is_serving, make_leader};
+use metastore_tests::operator::{ROOT, enable_auth, is_serving, make_leader};
 use metastore_tests::relay::Network;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -50,7 +51,7 @@ async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_cau
     members.client(2).set("owner", "a").await;
     assert!(members.cores[2].stop().await.success());
     members.client(0).set("owner", "b").await;
-    relays.set(2, Network { is_egress_blocked: true, ..Network::WHOLE });
+    relays.set(2, Network::NO_EGRESS);
     let earlier = members.cores[2].output().len();
     members.cores[2].launch_again();
     let core = &members.cores[2];
@@ -85,6 +86,43 @@ async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_cau
     eventually(READY, LIMIT, async || is_announced().then_some(())).await;
     assert_eq!(core.client().range(owner()).await.unwrap().kvs[0].value, "b");
     assert!(is_serving(core).await);
+}
+
+/// The calls arrive before the member has applied the user, the login and `AuthEnable`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_waits_for_the_catch_up_is_checked_against_the_new_users() {
+    let World { mut members, relays } = World::start(3).await;
+    make_leader(&members, 0).await;
+    let mut auth = AuthClient::new(members.client(0).channel());
+    // The first role or user requires every member to be present.
+    let role = pb::AuthRoleAddRequest { name: "first".to_owned() };
+    eventually("the role is added", LIMIT, async || auth.role_add(role.clone()).await.ok()).await;
+    assert!(members.cores[2].stop().await.success());
+    members.client(0).set("owner", "b").await;
+    enable_auth(&members.client(0)).await;
+    let [name, password] = ROOT.map(str::to_owned);
+    let login = auth.authenticate(pb::AuthenticateRequest { name, password }).await.unwrap();
+    relays.set(2, Network::NO_EGRESS);
+    members.cores[2].launch_again();
+    let core = &members.cores[2];
+    let has_leader = async || status(core).await.filter(|status| status.leader != 0);
+    eventually("the member has a leader", LIMIT, has_leader).await;
+
+    let first_result = async |client: Client| {
+        eventually("the member serves", LIMIT, async || match client.range(owner()).await {
+            Err(error) if error.code() == Code::Unavailable => None,
+            result => Some(result),
+        })
+        .await
+    };
+    let root = core.client().with_token(&login.get_ref().token);
+    let (of_root, of_nobody, ()) =
+        tokio::join!(first_result(root), first_result(core.client()), async {
+            sleep(Duration::from_millis(200)).await;
+            relays.set(2, Network::WHOLE);
+        });
+    assert_eq!(of_root.unwrap().kvs[0].value, "b");
+    assert_refused(of_nobody, Code::InvalidArgument, "etcdserver: user name is empty");
 }
 
 /// The terms of Status, and in the headers of the reads that need no leader.

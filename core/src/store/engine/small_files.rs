@@ -16,6 +16,8 @@ pub(super) struct Rule {
 const TINY: Rule = Rule { files_min: 4, bytes_max: 256 << 10 };
 /// Under sustained load, these merges would rewrite history shortly before it is compacted.
 const SMALL: Rule = Rule { files_min: 8, bytes_max: 16 << 20 };
+/// RocksDB's checks of a merge take quadratic time, during which every range read waits.
+const FILES_MAX: usize = 256;
 
 /// The rules that apply, the one that merges more first.
 pub(super) fn rules(is_busy: bool) -> &'static [Rule] {
@@ -31,7 +33,7 @@ impl Rule {
             let mut total = 0;
             let mut largest = 0;
             let mut chosen = None;
-            for (count, &bytes) in (1..).zip(sizes.iter().skip(start)) {
+            for (count, &bytes) in (1..=FILES_MAX).zip(sizes.iter().skip(start)) {
                 total += bytes;
                 largest = bytes.max(largest);
                 if total > self.bytes_max.min(file_bytes_max) {
@@ -82,6 +84,11 @@ mod tests {
     fn a_busy_store_merges_only_tiny_files() {
         assert_eq!(flush(std::iter::repeat_n(100_000, 200), true).1, 0);
         assert!(flush(std::iter::repeat_n(1000, 200), true).0.len() < 12);
+    }
+
+    #[test]
+    fn thousands_of_tiny_files_are_merged_in_several_steps() {
+        assert_eq!(SMALL.choose(&vec![1000; 9000], u64::MAX), Some(0..FILES_MAX));
     }
 
     #[test]

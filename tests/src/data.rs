@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -94,6 +95,17 @@ pub fn tables(core: &Core) -> BTreeMap<OsString, u64> {
     let files = std::fs::read_dir(core.data().join("state")).unwrap().flatten();
     let tables = files.filter(|file| file.path().extension().is_some_and(|it| it == "sst"));
     tables.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
+}
+
+/// The MANIFEST that RocksDB uses.
+pub fn manifest(core: &Core) -> PathBuf {
+    let state = core.data().join("state");
+    state.join(std::fs::read_to_string(state.join("CURRENT")).unwrap().trim_end())
+}
+
+/// 0 if the file has just been replaced.
+pub fn manifest_bytes(core: &Core) -> u64 {
+    manifest(core).metadata().map_or(0, |file| file.len())
 }
 
 /// The number of keys below a name.

@@ -3,10 +3,11 @@
 use std::fs::File;
 
 use metastore_tests::backups::commands::text;
+use metastore_tests::data::{manifest, manifest_bytes};
 use metastore_tests::member::Core;
 use metastore_tests::operator::logged;
 
-use crate::state::{checkpoint, manifest, manifest_bytes};
+use crate::state::checkpoint;
 
 const WARNING: &str = "MANIFEST is large";
 

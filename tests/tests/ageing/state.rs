@@ -1,6 +1,4 @@
-//! The files of RocksDB in a member's data directory.
-
-use std::path::PathBuf;
+//! Flushes a member's store.
 
 use metastore_messages::admin::HoldCheckpointRequest;
 use metastore_tests::bucket::LIMIT;
@@ -16,14 +14,4 @@ pub(crate) async fn checkpoint(core: &Core) {
         stream.get_mut().message().await.ok()?
     };
     eventually("core makes a checkpoint", LIMIT, hold).await;
-}
-
-pub(crate) fn manifest(core: &Core) -> PathBuf {
-    let state = core.data().join("state");
-    state.join(std::fs::read_to_string(state.join("CURRENT")).unwrap().trim_end())
-}
-
-/// 0 if the file has just been replaced.
-pub(crate) fn manifest_bytes(core: &Core) -> u64 {
-    manifest(core).metadata().map_or(0, |file| file.len())
 }

@@ -1,20 +1,32 @@
-//! Warns of a MANIFEST that may be too large to read.
+//! Warns of a MANIFEST that may be too large to read, and replaces one that is mostly obsolete.
 //!
 //! RocksDB appends to this file whenever it adds or deletes a table. While it reads the file, it
 //! keeps the number of every deleted table in memory. Releases up to 0.3.0 let it grow to 1 GiB.
 
+use std::ffi::CStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use rocksdb::{DB, LiveFile};
 
 use super::budget::MEMORY_BESIDES;
+use super::rocks_calls::set_db_option;
+use super::rocks_options::MANIFEST_BYTES;
 use crate::cgroup;
 
 /// The target of the warning in the log. Commands print it too.
 pub const LOG_TARGET: &str = "manifest";
 /// A smaller file is not the reason if memory runs out.
 const LARGE_BYTES: u64 = 32 << 20;
+/// The approximate size of a table's record, without its first and last key.
+const RECORD_BYTES: usize = 128;
+/// A MANIFEST of this many times the records of the live tables is mostly obsolete. RocksDB itself
+/// replaces it at six times, as long as the number of tables does not fall.
+const OBSOLETE_RATIO: usize = 12;
+/// By how many percent RocksDB lets a new MANIFEST grow, and its default.
+const GROWTH_OPTION: &CStr = c"max_manifest_space_amp_pct";
+const GROWTH_DEFAULT: &CStr = c"500";
 
 /// To be called before the database in `directory` is opened: the kernel kills core without a word.
 pub(crate) fn warn_if_too_large(directory: &Path) {
@@ -38,6 +50,37 @@ pub(crate) fn warn_if_too_large(directory: &Path) {
             needed.div_ceil(1 << 20)
         );
     }
+}
+
+/// Calls `flush`, and has RocksDB replace a MANIFEST that is mostly obsolete when it records the
+/// new tables.
+///
+/// RocksDB derives its limit from the tables at the last replacement. After thousands of them were
+/// merged, every backup would therefore upload their records for a year.
+pub(super) fn replace_if_obsolete<T>(db: &DB, flush: impl FnOnce() -> T) -> T {
+    if !is_mostly_obsolete(db) {
+        return flush();
+    }
+    // RocksDB applies the option even if it cannot write its `OPTIONS` file.
+    let allow_growth = |percent| {
+        if let Err(error) = set_db_option(db, GROWTH_OPTION, percent) {
+            tracing::debug!(error, "RocksDB cannot record a changed option");
+        }
+    };
+    allow_growth(c"0");
+    let flushed = flush();
+    allow_growth(GROWTH_DEFAULT);
+    flushed
+}
+
+fn is_mostly_obsolete(db: &DB) -> bool {
+    let record_bytes = |file: &LiveFile| {
+        RECORD_BYTES + file.start_key.iter().chain(&file.end_key).map(Vec::len).sum::<usize>()
+    };
+    let live_bytes = |files: Vec<LiveFile>| files.iter().map(record_bytes).sum::<usize>();
+    let bytes = current(db.path()).map_or(0, |(_, bytes)| bytes as usize);
+    bytes > MANIFEST_BYTES
+        && db.live_files().is_ok_and(|files| bytes > OBSOLETE_RATIO * live_bytes(files))
 }
 
 /// The path and the size of the MANIFEST in use. RocksDB itself reports one that is missing.

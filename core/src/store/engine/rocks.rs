@@ -244,7 +244,9 @@ impl Engine for RocksEngine {
 
     fn flush(&self) -> Result<(), Fault> {
         self.write_load.flushed();
-        rocks_flush::flush(&self.db, &self.families()?).map_err(|error| self.fault(&error))
+        let families = self.families()?;
+        manifest::replace_if_obsolete(&self.db, || rocks_flush::flush(&self.db, &families))
+            .map_err(|error| self.fault(&error))
     }
 
     fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {

@@ -49,6 +49,24 @@ pub(super) fn compact_files(
     }
 }
 
+/// Changes an option of the whole database.
+pub(super) fn set_db_option(db: &DB, name: &CStr, value: &CStr) -> Result<(), String> {
+    let name = name.as_ptr();
+    let value = value.as_ptr();
+    let mut error = null_mut();
+    // SAFETY: `db` and both strings outlive the call, which reads one name and one value.
+    unsafe {
+        librocksdb_sys::rocksdb_set_db_options(
+            db.as_raw_ptr(),
+            1,
+            &raw const name,
+            &raw const value,
+            &raw mut error,
+        );
+        outcome(error)
+    }
+}
+
 /// # Safety
 ///
 /// `error` is null, or a C string that RocksDB has allocated for the caller.

@@ -48,7 +48,7 @@ const ONE_PIECE_AT_A_TIME: &str = "strict_bytes_per_sync=true";
 const PIECE_BYTES: u64 = 256 << 10;
 /// RocksDB replaces its MANIFEST at this size, or at six times the size of a new one if that is
 /// more. Every start reads the file, and every backup uploads it.
-const MANIFEST_BYTES: usize = 128 << 10;
+pub(super) const MANIFEST_BYTES: usize = 128 << 10;
 /// Compression of each level. Files of the first two levels are written again soon, so they are not
 /// compressed. Columns in the order of revisions use one compression for all levels: then RocksDB
 /// moves their files down without writing them again.

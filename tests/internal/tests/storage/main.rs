@@ -12,6 +12,7 @@ mod damage;
 mod differing;
 mod import;
 mod reclaim;
+mod small_files;
 mod unfinished;
 
 use metastore_core::api::status;

@@ -2,11 +2,10 @@
 
 use metastore_tests::bucket::files_below;
 use metastore_tests::client::http;
-use metastore_tests::data::tables;
+use metastore_tests::data::{manifest_bytes, tables};
 use metastore_tests::member::Process;
 
 use super::pod::Pod;
-use crate::state::manifest_bytes;
 
 const FIVE_YEARS_DAYS: f64 = 5.0 * 365.0;
 

@@ -25,7 +25,8 @@ impl Systemd {
 
     /// All messages up to the one with this text.
     pub async fn until(&self, expected: &str) -> String {
-        let (mut all, mut message) = (String::new(), [0; 4096]);
+        let mut all = String::new();
+        let mut message = [0; 4096];
         while !all.contains(expected) {
             let received = tokio::time::timeout(START_LIMIT, self.socket.recv(&mut message)).await;
             let len = received.unwrap_or_else(|_| panic!("no {expected} in {all}")).unwrap();

@@ -17,7 +17,8 @@ async fn core_is_ready_when_it_serves_and_says_when_it_stops() {
 
 #[tokio::test]
 async fn a_member_that_waits_for_the_others_says_so_and_is_not_ready() {
-    let (manager, list) = (Systemd::listen(), cluster::list(2));
+    let manager = Systemd::listen();
+    let list = cluster::list(2);
     let _first = cluster::launch(&list, 0, &manager.variable());
     assert!(!manager.until("STATUS=waiting: no response yet from").await.contains("READY"));
     let _second = cluster::launch(&list, 1, &[]);

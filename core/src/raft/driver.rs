@@ -198,7 +198,7 @@ impl Driver {
             term: raft.term,
             last_index: raft.raft_log.last_index(),
         };
-        let Some(message) = wire::from_wire(from, message, known)? else { return Ok(()) };
+        let Some(mut message) = wire::from_wire(from, message, known)? else { return Ok(()) };
         // A stale rejection must not move the follower's next index below its matched index.
         let is_outdated = message.reject
             && message.get_msg_type() == MessageType::MsgAppendResponse
@@ -215,6 +215,11 @@ impl Driver {
         }
         if kind == MessageType::MsgRequestPreVote && self.is_voting() {
             return Ok(());
+        }
+        // The leader sends these entries again. Waiting for the disk instead would delay the
+        // responses to its heartbeats.
+        if self.node.store().store.is_congested() {
+            message.entries.clear();
         }
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
             self.timeout_now = Some((message, self.ticks));

@@ -143,6 +143,23 @@ async fn the_leader_stays_if_a_burst_of_large_writes_begins_a_new_segment() {
     .await;
 }
 
+/// The slow follower receives entries faster than it can begin new segments for them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_stays_while_the_only_other_voter_catches_up_on_a_slow_disk() {
+    let (disks, mut world) = start(&[]).await;
+    (1..3).for_each(|index| world.relays.set(index, Network::WHOLE));
+    let client = world.members.client(0);
+    let term = async || Some(client.put(put("term", "")).await.ok()?.header?.raft_term);
+    let before = term().await.unwrap();
+    slow_down(&disks, [0, 0, 2000]).await;
+    let value = vec![b'x'; 1 << 20];
+    for _burst in 0..25 {
+        join_all((0..8).map(|_| client.set("large", &value))).await;
+    }
+    world.members.cores[1].kill();
+    assert_eq!(eventually("writes continue", 2 * LIMIT, term).await, before);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_completes() {
     for syncs_ms in [[2000; 3], [0, 2000, 0], [2000, 1200, 1200]] {

@@ -89,6 +89,11 @@ pub trait LogStore: Send {
     /// Appends entries. They are durable after the next [`Self::sync`].
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault>;
 
+    /// Whether so many entries wait in memory that the caller should append no more for now.
+    fn is_congested(&self) -> bool {
+        false
+    }
+
     /// Starts to sync in the background all that was appended. [`Self::sync_delay`] must not be
     /// `None`.
     fn start_sync(&mut self) -> Result<(), Fault>;

@@ -28,9 +28,8 @@ const SEGMENT_BYTES: usize = 4 << 20;
 /// growing, up to [`GROWN`] times its usual size.
 const SLOW_SYNC_US: u64 = 100_000;
 const GROWN: u64 = 16;
-/// If more bytes are appended during a rollover, the append waits for it. A leader leaves at most
-/// 64 MiB uncommitted, so it gets here only if a majority commits without it.
-const DEFERRED_BYTES_MAX: u64 = 72 << 20;
+/// The log is congested while this many bytes wait in memory for a rollover.
+const DEFERRED_BYTES_MAX: u64 = 32 << 20;
 /// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
 const RECORD_BYTES: u64 = 64 << 10;
 
@@ -300,13 +299,11 @@ impl LogStore for FileLog {
     }
 
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
-        self.write(write)?;
-        match &self.rollover {
-            Some(rollover) if rollover.deferred_bytes > DEFERRED_BYTES_MAX => {
-                self.settle(Duration::MAX)
-            }
-            _ => Ok(()),
-        }
+        self.write(write)
+    }
+
+    fn is_congested(&self) -> bool {
+        self.rollover.as_ref().is_some_and(|rollover| rollover.deferred_bytes >= DEFERRED_BYTES_MAX)
     }
 
     fn start_sync(&mut self) -> Result<(), Fault> {

@@ -106,6 +106,7 @@ async fn a_snapshot_in_an_archive_is_refused_with_the_advice_to_unpack_it() {
     for (command, kind) in [
         ("tar cP \"$0\"", "a tar archive"),
         ("tar czP --format=pax \"$0\"", "a tar archive"),
+        ("tar cP --format=v7 \"$0\"", "a tar archive"),
         ("gzip <\"$0\" | gzip", "gzip data"),
     ] {
         run(Path::new("sh"), &[&"-c", &format!("{command} >\"$1\""), &snapshot, &packed]).await;

@@ -4,7 +4,7 @@ const UNPACK: &str = "unpack it, and name the snapshot";
 const DECRYPT: &str = "decrypt it, and name the snapshot";
 
 /// The offset and the bytes of a signature, what such a file is, and the remedy.
-const SIGNATURES: [(usize, &[u8], &str, &str); 15] = [
+const SIGNATURES: [(usize, &[u8], &str, &str); 16] = [
     (257, b"ustar", "a tar archive", UNPACK),
     (0, b"PK\x03\x04", "a zip archive", UNPACK),
     (0, b"7z\xbc\xaf\x27\x1c", "a 7z archive", UNPACK),
@@ -20,6 +20,8 @@ const SIGNATURES: [(usize, &[u8], &str, &str); 15] = [
     (0, b"-----BEGIN AGE", "data encrypted with age", DECRYPT),
     (0, b"-----BEGIN PGP MESSAGE", "data encrypted with PGP", DECRYPT),
     (0, b"Salted__", "data encrypted with OpenSSL", DECRYPT),
+    // The oldest format of tar has no signature. This is the end of its header's checksum.
+    (154, b"\0 ", "a tar archive", UNPACK),
 ];
 /// All signatures are within this many bytes.
 pub(super) const HEAD_BYTES: u64 = 512;

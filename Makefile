@@ -133,8 +133,7 @@ fix: ## Format the code and apply what clippy and ruff can repair.
 	cargo update --workspace --manifest-path tests/fuzz/Cargo.toml
 
 sim: ## Simulate SEEDS (10000) lives of a member, of a cluster, and of its backups; a failure says how to replay its seed.
-	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) .ci/optimised cargo test --workspace --locked --test simulation -- \
-	  first_seeds nothing_acknowledged a_cluster_keeps; \
+	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) .ci/optimised cargo test --workspace --locked --test simulation; \
 	METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test backup_simulation
 
 test-cluster: build ## Start clusters 100 times, kill all members 50 times, and repeat cuts, overload and stalls of all disks.

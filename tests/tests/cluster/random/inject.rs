@@ -38,12 +38,7 @@ impl Sites<'_> {
     }
 
     /// The pods that the fault hits. None, if the active faults leave no room for it.
-    fn choose_pods(&mut self, fault: Fault) -> Vec<usize> {
-        let is_at_standby = match fault {
-            Fault::CutSites | Fault::ChangeSites => true,
-            _ => self.setup.standby_members > 0 && self.rng.random_bool(0.3),
-        };
-        let site = if is_at_standby { 1 - self.primary } else { self.primary };
+    fn choose_pods(&mut self, fault: Fault, site: usize) -> Vec<usize> {
         let size = self.pods_of(site).len();
         let is_busy = match fault {
             Fault::ChangeSites => self.take_over.is_some(),
@@ -72,8 +67,17 @@ impl Sites<'_> {
 
     /// Returns whether the fault was possible.
     pub(super) async fn begin(&mut self, fault: Fault) -> bool {
+        let is_at_standby = match fault {
+            Fault::CutSites | Fault::ChangeSites => true,
+            _ => self.setup.standby_members > 0 && self.rng.random_bool(0.3),
+        };
+        self.begin_at_site(fault, is_at_standby).await
+    }
+
+    pub(super) async fn begin_at_site(&mut self, fault: Fault, is_at_standby: bool) -> bool {
         self.supervise().await;
-        let pods = self.choose_pods(fault);
+        let site = if is_at_standby { 1 - self.primary } else { self.primary };
+        let pods = self.choose_pods(fault, site);
         let Some(&first) = pods.first() else { return false };
         self.note(format!("begin {fault:?} {}", self.names(&pods)));
         if !(fault.spares_renewals() || fault == Fault::SlowDisk && self.bears_slow_disks()) {

@@ -58,13 +58,13 @@ impl Schedule {
 }
 
 impl Sites<'_> {
-    async fn episode(&mut self, schedule: &mut Schedule) {
+    async fn episode(&mut self, schedule: &mut Schedule, is_first: bool) {
         let began = Instant::now();
         // Renewals are checked only until a fault begins that may stop them.
         if self.rng.random_bool(0.1) && self.allows(Fault::StallAllDisks) {
             self.begin(Fault::StallAllDisks).await;
             self.wait(LONG_STALL).await;
-        } else if self.rng.random_bool(0.35) {
+        } else if is_first || self.rng.random_bool(0.35) {
             self.check_slow_disks().await;
         }
         for _ in 0..self.rng.random_range(4..=9) {
@@ -130,8 +130,8 @@ async fn run(setup: Setup, limit: Duration, span: Duration, rng: StdRng, report:
     sites.recover().await;
     let mut schedule = Schedule::default();
     let began = Instant::now();
-    while began.elapsed() < span {
-        sites.episode(&mut schedule).await;
+    for number in (0..).take_while(|_| began.elapsed() < span) {
+        sites.episode(&mut schedule, number == 0).await;
     }
     let totals = sites.load.take().unwrap().stop().await;
     sites.report.writes += totals.written;

@@ -20,7 +20,7 @@ impl Sites<'_> {
 
     /// Writes go on and leases are renewed. Then a fault may cause an election, which completes.
     pub(super) async fn check_slow_disks(&mut self) {
-        if !self.bears_slow_disks() || !self.begin(Fault::SlowDisk).await {
+        if !self.bears_slow_disks() || !self.begin_at_site(Fault::SlowDisk, false).await {
             return;
         }
         let until = Instant::now() + STEADY_SPAN;
@@ -30,7 +30,7 @@ impl Sites<'_> {
         if self.pods_of(self.primary).len() > 1 {
             let fault =
                 *[Fault::Kill, Fault::Freeze, Fault::MoveLeader].choose(&mut self.rng).unwrap();
-            self.begin(fault).await;
+            self.begin_at_site(fault, false).await;
             self.check_slow_progress().await;
         }
     }

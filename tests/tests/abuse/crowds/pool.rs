@@ -5,9 +5,10 @@ use futures_util::future::join_all;
 use metastore_tests::client::gateway::{Gateway, base64};
 use metastore_tests::member::raise_file_limit;
 use serde_json::json;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
-use super::run::{MEMORY_MAX, REFUSAL};
+use super::run::{LIMIT, MEMORY_MAX, REFUSAL};
 use super::target::{Peak, Socket, Target, own_address};
 
 const CLIENTS: u32 = 1_000;
@@ -24,6 +25,8 @@ async fn gateway_clients_send_long_requests_at_once_again_and_again() {
     let connect = async |number| Gateway::over(target.connect(own_address(number)).await);
     let put = async |(number, gateway): (u32, &mut Gateway<Socket>)| {
         gateway.stream.write_all(request.as_bytes()).await.unwrap();
+        // Core may decode all other requests first, which takes long in a debug build.
+        timeout(LIMIT, gateway.stream.fill_buf()).await.unwrap().unwrap();
         let response = gateway.response().await;
         assert!(response.status == 200 || response.body.contains(REFUSAL), "{response:?}");
         if response.header("connection") == Some("close") {

@@ -27,7 +27,7 @@ const FEWER_CLIENTS: usize = 1_000;
 const READINGS: [Reading; 4] = [Reading::Fast, Reading::Slow, Reading::Never, Reading::Frozen];
 /// Clients that do not read stay at least this long.
 const STAY: Duration = Duration::from_secs(2);
-const LIMIT: Duration = Duration::from_secs(180);
+pub(super) const LIMIT: Duration = Duration::from_secs(180);
 pub(super) const REFUSAL: &str = "etcdserver: too many requests";
 
 struct Crowd {

@@ -20,7 +20,6 @@ use super::auth::Remote;
 use super::etcd::auth::{changes, login, reads};
 use super::etcd::locks::services;
 use super::etcd::{cluster, health, kv, lease, maintenance, range_stream, snapshot, watch};
-use super::forward;
 use super::grpc::call_memory::CallMemory;
 use super::grpc::counted::{Counted, ResponseFuture, Started};
 use super::grpc::request_body::{BodySource, RequestBody};
@@ -143,7 +142,7 @@ fn refusal(call: &Call) -> Option<Status> {
     };
     if context.serves_as_learner() && !is_for_learners(rpc) {
         Some(status::NOT_FOR_LEARNER.into())
-    } else if is_renewal && forward::renews_at_source(context) {
+    } else if is_renewal && lease::passes_renewals_on(context) {
         withheld()
     } else if call.needs_leader() && lacks_leader(context, rpc) {
         Some(status::NO_LEADER.into())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
+use metastore_messages::etcdserverpb::lease_client::LeaseClient;
 use metastore_tests::client::keep_alive::KeepAlive;
 use metastore_tests::client::requests::{put, watch};
 use metastore_tests::client::watching::Watching;
@@ -175,10 +176,44 @@ async fn a_leader_whose_disk_hangs_passes_renewals_to_its_successor() {
     let id = members.client(0).granted(600).await;
     let mut stream = KeepAlive::led(&members.client(0)).await;
     let _frozen = volume.freeze();
-    // Only a successor can grant this lease. The stream ends when the disk has hung for 5 s.
+    // Only a successor can grant this lease.
     let later = members.client(1).granted(700).await;
     assert_eq!(stream.renew(id).await, 600);
     assert_eq!(stream.renew(later).await, 700);
+}
+
+/// A slow disk under load looks the same, and a client may know no other member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_leader() {
+    let disk = Preload::new();
+    let list = list(3);
+    let variables = |index| if index == 0 { disk.with(&[]) } else { Vec::new() };
+    let start = |index| launch(&list, index, &variables(index));
+    let mut members = Members { cores: (0..3).map(start).collect(), list };
+    members.ready().await;
+    make_leader(&members, 1).await;
+    let client = members.client(0);
+    let id = client.granted(600).await;
+    let mut earlier = KeepAlive::led(&client).await;
+    let _stalled = Stalled::begin(&disk);
+    let _writes: JoinSet<_> = [write(members.client(1))].into_iter().collect();
+    let is_unready =
+        async || members.cores[0].output().contains("this member is not ready").then_some(());
+    eventually("the member is not ready", LIMIT, is_unready).await;
+    assert!(!is_serving(&members.cores[0]).await);
+    let mut later = KeepAlive::led(&client).await;
+    // The member decides once a second whether to end its streams.
+    for _ in 0..3 {
+        assert_eq!((earlier.renew(id).await, later.renew(id).await), (600, 600));
+        sleep(Duration::from_secs(1)).await;
+    }
+    members.cores[1].kill();
+    members.cores[2].kill();
+    eventually("keep-alives are refused", LIMIT, async || {
+        let request = client.led_request(tokio_stream::pending::<pb::LeaseKeepAliveRequest>());
+        LeaseClient::new(client.channel()).lease_keep_alive(request).await.err()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -25,6 +25,7 @@ use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
+use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
@@ -65,8 +66,8 @@ pub async fn revoke(
 
 /// For a lease that has ended the response has a time to live of 0, and the stream continues.
 ///
-/// The stream ends when this member cannot serve (`Context::dismissal`). Then the client renews its
-/// leases at another member before they run out.
+/// The stream ends when this member can neither serve (`Context::dismissal`) nor pass renewals on.
+/// Then the client renews its leases at another member before they run out.
 pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
@@ -81,7 +82,7 @@ pub async fn keep_alive(
         async move {
             loop {
                 let error = context.dismissal(needs_leader).await;
-                if !forward::renews_at_source(&context) {
+                if !passes_renewals_on(&context) {
                     return Some(Err(error));
                 }
             }
@@ -90,6 +91,12 @@ pub async fn keep_alive(
     // `None` is the end of the requests.
     let responses = responses.map(Some).chain(tokio_stream::once(None));
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
+}
+
+/// Whether the leader or a standby's source answers renewals now. They then need neither the disk
+/// of this member nor its newest data.
+pub fn passes_renewals_on(context: &Context) -> bool {
+    forward::renews_at_source(context) || leases::has_renewing_leader(context)
 }
 
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {

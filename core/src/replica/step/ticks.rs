@@ -24,8 +24,8 @@ const OWN_PROPOSALS_MS: i64 = 500;
 const POLLS_PER_CHECKPOINT: i64 = 30;
 /// Election timeouts after which a call to the store counts as stuck. A write may wait for a flush.
 const STORE_TIMEOUTS: i64 = 3;
-/// It also gets the time of this many syncs, which a flush of all columns takes.
-const FLUSH_SYNCS: i64 = 10;
+/// It also gets the time of this many syncs. A flush takes one for each column, and a few more.
+const FLUSH_SYNCS: i64 = 20;
 /// The successor's disk may be slow too, and a second candidate would split the votes.
 const TRANSFER_REPEATS: u32 = 2;
 

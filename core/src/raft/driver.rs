@@ -213,7 +213,8 @@ impl Driver {
                 self.wait_for_vote();
             }
         }
-        if kind == MessageType::MsgRequestPreVote && self.is_voting() {
+        let is_untimely = kind == MessageType::MsgRequestPreVote && self.is_voting();
+        if is_untimely || !self.unsynced.has_room_for(kind) {
             return Ok(());
         }
         // The leader sends these entries again. Waiting for the disk instead would delay the
@@ -315,11 +316,14 @@ impl Driver {
                 iteration.messages.push(message);
             }
         }
+        self.unsynced.withdraw_pre_votes(number);
         self.node.advance_append_async(ready);
         if self.unsynced.is_empty() {
             // Nothing of this iteration has to be durable.
             self.node.on_persist_ready(number);
             debug_assert_eq!(self.durable(), self.last_index(), "I4: an entry awaits no sync");
+        } else {
+            self.unsynced.count_iteration();
         }
         // The library has a `Ready` for as long as entries are withheld.
         let is_empty = !must_sync && iteration.messages.is_empty() && iteration.reads.is_empty();
@@ -349,6 +353,14 @@ impl Driver {
         self.node.advance_apply_to(index);
         self.campaign_if_requested();
         self.campaign_if_alone();
+    }
+
+    /// For a planted bug: campaigns as if the entries up to `index` were applied.
+    #[cfg(debug_assertions)]
+    pub fn pretend_applied_to(&mut self, index: u64) {
+        let applied = self.node.raft.raft_log.applied;
+        self.applied_to(index);
+        self.node.raft.raft_log.applied = applied;
     }
 
     /// Tells the raft library of an applied membership change. To be called before
@@ -434,6 +446,7 @@ fn committed(entry: Entry) -> Result<Committed, Fault> {
 mod tests {
     use super::*;
     use crate::raft::log::memory::MemoryLog;
+    use crate::raft::unsynced::HELD_MAX;
     use crate::raft::{HardState, LogEntry, LogWrite, Role};
 
     const CONFIG: DriverConfig = DriverConfig { member: 1, election_ticks: 10 };
@@ -475,6 +488,36 @@ mod tests {
 
     fn receive(driver: &mut Driver, kind: MessageType, more: WireMessage) {
         driver.step(2, WireMessage { kind: kind as u32, term: 2, ..more }).unwrap();
+    }
+
+    #[test]
+    fn a_candidate_does_not_send_the_pre_vote_that_it_has_just_granted() {
+        let mut driver = one_of_two();
+        (0..2 * CONFIG.election_ticks).for_each(|_| driver.tick());
+        driver.begin().unwrap();
+        let request = WireMessage { index: 1, log_term: 1, ..WireMessage::default() };
+        receive(&mut driver, MessageType::MsgRequestPreVote, request);
+        receive(&mut driver, MessageType::MsgRequestPreVoteResponse, WireMessage::default());
+        assert!(driver.begin().unwrap().unwrap().messages.is_empty());
+        driver.finish(true, &mut |_| {}).unwrap();
+        let sent = driver.begin().unwrap().unwrap().messages;
+        let kinds: Vec<_> = sent.iter().map(|(_, message)| message.kind).collect();
+        assert_eq!(kinds, [MessageType::MsgRequestVote as u32]);
+    }
+
+    #[test]
+    fn a_follower_whose_sync_hangs_holds_a_bounded_number_of_responses() {
+        let mut driver = one_of_two();
+        let sent = |driver: &mut Driver| driver.begin().unwrap().map_or(0, |it| it.messages.len());
+        for _ in 0..2 * HELD_MAX {
+            let append = WireMessage { index: 1, log_term: 1, ..WireMessage::default() };
+            receive(&mut driver, MessageType::MsgAppend, append);
+            assert_eq!(sent(&mut driver), 0, "the new term is not durable");
+        }
+        receive(&mut driver, MessageType::MsgHeartbeat, WireMessage::default());
+        assert_eq!(sent(&mut driver), 1);
+        driver.finish(true, &mut |_| {}).unwrap();
+        assert_eq!(sent(&mut driver), HELD_MAX);
     }
 
     #[test]

@@ -5,6 +5,12 @@ use std::collections::VecDeque;
 use metastore_messages::peer::Message;
 use raft::eraftpb::MessageType;
 
+/// While this many messages wait for a sync, the member ignores appends. The leader repeats them.
+pub(super) const HELD_MAX: usize = 4096;
+/// The raft library keeps a record of each iteration until a sync ends. After this many, the member
+/// ignores all messages. Only a sync that hangs for a minute or more gets there.
+const ITERATIONS_MAX: u32 = 250_000;
+
 /// A message with its receiver.
 type Addressed = (u64, Message);
 
@@ -24,6 +30,8 @@ pub(super) struct Unsynced {
     appended_commit: (u64, u64),
     /// Messages, each with the iteration that must be durable before it leaves.
     held: VecDeque<(u64, Addressed)>,
+    /// The iterations that have waited for a sync since the last one ended.
+    iterations: u32,
 }
 
 impl Unsynced {
@@ -72,6 +80,26 @@ impl Unsynced {
         self.held.push_back((self.appended, message));
     }
 
+    /// Drops the pre-votes that still wait, if `iteration` has a new term or vote. Their receivers
+    /// would campaign too, and a split vote costs several syncs.
+    pub(super) fn withdraw_pre_votes(&mut self, iteration: u64) {
+        if self.voted == iteration {
+            let pre_vote = MessageType::MsgRequestPreVoteResponse as u32;
+            self.held.retain(|(_, (_, message))| message.kind != pre_vote || message.reject);
+        }
+    }
+
+    /// Counts an iteration that the raft library must remember until a sync ends.
+    pub(super) fn count_iteration(&mut self) {
+        self.iterations = self.iterations.saturating_add(1);
+    }
+
+    /// Whether the member may take such a message, although more will then wait for a sync.
+    pub(super) fn has_room_for(&self, kind: MessageType) -> bool {
+        self.iterations < ITERATIONS_MAX
+            && (self.held.len() < HELD_MAX || kind != MessageType::MsgAppend)
+    }
+
     /// Takes the messages that need not wait any more.
     pub(super) fn release(&mut self) -> Vec<Addressed> {
         let ready = self.held.iter().take_while(|(iteration, _)| *iteration <= self.synced).count();
@@ -97,10 +125,31 @@ impl Unsynced {
     pub(super) fn synced(&mut self, under_way: usize) -> Option<u64> {
         let ended = self.covered.len().saturating_sub(under_way);
         self.synced = self.covered.drain(..ended).next_back()?;
+        self.iterations = 0;
         Some(self.synced)
     }
 }
 
 fn is_heartbeat_response(kind: MessageType) -> bool {
     kind == MessageType::MsgHeartbeatResponse
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_ignores_heartbeats_at_the_limit_of_iterations_until_a_sync_ends() {
+        let mut unsynced = Unsynced::default();
+        unsynced.appended(1, false, 0);
+        unsynced.cover_all();
+        for _ in 0..ITERATIONS_MAX {
+            assert!(unsynced.has_room_for(MessageType::MsgHeartbeat));
+            unsynced.count_iteration();
+        }
+        assert_eq!(unsynced.synced(1), None);
+        assert!(!unsynced.has_room_for(MessageType::MsgHeartbeat));
+        assert_eq!(unsynced.synced(0), Some(1));
+        assert!(unsynced.has_room_for(MessageType::MsgHeartbeat));
+    }
 }

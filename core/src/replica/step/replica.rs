@@ -320,7 +320,7 @@ impl Replica {
     #[cfg(debug_assertions)]
     pub fn count_as_applied(&mut self) {
         if let Some(last) = self.backlog.last_index() {
-            self.driver.applied_to(last);
+            self.driver.pretend_applied_to(last);
         }
     }
 

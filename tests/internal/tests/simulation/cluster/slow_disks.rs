@@ -2,7 +2,7 @@
 //! election is needed, it completes, whatever has caused it.
 
 use metastore_core::api::etcd::convert;
-use metastore_core::replica::Input;
+use metastore_core::replica::{Input, Role};
 use metastore_domain::Command;
 use metastore_domain::cluster::membership::MemberChange;
 use metastore_tests::client::requests::put;
@@ -64,8 +64,9 @@ impl Cluster {
     /// `terms` is the number of terms that have had a leader.
     fn keep_leader(&mut self, leader: usize, terms: usize) -> Verdict {
         let until_ms = self.now_ms + STEADY_MS;
+        let mut limit_ms = WRITE_MS;
         while self.now_ms < until_ms {
-            self.write_within(WRITE_MS)?;
+            self.write_within(std::mem::replace(&mut limit_ms, WRITE_MS))?;
             let leads = self.leader() == Some(leader) && self.leaders.len() == terms;
             require(leads, || "slow disks have cost the leader".into())?;
             let node = &self.nodes[leader];
@@ -76,6 +77,8 @@ impl Cluster {
             self.leases.renewed(LEASE, self.now_ms);
             if self.rng.percent(10) {
                 self.repeat_peer_url(leader);
+                // The sync of the commit index may have to wait for the one before it.
+                limit_ms += 2 * SYNC_MS_MAX;
             }
         }
         Ok(())
@@ -141,6 +144,17 @@ impl Cluster {
     /// Short steps keep the members from ticking at the same moment.
     fn work(&mut self) -> Verdict {
         let by_ms = self.rng.between(1, 15);
-        self.elapse(by_ms)
+        let before = self.roles();
+        self.elapse(by_ms)?;
+        let roles = self.roles();
+        if roles != before {
+            self.trace.line(format!("at {} ms the roles and terms are {roles:?}", self.now_ms));
+        }
+        Ok(())
+    }
+
+    fn roles(&self) -> Vec<Option<(Role, u64)>> {
+        let members = self.nodes.iter().map(|node| node.member.as_ref());
+        members.map(|member| Some((member?.status.role(), member?.status.term()))).collect()
     }
 }

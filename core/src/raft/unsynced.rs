@@ -8,7 +8,8 @@ use raft::eraftpb::MessageType;
 /// While this many messages wait for a sync, the member ignores appends. The leader repeats them.
 pub(super) const HELD_MAX: usize = 4096;
 /// The raft library keeps a record of each iteration until a sync ends. After this many, the member
-/// ignores all messages. Only a sync that hangs for a minute or more gets there.
+/// ignores all messages, so that only its ticks and its own clients add more. Only a sync that
+/// hangs for about a minute or more gets there.
 const ITERATIONS_MAX: u32 = 250_000;
 
 /// A message with its receiver.

@@ -13,11 +13,12 @@ use metastore_tests::client::{Client, http};
 use metastore_tests::cluster::{LIMIT, Members, launch, launch_on, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
-use metastore_tests::operator::{is_serving, logged, make_leader};
+use metastore_tests::operator::{enable_auth, is_serving, logged, make_leader};
 use metastore_tests::rounds::rounds;
 use metastore_tests::volume::Volume;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
 
 use crate::harness::leases::keep_alive;
 use crate::harness::preload::Preload;
@@ -207,6 +208,9 @@ async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_
         assert_eq!((earlier.renew(id).await, later.renew(id).await), (600, 600));
         sleep(Duration::from_secs(1)).await;
     }
+    // The member knows nothing of these users, so a client must ask another one.
+    enable_auth(&members.client(1)).await;
+    assert_eq!(client.keep_alive(&[id]).await.unwrap_err().code(), Code::Unavailable);
     members.cores[1].kill();
     members.cores[2].kill();
     eventually("keep-alives are refused", LIMIT, async || {

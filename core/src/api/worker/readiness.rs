@@ -93,7 +93,8 @@ impl Readiness {
         self.overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
 
-    /// Whether this member ends keep-alive streams, at least those that require a leader.
+    /// Whether this member ends keep-alive streams, at least those that require a leader, unless it
+    /// can pass their renewals on.
     pub fn refuses_keep_alives(&self) -> bool {
         self.refuses_keep_alives.load(Relaxed)
     }

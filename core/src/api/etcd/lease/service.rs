@@ -93,13 +93,24 @@ pub async fn keep_alive(
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
 }
 
-/// Whether the leader or a standby's source answers renewals now. They then need neither the disk
-/// of this member nor its newest data.
+/// Whether the leader or a standby's source answers renewals now. This member then needs its data
+/// only to check the caller's rights.
 pub fn passes_renewals_on(context: &Context) -> bool {
     forward::renews_at_source(context) || leases::has_renewing_leader(context)
 }
 
+/// A member that is behind may lack the caller's token or rights, so its refusal is not final.
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
+    let context = &call.worker.context;
+    try_renew(&call, id).await.map_err(|error| {
+        let is_doubtful = leases::is_refusal(&error) && leases::has_renewing_leader(context);
+        let unfit = context.replica.status.unfit().map(|why| why.to_string());
+        let behind = unfit.or_else(|| context.read_failure());
+        behind.filter(|_| is_doubtful).map_or(error, status::unfit)
+    })
+}
+
+async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     call.check_expiry();
     let need = Need::Lease(Access::Write, id);
     let caller = call.authorize(&need).await?;

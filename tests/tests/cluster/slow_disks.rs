@@ -106,13 +106,18 @@ async fn the_leader_stays_through_a_new_segment_and_a_change_of_members() {
     let (disks, world) = start(&[(failpoints::DIRECTORY, limits.path().to_str().unwrap())]).await;
     let members = &world.members;
     let client = members.client(0);
-    let segments = || std::fs::read_dir(members.cores[0].data().join("log")).unwrap().count();
+    // The number of files may stay, because a segment reuses a spare file.
+    let newest_segment = || {
+        let files = std::fs::read_dir(members.cores[0].data().join("log")).unwrap();
+        let paths = files.map(|file| file.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max()
+    };
     keeps_leader_and_leases(members, async {
         slow_down(&disks, [1400, 700, 700]).await;
-        let before = segments();
+        let before = newest_segment();
         client.set("large", vec![b'x'; 20 * Limit::SegmentBytes.smallest()]).await;
         client.set("next", "").await;
-        assert!(segments() > before);
+        assert!(newest_segment() > before);
         slow_down(&disks, [2000, 1200, 1200]).await;
         let id = id_of(&members.cores[2]).await;
         let peer_ur_ls = vec![members.urls().remove(2)];

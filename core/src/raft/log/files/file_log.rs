@@ -187,7 +187,7 @@ impl FileLog {
             if let Some(done) = self.rollover.take_if(|rollover| rollover.stage == Stage::Done) {
                 self.last_sync_us = done.mark_us;
                 self.activate(done.next)?;
-                done.deferred.iter().try_for_each(|write| self.write(write))?;
+                done.deferred.iter().try_for_each(|write| self.append(write))?;
             }
         }
         Ok(())
@@ -201,37 +201,6 @@ impl FileLog {
         };
         let is_slow = self.last_sync_us.max(waited_us) >= SLOW_SYNC_US;
         self.directory.segment_bytes * if is_slow { GROWN } else { 1 }
-    }
-
-    /// Appends records until the active segment is full, and defers the rest.
-    fn write(&mut self, write: &LogWrite) -> Result<(), Fault> {
-        self.ballast.before_write();
-        let hard_state = write.hard_state;
-        let mut left = write.entries.as_slice();
-        loop {
-            if self.rollover.is_none() && self.active.plain_end() >= self.full_at() {
-                self.begin_rollover(self.active.header().is_compressed)?;
-            }
-            if let Some(rollover) = &mut self.rollover {
-                rollover.defer(LogWrite { entries: left.to_vec(), hard_state });
-                return Ok(());
-            }
-            let (entries, later) = left.split_at(count_for_record(left));
-            self.append_record(&Record { is_last: false, hard_state, entries: entries.into() })?;
-            if later.is_empty() {
-                break;
-            }
-            left = later;
-        }
-        // A sync of a small write is much faster when the file already has its blocks. A new
-        // segment gets them here, a quarter at a time; a spare file has them all. Not for large
-        // writes: they come when many clients share a sync, and there the zeros would cost more
-        // than they save.
-        let quarter = self.directory.segment_bytes / 4;
-        if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
-            self.active.preallocate(quarter, self.directory.segment_bytes);
-        }
-        Ok(())
     }
 
     fn append_record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
@@ -298,8 +267,35 @@ impl LogStore for FileLog {
         Ok(LogStart { hard_state: *hard_state, terms: terms.clone() })
     }
 
+    /// Appends records until the active segment is full, and defers the rest.
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
-        self.write(write)
+        self.ballast.before_write();
+        let hard_state = write.hard_state;
+        let mut left = write.entries.as_slice();
+        loop {
+            if self.rollover.is_none() && self.active.plain_end() >= self.full_at() {
+                self.begin_rollover(self.active.header().is_compressed)?;
+            }
+            if let Some(rollover) = &mut self.rollover {
+                rollover.defer(LogWrite { entries: left.to_vec(), hard_state });
+                return Ok(());
+            }
+            let (entries, later) = left.split_at(count_for_record(left));
+            self.append_record(&Record { is_last: false, hard_state, entries: entries.into() })?;
+            if later.is_empty() {
+                break;
+            }
+            left = later;
+        }
+        // A sync of a small write is much faster when the file already has its blocks. A new
+        // segment gets them here, a quarter at a time; a spare file has them all. Not for large
+        // writes: they come when many clients share a sync, and there the zeros would cost more
+        // than they save.
+        let quarter = self.directory.segment_bytes / 4;
+        if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
+            self.active.preallocate(quarter, self.directory.segment_bytes);
+        }
+        Ok(())
     }
 
     fn is_congested(&self) -> bool {

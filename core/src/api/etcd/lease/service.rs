@@ -103,10 +103,13 @@ pub fn passes_renewals_on(context: &Context) -> bool {
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     try_renew(&call, id).await.map_err(|error| {
-        let is_doubtful = leases::is_refusal(&error) && leases::has_renewing_leader(context);
-        let unfit = context.replica.status.unfit().map(|why| why.to_string());
-        let behind = unfit.or_else(|| context.read_failure());
-        behind.filter(|_| is_doubtful).map_or(error, status::unfit)
+        if !leases::is_refusal(&error) || !leases::has_renewing_leader(context) {
+            return error;
+        }
+        match context.replica.status.unfit() {
+            Some(why) => status::unfit(why),
+            None => context.read_failure().map_or(error, status::unfit),
+        }
     })
 }
 

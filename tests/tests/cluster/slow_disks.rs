@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::leases::keep_alive;
 use crate::harness::preload::Preload;
+use crate::harness::segments::segments;
 use crate::harness::world::World;
 use crate::stalled_disks::write;
 
@@ -107,11 +108,7 @@ async fn the_leader_stays_through_a_new_segment_and_a_change_of_members() {
     let members = &world.members;
     let client = members.client(0);
     // The number of files may stay, because a segment reuses a spare file.
-    let newest_segment = || {
-        let files = std::fs::read_dir(members.cores[0].data().join("log")).unwrap();
-        let paths = files.map(|file| file.unwrap().path());
-        paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max()
-    };
+    let newest_segment = || segments(&members.cores[0]).max().unwrap();
     keeps_leader_and_leases(members, async {
         slow_down(&disks, [1400, 700, 700]).await;
         let before = newest_segment();

@@ -183,24 +183,28 @@ async fn a_leader_whose_disk_hangs_passes_renewals_to_its_successor() {
     assert_eq!(stream.renew(later).await, 700);
 }
 
-/// A slow disk under load looks the same, and a client may know no other member.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_leader() {
-    let disk = Preload::new();
+/// Three members, of which only the first uses `disk`.
+async fn start_with_first_on(disk: &Preload) -> Members {
     let list = list(3);
     let variables = |index| if index == 0 { disk.with(&[]) } else { Vec::new() };
     let start = |index| launch(&list, index, &variables(index));
     let mut members = Members { cores: (0..3).map(start).collect(), list };
     members.ready().await;
+    members
+}
+
+/// A slow disk under load looks the same, and a client may know no other member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_leader() {
+    let disk = Preload::new();
+    let mut members = start_with_first_on(&disk).await;
     make_leader(&members, 1).await;
     let client = members.client(0);
     let id = client.granted(600).await;
     let mut earlier = KeepAlive::led(&client).await;
     let _stalled = Stalled::begin(&disk);
     let _writes: JoinSet<_> = [write(members.client(1))].into_iter().collect();
-    let is_unready =
-        async || members.cores[0].output().contains("this member is not ready").then_some(());
-    eventually("the member is not ready", LIMIT, is_unready).await;
+    logged(&members.cores[0], "this member is not ready").await;
     assert!(!is_serving(&members.cores[0]).await);
     let mut later = KeepAlive::led(&client).await;
     // The member decides once a second whether to end its streams.
@@ -223,11 +227,7 @@ async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_sends_clients_away_while_the_others_can_serve_them() {
     let disk = Preload::new();
-    let list = list(3);
-    let variables = |index| if index == 0 { disk.with(&[]) } else { Vec::new() };
-    let start = |index| launch(&list, index, &variables(index));
-    let mut members = Members { cores: (0..3).map(start).collect(), list };
-    members.ready().await;
+    let members = start_with_first_on(&disk).await;
     let _stalled = Stalled::begin(&disk);
     let _writes: JoinSet<_> = members.cores.iter().map(|it| write(it.client())).collect();
     let serves = async |expected| (is_serving(&members.cores[0]).await == expected).then_some(());

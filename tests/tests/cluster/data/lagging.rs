@@ -16,13 +16,8 @@ use metastore_tests::operator::{add_user, logged, make_leader};
 use metastore_tests::relay::{Network, Relays};
 
 use crate::harness::preload::Preload;
+use crate::harness::segments::segments;
 use crate::harness::world::World;
-
-fn oldest_segment(core: &Core) -> Option<String> {
-    let files = std::fs::read_dir(core.data().join("log")).ok()?.flatten();
-    let names = files.filter_map(|file| file.file_name().into_string().ok());
-    names.filter(|name| name.ends_with(".log")).min()
-}
 
 /// Three members that keep little of their logs. The first one leads.
 async fn start(limits: &Path) -> World {
@@ -46,7 +41,7 @@ async fn leave_behind(members: &Members) -> Bytes {
     eventually("both other members have truncated their logs", 3 * LIMIT, async || {
         client.set(numbered("k", written), Values::of(4000).get(written)).await;
         written += 1;
-        let is_truncated = |core| oldest_segment(core).is_some_and(|it| &*it > "0000000020.log");
+        let is_truncated = |core| segments(core).min().is_some_and(|it| &*it > "0000000020.log");
         members.cores[..2].iter().all(is_truncated).then_some(())
     })
     .await;

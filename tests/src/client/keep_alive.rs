@@ -1,4 +1,4 @@
-//! A keep-alive stream that stays open. Its end is a failure of the test.
+//! A keep-alive stream that stays open. An unexpected end is a failure of the test.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use metastore_messages::etcdserverpb as pb;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 use super::Client;
 
@@ -37,6 +37,11 @@ impl KeepAlive {
         let next = timeout(RESPONSE_LIMIT, self.responses.message()).await.expect("a response");
         let response = next.unwrap().expect("the stream stays open");
         (response.id, response.ttl)
+    }
+
+    /// Waits for the error that ends the stream.
+    pub async fn error(mut self) -> Status {
+        timeout(RESPONSE_LIMIT, self.responses.message()).await.expect("an error").unwrap_err()
     }
 
     /// Returns the TTL. The next response must be for this lease.

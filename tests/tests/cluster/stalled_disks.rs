@@ -183,12 +183,12 @@ async fn a_leader_whose_disk_hangs_passes_renewals_to_its_successor() {
     assert_eq!(stream.renew(later).await, 700);
 }
 
-/// Three members, of which only the first uses `disk`.
-async fn start_with_first_on(disk: &Preload) -> Members {
-    let list = list(3);
-    let variables = |index| if index == 0 { disk.with(&[]) } else { Vec::new() };
+/// Only the first of the members uses `disk`.
+async fn start_with_first_on(disk: &Preload, count: usize, more: &[(&str, &str)]) -> Members {
+    let list = list(count);
+    let variables = |index| if index == 0 { disk.with(more) } else { more.to_vec() };
     let start = |index| launch(&list, index, &variables(index));
-    let mut members = Members { cores: (0..3).map(start).collect(), list };
+    let mut members = Members { cores: (0..count).map(start).collect(), list };
     members.ready().await;
     members
 }
@@ -197,7 +197,7 @@ async fn start_with_first_on(disk: &Preload) -> Members {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_leader() {
     let disk = Preload::new();
-    let mut members = start_with_first_on(&disk).await;
+    let mut members = start_with_first_on(&disk, 3, &[]).await;
     make_leader(&members, 1).await;
     let client = members.client(0);
     let id = client.granted(600).await;
@@ -225,9 +225,30 @@ async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_passes_renewals_on_keeps_its_streams_through_an_election() {
+    let disk = Preload::new();
+    // With this timeout, the follower notices the loss of the leader before there is a successor.
+    let mut members = start_with_first_on(&disk, 5, &[("METASTORE_ELECTION_TIMEOUT", "4s")]).await;
+    make_leader(&members, 1).await;
+    let id = members.client(0).granted(600).await;
+    let mut stream = KeepAlive::led(&members.client(0)).await;
+    let _stalled = Stalled::begin(&disk);
+    let _writes: JoinSet<_> = [write(members.client(1))].into_iter().collect();
+    logged(&members.cores[0], "this member is not ready").await;
+    members.cores[1].pause();
+    let written = async || members.client(2).put(put("after", "1")).await.ok();
+    eventually("there is a new leader", LIMIT, written).await;
+    assert_eq!(stream.renew(id).await, 600);
+    for core in &mut members.cores[2..] {
+        core.kill();
+    }
+    assert_eq!(stream.error().await.message(), "etcdserver: no leader");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_sends_clients_away_while_the_others_can_serve_them() {
     let disk = Preload::new();
-    let members = start_with_first_on(&disk).await;
+    let members = start_with_first_on(&disk, 3, &[]).await;
     let _stalled = Stalled::begin(&disk);
     let _writes: JoinSet<_> = members.cores.iter().map(|it| write(it.client())).collect();
     let serves = async |expected| (is_serving(&members.cores[0]).await == expected).then_some(());

@@ -16,6 +16,7 @@ use crate::replica::Unfit;
 const SHED_AFTER: Duration = Duration::from_secs(2);
 /// Streams end once in this many ticks, which paces the clients that return at once.
 const TICKS_PER_DISMISSAL: u32 = 4;
+pub(crate) const DISMISSAL_INTERVAL: Duration = TICK.saturating_mul(TICKS_PER_DISMISSAL);
 
 impl Context {
     /// Why linearizable reads do not complete, if they do not.
@@ -38,6 +39,16 @@ impl Context {
         })
     }
 
+    /// Why this member cannot catch up with a leader now, if it cannot.
+    pub(crate) fn reason_to_lag(&self) -> Option<String> {
+        let status = &self.replica.status;
+        match status.unfit() {
+            Some(why) => Some(why.to_string()),
+            None if status.leader() == 0 => Some("there is no leader".to_owned()),
+            None => self.read_failure(),
+        }
+    }
+
     /// Why all streams end. A client of a Service cannot choose another member by itself, so a pod
     /// also ends those that require no leader.
     fn reason_to_shed(&self) -> Option<String> {
@@ -50,6 +61,11 @@ impl Context {
     pub(crate) fn lacks_leader(&self) -> bool {
         let lacks_leader = self.replica.status.leader() == 0 || self.readiness.is_stalled();
         lacks_leader && !self.readiness.are_disks_stalled()
+    }
+
+    /// How long a stream that requires a leader stays open without one, as in etcd.
+    pub(crate) fn leaderless_timeout(&self) -> Duration {
+        3 * self.settings().raft.election_timeout
     }
 
     /// Returns the error that ends a stream, when its client should go to another member.
@@ -109,8 +125,7 @@ impl Context {
             if sheds {
                 self.is_shedding.notify_waiters();
             }
-            // As in etcd.
-            let limit = 3 * self.settings().raft.election_timeout;
+            let limit = self.leaderless_timeout();
             let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= limit);
             let refuses =
                 sheds || (is_leaderless || self.readiness.is_stalled()) && self.lacks_leader();

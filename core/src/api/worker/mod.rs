@@ -3,7 +3,7 @@
 
 pub(super) mod call;
 pub mod context;
-mod dismissal;
+pub(super) mod dismissal;
 pub mod header;
 pub(super) mod mailbox;
 pub(super) mod queues;

@@ -399,12 +399,7 @@ impl Worker {
 
     /// Like [`Self::linearize`], but a member that cannot ask a leader goes on with what it has.
     pub async fn catch_up(&self) -> Result<(), RequestError> {
-        let status = &self.context.replica.status;
-        if status.leader() == 0 || status.unfit().is_some() || self.context.readiness.is_stalled() {
-            Ok(())
-        } else {
-            self.linearize().await
-        }
+        if self.context.reason_to_lag().is_some() { Ok(()) } else { self.linearize().await }
     }
 
     /// Waits until the store has every write that was acknowledged before this call.

@@ -4,6 +4,7 @@
 use std::convert::identity;
 use std::sync::Arc;
 
+use futures_util::stream;
 use metastore_domain::auth::{Caller, Need, Needs};
 use metastore_domain::command::Access;
 use metastore_domain::effects::Response;
@@ -11,6 +12,7 @@ use metastore_domain::lease::Leases;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::etcdserverpb as pb;
 use rand::Rng;
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
@@ -26,6 +28,7 @@ use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
+use crate::api::worker::dismissal::DISMISSAL_INTERVAL;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
@@ -65,9 +68,6 @@ pub async fn revoke(
 }
 
 /// For a lease that has ended the response has a time to live of 0, and the stream continues.
-///
-/// The stream ends when this member can neither serve (`Context::dismissal`) nor pass renewals on.
-/// Then the client renews its leases at another member before they run out.
 pub async fn keep_alive(
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
@@ -75,22 +75,28 @@ pub async fn keep_alive(
     if forward::is_read_only(&call.worker.context) {
         return Err(status::STANDBY_WRITE.into());
     }
-    let (needs_leader, context) = (call.needs_leader(), Arc::clone(&call.worker.context));
+    let dismissal = dismissal(Arc::clone(&call.worker.context), call.needs_leader());
+    let dismissal = stream::once(dismissal).map(|error| Some(Err(error)));
     let responses = Renewals::new(call, requests, |call, id| Box::pin(renew(call, id)));
-    let dismissal = tokio_stream::once(()).then(move |()| {
-        let context = Arc::clone(&context);
-        async move {
-            loop {
-                let error = context.dismissal(needs_leader).await;
-                if !passes_renewals_on(&context) {
-                    return Some(Err(error));
-                }
-            }
-        }
-    });
     // `None` is the end of the requests.
     let responses = responses.map(Some).chain(tokio_stream::once(None));
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
+}
+
+/// Returns the error that ends a keep-alive stream, when this member can neither serve nor pass
+/// renewals on. The client then renews its leases at another member before they expire.
+async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
+    let mut passed_on_at = passes_renewals_on(&context).then(Instant::now);
+    loop {
+        let error = context.dismissal(needs_leader).await;
+        // The stream must outlast an election: etcd's client gives up its leases at "no leader".
+        let limit = context.leaderless_timeout() + DISMISSAL_INTERVAL;
+        if passes_renewals_on(&context) {
+            passed_on_at = Some(Instant::now());
+        } else if passed_on_at.is_none_or(|at| at.elapsed() >= limit) {
+            return error;
+        }
+    }
 }
 
 /// Whether the leader or a standby's source answers renewals now. This member then needs its data
@@ -103,13 +109,10 @@ pub fn passes_renewals_on(context: &Context) -> bool {
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     try_renew(&call, id).await.map_err(|error| {
-        if !leases::is_refusal(&error) || !leases::has_renewing_leader(context) {
+        if !leases::is_refusal(&error) {
             return error;
         }
-        match context.replica.status.unfit() {
-            Some(why) => status::unfit(why),
-            None => context.read_failure().map_or(error, status::unfit),
-        }
+        context.reason_to_lag().map_or(error, status::unfit)
     })
 }
 

@@ -3,7 +3,7 @@
 
 pub(super) mod call;
 pub mod context;
-pub(super) mod dismissal;
+mod dismissal;
 pub mod header;
 pub(super) mod mailbox;
 pub(super) mod queues;

@@ -81,7 +81,7 @@ pub struct MemberState {
     pub can_others_serve: bool,
     /// This process has applied all that a leader had committed at some time after its start.
     pub has_caught_up: bool,
-    /// It has not caught up, and has been without a leader for a request timeout.
+    /// It has not caught up, and has been without a leader for at least a request timeout.
     pub finds_no_leader: bool,
     /// At the start, the log contained a change of users that was not known to be committed.
     pub has_users_in_log: bool,

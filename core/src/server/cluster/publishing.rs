@@ -18,6 +18,9 @@ use crate::store::directory::Directory;
 
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+/// On a slow link, heartbeats wait behind the backlog until a ping times out and the leader
+/// reconnects. A leader that the member has heard counts as lost only after this time.
+const LOST_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if
 /// they are new.
@@ -127,8 +130,9 @@ async fn catch_up_with_first_leader(worker: Arc<Worker>) {
 async fn follow_leader(context: &Context) -> Infallible {
     let status = &context.replica.status;
     let led = || context.until(|state| state.leader != 0);
+    let mut limit = context.request_timeout();
     loop {
-        if timeout(context.request_timeout(), led()).await.is_err() {
+        if timeout(limit, led()).await.is_err() {
             status.update(|state| state.finds_no_leader = true);
             if let Some(why @ Withheld::OldRights) = status.withholds_data() {
                 tracing::warn!("{why}; {}", status::EXPORT_ADVICE);
@@ -137,6 +141,7 @@ async fn follow_leader(context: &Context) -> Infallible {
             status.update(|state| state.finds_no_leader = false);
             tracing::info!("this member has found a leader, and serves data when it has caught up");
         }
+        limit = limit.max(LOST_LEADER_TIMEOUT);
         context.until(|state| state.leader == 0).await;
     }
 }

@@ -8,7 +8,7 @@ use metastore_messages::etcdserverpb::auth_client::AuthClient;
 use metastore_tests::client::requests::key;
 use metastore_tests::client::{Client, assert_refused, http};
 use metastore_tests::cluster::{LIMIT, Members, launch};
-use metastore_tests::eventually::eventually;
+use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::{Core, Sidecar, core_binary};
 use metastore_tests::operator::{ROOT, enable_auth, is_serving, make_leader};
 use metastore_tests::relay::Network;
@@ -43,21 +43,47 @@ async fn the_first_response_after_a_restart_is_current() {
     assert_eq!((first.header.unwrap().revision, first.count), (revision, 1));
 }
 
-/// The member hears its leader, but none of its own messages arrive.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_caught_up() {
-    let World { mut members, relays } = World::start(3).await;
-    make_leader(&members, 0).await;
+/// Member 2 is stopped, and has missed the change of the owner from `a` to `b`.
+async fn world_with_a_stale_member() -> World {
+    let mut world = World::start(3).await;
+    let members = &mut world.members;
+    make_leader(members, 0).await;
     members.client(2).set("owner", "a").await;
     assert!(members.cores[2].stop().await.success());
     members.client(0).set("owner", "b").await;
-    relays.set(2, Network::NO_EGRESS);
-    let earlier = members.cores[2].output().len();
-    members.cores[2].launch_again();
-    let core = &members.cores[2];
-    let sidecar = Sidecar::start(core, &[("METASTORE_READINESS_MODE", "local")]).await;
+    world
+}
+
+/// Starts member 2 so that it hears its leader, but none of its own messages arrive.
+async fn restart_unheard(world: &mut World) {
+    world.relays.set(2, Network::NO_EGRESS);
+    let core = &mut world.members.cores[2];
+    core.launch_again();
     let has_leader = async || status(core).await.filter(|status| status.leader != 0);
     eventually("the member has a leader", LIMIT, has_leader).await;
+}
+
+/// On a slow link, the leader's heartbeats wait this long behind the backlog.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_starting_member_withholds_its_data_while_its_leader_is_silent_for_15_seconds() {
+    let mut world = world_with_a_stale_member().await;
+    restart_unheard(&mut world).await;
+    world.members.cores[..2].iter().for_each(Core::pause);
+    let read = async || world.members.client(2).range(owner()).await;
+    let is_refused = async || read().await.is_err_and(|error| error.code() == Code::Unavailable);
+    throughout("the member serves no data", Duration::from_secs(15), is_refused).await;
+    let old = eventually("it serves without a leader", LIMIT, async || read().await.ok()).await;
+    assert_eq!(old.kvs[0].value, "a");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_caught_up() {
+    let mut world = world_with_a_stale_member().await;
+    let earlier = world.members.cores[2].output().len();
+    restart_unheard(&mut world).await;
+    let World { members, relays } = world;
+    let core = &members.cores[2];
+    let sidecar = Sidecar::start(core, &[("METASTORE_READINESS_MODE", "local")]).await;
     // This outlasts the wait of a member that finds no leader.
     let until = Instant::now() + Duration::from_secs(9);
     while Instant::now() < until {
@@ -91,8 +117,9 @@ async fn a_starting_member_with_a_leader_is_alive_and_not_ready_until_it_has_cau
 /// The calls arrive before the member has applied the user, the login and `AuthEnable`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_waits_for_the_catch_up_is_checked_against_the_new_users() {
-    let World { mut members, relays } = World::start(3).await;
-    make_leader(&members, 0).await;
+    let mut world = World::start(3).await;
+    let members = &mut world.members;
+    make_leader(members, 0).await;
     let mut auth = AuthClient::new(members.client(0).channel());
     // The first role or user requires every member to be present.
     let role = pb::AuthRoleAddRequest { name: "first".to_owned() };
@@ -102,11 +129,8 @@ async fn a_call_that_waits_for_the_catch_up_is_checked_against_the_new_users() {
     enable_auth(&members.client(0)).await;
     let [name, password] = ROOT.map(str::to_owned);
     let login = auth.authenticate(pb::AuthenticateRequest { name, password }).await.unwrap();
-    relays.set(2, Network::NO_EGRESS);
-    members.cores[2].launch_again();
-    let core = &members.cores[2];
-    let has_leader = async || status(core).await.filter(|status| status.leader != 0);
-    eventually("the member has a leader", LIMIT, has_leader).await;
+    restart_unheard(&mut world).await;
+    let core = &world.members.cores[2];
 
     let first_result = async |client: Client| {
         eventually("the member serves", LIMIT, async || match client.range(owner()).await {
@@ -119,7 +143,7 @@ async fn a_call_that_waits_for_the_catch_up_is_checked_against_the_new_users() {
     let (of_root, of_nobody, ()) =
         tokio::join!(first_result(root), first_result(core.client()), async {
             sleep(Duration::from_millis(200)).await;
-            relays.set(2, Network::WHOLE);
+            world.relays.set(2, Network::WHOLE);
         });
     assert_eq!(of_root.unwrap().kvs[0].value, "b");
     assert_refused(of_nobody, Code::InvalidArgument, "etcdserver: user name is empty");

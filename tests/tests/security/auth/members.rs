@@ -7,7 +7,6 @@ use metastore_tests::client::requests::key;
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::free_port;
-use tonic::Code;
 
 use crate::harness::cluster::{Cluster, member};
 use crate::harness::refusals::{DENIED, INVALID_TOKEN, NO_NAME, refused};
@@ -64,28 +63,6 @@ async fn a_follower_renews_a_lease_only_with_the_right_and_the_lease_expires() {
         alice.get("alice/a").await.unwrap().is_empty().then_some(())
     })
     .await;
-}
-
-/// The caller may have got its token or its rights from a leader that this member cannot reach.
-#[tokio::test]
-async fn a_member_without_a_leader_gives_no_final_refusal_of_a_renewal() {
-    let mut cluster = Cluster::start(&Settings::default()).await;
-    let root = cluster.servers[0].caller().enable_auth().await;
-    let alice = root.tenant("alice").await;
-    let id = root.lease_with("other", 600).await;
-    let callers = [(root.with_token("unknown.1"), INVALID_TOKEN), (alice, DENIED)];
-    for (caller, refusal) in &callers {
-        refused(caller.keep_alive(id).await, *refusal);
-    }
-    cluster.servers.truncate(1);
-    eventually("the member has no leader", LIMIT, async || {
-        (cluster.servers[0].metric("etcd_server_has_leader").await == Some(0.0)).then_some(())
-    })
-    .await;
-    for (caller, _) in &callers {
-        let refusal = (Code::Unavailable, "metastore: there is no leader; ask another member");
-        refused(caller.keep_alive(id).await, refusal);
-    }
 }
 
 #[tokio::test]

@@ -214,7 +214,9 @@ async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_
     }
     // The member knows nothing of these users, so a client must ask another one.
     enable_auth(&members.client(1)).await;
+    let asked_at = Instant::now();
     assert_eq!(client.keep_alive(&[id]).await.unwrap_err().code(), Code::Unavailable);
+    assert!(asked_at.elapsed() >= Duration::from_millis(250), "a Go client would spin");
     members.cores[1].kill();
     members.cores[2].kill();
     eventually("keep-alives are refused", LIMIT, async || {

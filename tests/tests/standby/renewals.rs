@@ -5,11 +5,11 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::keep_alive::KeepAlive;
-use metastore_tests::client::{Client, http};
+use metastore_tests::client::{Client, assert_refused, http};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::site::Site;
 use metastore_tests::eventually::eventually;
-use metastore_tests::operator::logged;
+use metastore_tests::operator::{ROOT, enable_auth, logged};
 use metastore_tests::relay::{Network, Relays};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -90,6 +90,31 @@ async fn a_standby_renews_without_a_leader() {
     logged(&standby.cores[0], "this member is not ready").await;
     assert_eq!(stream.renew(id).await, 600);
     assert_eq!(KeepAlive::led(&client).await.renew(id).await, 600);
+}
+
+/// The caller may have logged in at a member that this one cannot reach.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_without_a_leader_gives_no_final_refusal_of_a_renewal() {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let variables = [
+        ("METASTORE_FOLLOW", &*etcd.url),
+        ("METASTORE_FOLLOW_USER", ROOT[0]),
+        ("METASTORE_FOLLOW_PASSWORD", ROOT[1]),
+        FORWARD,
+    ];
+    let mut standby = three_on(&copy(&site, &etcd.url, &[]).await, &variables).await;
+    let id = etcd.client().granted(600).await;
+    enable_auth(&etcd.client()).await;
+    let client = standby.client(0).with_token("unknown.1");
+    eventually("the standby has enabled auth", LIMIT, async || {
+        client.keep_alive(&[id]).await.err().filter(|error| error.code() == Code::Unauthenticated)
+    })
+    .await;
+    standby.cores[1..].iter_mut().for_each(|core| core.kill());
+    logged(&standby.cores[0], "this member is not ready").await;
+    let text = "metastore: there is no leader; ask another member";
+    assert_refused(client.keep_alive(&[id]).await, Code::Unavailable, text);
 }
 
 #[tokio::test(flavor = "multi_thread")]

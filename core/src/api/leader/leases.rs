@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use metastore_domain::auth::{Caller, Need};
+use metastore_domain::cluster::disks::Report;
 use metastore_domain::command::Access;
 use metastore_domain::lease::expiry::Checkpointed;
 use metastore_domain::{Command, Rejection};
@@ -105,12 +106,15 @@ fn newest_leader(context: &Context) -> u64 {
     reported.max().map_or(state.leader, |(_term, id)| id)
 }
 
-/// Whether another member leads, has responded recently, and serves keep-alives itself. The leader
-/// of a standby renews nothing.
+/// Whether another member leads, has responded recently, and serves keep-alives itself.
 pub fn has_renewing_leader(context: &Context) -> bool {
     let report = context.peers.get(newest_leader(context)).and_then(|peer| peer.disk_report());
-    report.is_some_and(|report| report.is_leader && !report.refuses_keep_alives)
-        && !context.replica.status.is_standby()
+    report.is_some_and(|report| is_renewing_leader(context, report))
+}
+
+/// The leader of a standby renews nothing.
+pub fn is_renewing_leader(context: &Context, report: Report) -> bool {
+    report.is_leader && !report.refuses_keep_alives && !context.replica.status.is_standby()
 }
 
 /// The last leader still renews leases if the disks hang, so that no election completes

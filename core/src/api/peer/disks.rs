@@ -11,6 +11,7 @@ use metastore_domain::cluster::disks::{Report, Voters};
 use metastore_messages::peer::Introduction;
 use tokio::time::{sleep, timeout};
 
+use crate::api::leader::leases::{has_renewing_leader, is_renewing_leader};
 use crate::api::worker::context::Context;
 use crate::clock;
 use crate::replica::Role;
@@ -55,6 +56,9 @@ pub async fn watch(context: Arc<Context>) {
         leases.set_refusing(Voters(&reports).refuse_keep_alives());
         if Voters(&reports).are_stalled() {
             context.readiness.note_stalled_disks();
+        }
+        if is_renewing_leader(&context, own_report(&context)) || has_renewing_leader(&context) {
+            context.readiness.note_renewing_leader();
         }
         // The consensus thread allows renewals for a third of an election timeout.
         let needs_fresh_reports = leader == 0

@@ -16,7 +16,6 @@ use crate::replica::Unfit;
 const SHED_AFTER: Duration = Duration::from_secs(2);
 /// Streams end once in this many ticks, which paces the clients that return at once.
 const TICKS_PER_DISMISSAL: u32 = 4;
-pub(crate) const DISMISSAL_INTERVAL: Duration = TICK.saturating_mul(TICKS_PER_DISMISSAL);
 
 impl Context {
     /// Why linearizable reads do not complete, if they do not.

@@ -3,6 +3,7 @@
 
 use std::convert::identity;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream;
 use metastore_domain::auth::{Caller, Need, Needs};
@@ -12,7 +13,7 @@ use metastore_domain::lease::Leases;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::etcdserverpb as pb;
 use rand::Rng;
-use tokio::time::Instant;
+use tokio::time::sleep;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
@@ -28,13 +29,14 @@ use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
-use crate::api::worker::dismissal::DISMISSAL_INTERVAL;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
 
 /// The length of a lease in the list of all leases.
 const LISTED_LEASE_BYTES: usize = 12;
+/// `KeepAliveOnce` of etcd's Go client repeats a renewal at once after `Unavailable`.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
 /// random id.
@@ -86,14 +88,11 @@ pub async fn keep_alive(
 /// Returns the error that ends a keep-alive stream, when this member can neither serve nor pass
 /// renewals on. The client then renews its leases at another member before they expire.
 async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
-    let mut passed_on_at = passes_renewals_on(&context).then(Instant::now);
     loop {
         let error = context.dismissal(needs_leader).await;
-        // The stream must outlast an election: etcd's client gives up its leases at "no leader".
-        let limit = context.leaderless_timeout() + DISMISSAL_INTERVAL;
-        if passes_renewals_on(&context) {
-            passed_on_at = Some(Instant::now());
-        } else if passed_on_at.is_none_or(|at| at.elapsed() >= limit) {
+        // The stream must outlast an election: a client may give up its leases at "no leader".
+        let had_leader = context.readiness.had_renewing_leader(context.leaderless_timeout());
+        if !had_leader && !passes_renewals_on(&context) {
             return error;
         }
     }
@@ -108,12 +107,15 @@ pub fn passes_renewals_on(context: &Context) -> bool {
 /// A member that is behind may lack the caller's token or rights, so its refusal is not final.
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    try_renew(&call, id).await.map_err(|error| {
-        if !leases::is_refusal(&error) {
-            return error;
-        }
-        context.reason_to_lag().map_or(error, status::unfit)
-    })
+    let renewed = try_renew(&call, id).await;
+    if renewed.as_ref().is_err_and(leases::is_refusal)
+        && passes_renewals_on(context)
+        && let Some(why) = context.reason_to_lag()
+    {
+        sleep(RETRY_DELAY).await;
+        return Err(status::unfit(why));
+    }
+    renewed
 }
 
 async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {

@@ -1,6 +1,7 @@
 //! Renews leases and reads their remaining time. Only the leader's clock counts, so other members
 //! ask the leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::auth::{Caller, Need};
@@ -16,6 +17,7 @@ use super::client;
 use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::transport::peer_errors;
+use crate::api::transport::peers::Peer;
 use crate::api::worker::context::Context;
 use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::clock;
@@ -106,10 +108,10 @@ fn newest_leader(context: &Context) -> u64 {
     reported.max().map_or(state.leader, |(_term, id)| id)
 }
 
-/// Whether another member leads, has responded recently, and serves keep-alives itself.
-pub fn has_renewing_leader(context: &Context) -> bool {
-    let report = context.peers.get(newest_leader(context)).and_then(|peer| peer.disk_report());
-    report.is_some_and(|report| is_renewing_leader(context, report))
+/// Another member that leads, has responded recently, and serves keep-alives itself.
+pub(crate) fn renewing_leader(context: &Context) -> Option<Arc<Peer>> {
+    let leader = context.peers.get(newest_leader(context))?;
+    is_renewing_leader(context, leader.disk_report()?).then_some(leader)
 }
 
 /// The leader of a standby renews nothing.

@@ -11,7 +11,8 @@ use metastore_domain::cluster::disks::{Report, Voters};
 use metastore_messages::peer::Introduction;
 use tokio::time::{sleep, timeout};
 
-use crate::api::leader::leases::{has_renewing_leader, is_renewing_leader};
+use crate::api::forward::renews_at_source;
+use crate::api::leader::leases::{is_renewing_leader, renewing_leader};
 use crate::api::worker::context::Context;
 use crate::clock;
 use crate::replica::Role;
@@ -57,8 +58,10 @@ pub async fn watch(context: Arc<Context>) {
         if Voters(&reports).are_stalled() {
             context.readiness.note_stalled_disks();
         }
-        if is_renewing_leader(&context, own_report(&context)) || has_renewing_leader(&context) {
-            context.readiness.note_renewing_leader();
+        if is_renewing_leader(&context, own_report(&context)) || renews_at_source(&context) {
+            context.readiness.note_renewer(Duration::ZERO);
+        } else if let Some(leader) = renewing_leader(&context) {
+            context.readiness.note_renewer(leader.disk_report_age());
         }
         // The consensus thread allows renewals for a third of an election timeout.
         let needs_fresh_reports = leader == 0

@@ -224,6 +224,11 @@ impl Peer {
         (at_ms != 0 && clock::monotonic_ms() - at_ms <= REPORT_AGE_MAX_MS).then_some(report)
     }
 
+    pub(crate) fn disk_report_age(&self) -> Duration {
+        let (_report, at_ms) = *self.disk.lock();
+        Duration::from_millis(clock::monotonic_ms().abs_diff(at_ms))
+    }
+
     pub(crate) fn record_disk_report(&self, introduction: &Introduction) -> Report {
         let now_ms = clock::monotonic_ms();
         let mut applied = self.applied.lock();

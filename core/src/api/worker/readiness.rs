@@ -29,7 +29,7 @@ pub struct Readiness {
     ticked_at: Mutex<Instant>,
     overloaded_at: Mutex<Option<Instant>>,
     disks_stalled_at: Mutex<Option<Instant>>,
-    renewing_leader_at: Mutex<Option<Instant>>,
+    renewer_seen_at: Mutex<Option<Instant>>,
     not_accepting: Mutex<Option<NotAccepting>>,
     last_refusal: Mutex<Option<(Instant, &'static str)>>,
 }
@@ -51,7 +51,7 @@ impl Readiness {
             ticked_at: Mutex::new(Instant::now()),
             overloaded_at: Mutex::default(),
             disks_stalled_at: Mutex::default(),
-            renewing_leader_at: Mutex::default(),
+            renewer_seen_at: Mutex::default(),
             not_accepting: Mutex::default(),
             last_refusal: Mutex::default(),
         }
@@ -105,13 +105,13 @@ impl Readiness {
         self.refuses_keep_alives.store(refuses, Relaxed);
     }
 
-    /// Records that this member or another one leads, and serves keep-alives.
-    pub fn note_renewing_leader(&self) {
-        *self.renewing_leader_at.lock() = Some(Instant::now());
+    /// Records that the leader or a standby's source served keep-alives `age` ago.
+    pub fn note_renewer(&self, age: Duration) {
+        *self.renewer_seen_at.lock() = Instant::now().checked_sub(age);
     }
 
-    pub fn had_renewing_leader(&self, within: Duration) -> bool {
-        self.renewing_leader_at.lock().is_some_and(|at| at.elapsed() < within)
+    pub fn had_renewer(&self, within: Duration) -> bool {
+        self.renewer_seen_at.lock().is_some_and(|at| at.elapsed() < within)
     }
 
     /// See `Voters::are_stalled` in `domain/src/cluster/disks.rs`.

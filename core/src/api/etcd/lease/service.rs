@@ -90,9 +90,7 @@ pub async fn keep_alive(
 async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
     loop {
         let error = context.dismissal(needs_leader).await;
-        // The stream must outlast an election: a client may give up its leases at "no leader".
-        let had_leader = context.readiness.had_renewing_leader(context.leaderless_timeout());
-        if !had_leader && !passes_renewals_on(&context) {
+        if !expects_to_renew(&context) {
             return error;
         }
     }
@@ -101,7 +99,12 @@ async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
 /// Whether the leader or a standby's source answers renewals now. This member then needs its data
 /// only to check the caller's rights.
 pub fn passes_renewals_on(context: &Context) -> bool {
-    forward::renews_at_source(context) || leases::has_renewing_leader(context)
+    forward::renews_at_source(context) || leases::renewing_leader(context).is_some()
+}
+
+/// Also holds during an election or a reconnection: a client may give up its leases at an error.
+fn expects_to_renew(context: &Context) -> bool {
+    passes_renewals_on(context) || context.readiness.had_renewer(context.leaderless_timeout())
 }
 
 /// A member that is behind may lack the caller's token or rights, so its refusal is not final.
@@ -109,7 +112,7 @@ async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let renewed = try_renew(&call, id).await;
     if renewed.as_ref().is_err_and(leases::is_refusal)
-        && passes_renewals_on(context)
+        && expects_to_renew(context)
         && let Some(why) = context.reason_to_lag()
     {
         sleep(RETRY_DELAY).await;

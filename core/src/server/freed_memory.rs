@@ -5,7 +5,8 @@
 #![expect(unsafe_code, reason = "there are no safe calls that tune the allocators")]
 
 use std::ffi::{c_int, c_long};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 // This links the functions below into programs that use another allocator, such as the tests.
 use mimalloc as _;
@@ -13,12 +14,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::api::admin::resident_bytes;
+use crate::api::limits::Budget;
 
 /// `mi_option_purge_delay`: the milliseconds for which mimalloc keeps freed pages.
 const PURGE_DELAY: c_int = 15;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Trimming locks RocksDB's heap, so it is done less often.
-const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+/// Trimming locks RocksDB's heap, so the pause after it is this many times as long.
+const TRIM_PAUSE_FACTOR: u32 = 20;
+const TRIM_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 // SAFETY: these are the signatures in mimalloc.h and malloc.h. The functions take only numbers.
 unsafe extern "C" {
@@ -33,11 +36,14 @@ pub(super) fn trim() {
     malloc_trim(0);
 }
 
-/// Returns freed memory while more than half of `limit_bytes` is resident. Never returns.
-pub(super) async fn return_near_limit(limit_bytes: u64) {
+/// Returns freed memory while more than half of `limit_bytes` is resident or charged to `clients`.
+/// Never returns.
+///
+/// The charges stand for the clients' sockets, which count towards the limit but are not resident.
+pub(super) async fn return_near_limit(limit_bytes: u64, clients: Arc<Budget>) {
     let usual_delay = mi_option_get(PURGE_DELAY);
     loop {
-        if resident_bytes() < limit_bytes / 2 {
+        if resident_bytes() + (clients.total_used() as u64) < limit_bytes / 2 {
             mi_option_set(PURGE_DELAY, usual_delay);
             sleep(CHECK_INTERVAL).await;
             continue;
@@ -46,11 +52,13 @@ pub(super) async fn return_near_limit(limit_bytes: u64) {
             // Without a delay, mimalloc no longer looks for pages that were freed earlier.
             mi_collect(true);
             mi_option_set(PURGE_DELAY, 0);
+            let began = Instant::now();
             trim();
+            began.elapsed()
         });
         // This fails only while core stops.
-        drop(returning.await);
-        sleep(TRIM_INTERVAL).await;
+        let took = returning.await.unwrap_or_default();
+        sleep((took * TRIM_PAUSE_FACTOR).clamp(CHECK_INTERVAL, TRIM_PAUSE_MAX)).await;
     }
 }
 

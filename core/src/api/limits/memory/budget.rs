@@ -96,6 +96,10 @@ impl Budget {
         self.used[kind].load(SeqCst)
     }
 
+    pub fn total_used(&self) -> usize {
+        self.usage().sum()
+    }
+
     /// The number of calls that wait for memory.
     pub fn waiting(&self, kind: Held) -> usize {
         self.waiting[kind].count.load(SeqCst)
@@ -113,7 +117,7 @@ impl Budget {
 
     /// Whether memory that could not be refused has exceeded the whole budget.
     pub fn is_overdrawn(&self) -> bool {
-        self.usage().sum() > self.total
+        self.total_used() > self.total
     }
 
     /// Whether others wait for memory that a stalled stream of this client may hold.

@@ -141,6 +141,8 @@ async fn the_leader_stays_if_a_burst_of_large_writes_begins_a_new_segment() {
             eventually("writes continue", LIMIT, async || write(0).await).await;
         }
         assert!(members.client(0).get("large").await.unwrap().version > 64, "no segment is full");
+        // The store still flushes the bursts, which could time out the write that reads the term.
+        slow_down(&disks, [0; 3]).await;
     })
     .await;
 }

@@ -5,7 +5,7 @@
 #![expect(unsafe_code, reason = "there are no safe calls that tune the allocators")]
 
 use std::ffi::{c_int, c_long};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 // This links the functions below into programs that use another allocator, such as the tests.
@@ -37,13 +37,14 @@ pub(super) fn trim() {
 }
 
 /// Returns freed memory while more than half of `limit_bytes` is resident or charged to `clients`.
-/// Never returns.
+/// That budget exists only once the data is open. Never returns.
 ///
 /// The charges stand for the clients' sockets, which count towards the limit but are not resident.
-pub(super) async fn return_near_limit(limit_bytes: u64, clients: Arc<Budget>) {
+pub(super) async fn return_near_limit(limit_bytes: u64, clients: Arc<OnceLock<Arc<Budget>>>) {
     let usual_delay = mi_option_get(PURGE_DELAY);
     loop {
-        if resident_bytes() + (clients.total_used() as u64) < limit_bytes / 2 {
+        let charged_bytes = clients.get().map_or(0, |budget| budget.total_used() as u64);
+        if resident_bytes() + charged_bytes < limit_bytes / 2 {
             mi_option_set(PURGE_DELAY, usual_delay);
             sleep(CHECK_INTERVAL).await;
             continue;

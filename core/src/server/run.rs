@@ -2,7 +2,7 @@
 //! serves, and stops.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use metastore_domain::Fault;
@@ -74,6 +74,10 @@ async fn serve(
     let files_max = limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| limits::warn(&status, it));
     status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
+    let budget = Arc::new(OnceLock::new());
+    if let Some(limit_bytes) = limits.memory_bytes {
+        tokio::spawn(super::freed_memory::return_near_limit(limit_bytes, Arc::clone(&budget)));
+    }
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
     let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
@@ -110,10 +114,7 @@ async fn serve(
     peers.connect(introduction, Arc::clone(&running.workers.peers));
     spawn_tasks(&admin_worker, &directory, hangups);
     let context = &admin_worker.context;
-    if let Some(limit_bytes) = limits.memory_bytes {
-        let clients = Arc::clone(&context.admission.memory);
-        tokio::spawn(super::freed_memory::return_near_limit(limit_bytes, clients));
-    }
+    budget.get_or_init(|| Arc::clone(&context.admission.memory));
     let threads = &running.workers.threads;
     let listen = |urls| listener::listen(urls, threads, context, files_max, limits.memory_bytes);
     let (metrics, listen) = (listen(for_metrics)?, || listen(for_clients));

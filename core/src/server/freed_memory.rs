@@ -6,13 +6,14 @@
 
 use std::ffi::{c_int, c_long};
 use std::sync::{Arc, OnceLock};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use metastore_domain::Fault;
 // This links the functions below into programs that use another allocator, such as the tests.
 use mimalloc as _;
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
+use super::threads::spawn;
 use crate::api::admin::resident_bytes;
 use crate::api::limits::Budget;
 
@@ -36,31 +37,30 @@ pub(super) fn trim() {
     malloc_trim(0);
 }
 
-/// Returns freed memory while more than half of `limit_bytes` is resident or charged to `clients`.
-/// That budget exists only once the data is open. Never returns.
+/// Starts the thread `trim`. It returns freed memory while more than half of `limit_bytes` is
+/// resident or charged to `clients`. That budget exists only once the data is open.
 ///
 /// The charges stand for the clients' sockets, which count towards the limit but are not resident.
-pub(super) async fn return_near_limit(limit_bytes: u64, clients: Arc<OnceLock<Arc<Budget>>>) {
+pub(super) fn start(limit_bytes: u64, clients: Arc<OnceLock<Arc<Budget>>>) -> Result<(), Fault> {
     let usual_delay = mi_option_get(PURGE_DELAY);
-    loop {
-        let charged_bytes = clients.get().map_or(0, |budget| budget.total_used() as u64);
-        if resident_bytes() + charged_bytes < limit_bytes / 2 {
-            mi_option_set(PURGE_DELAY, usual_delay);
-            sleep(CHECK_INTERVAL).await;
-            continue;
-        }
-        let returning = spawn_blocking(|| {
+    // A restore or a migration occupies the only blocking thread of the main runtime.
+    spawn("trim".to_owned(), move || {
+        loop {
+            let charged_bytes = clients.get().map_or(0, |budget| budget.total_used() as u64);
+            if resident_bytes() + charged_bytes < limit_bytes / 2 {
+                mi_option_set(PURGE_DELAY, usual_delay);
+                sleep(CHECK_INTERVAL);
+                continue;
+            }
             // Without a delay, mimalloc no longer looks for pages that were freed earlier.
             mi_collect(true);
             mi_option_set(PURGE_DELAY, 0);
             let began = Instant::now();
             trim();
-            began.elapsed()
-        });
-        // This fails only while core stops.
-        let took = returning.await.unwrap_or_default();
-        sleep((took * TRIM_PAUSE_FACTOR).clamp(CHECK_INTERVAL, TRIM_PAUSE_MAX)).await;
-    }
+            sleep((began.elapsed() * TRIM_PAUSE_FACTOR).clamp(CHECK_INTERVAL, TRIM_PAUSE_MAX));
+        }
+    })?;
+    Ok(())
 }
 
 #[cfg(test)]

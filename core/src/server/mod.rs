@@ -19,6 +19,7 @@
 //! | `bcrypt` | `api/auth/hashers.rs` | hashes passwords at a low priority; one thread for each two processors, at most 4 |
 //! | `upkeep` | `maintenance/upkeep.rs` | each second: measures the disk, flushes the store, allows log truncation |
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
+//! | `trim` | `freed_memory.rs` | only with a memory limit: returns freed memory to the system while core is near that limit |
 //! | `usage` | `maintenance/usage.rs` | scans the store for the heaviest prefixes |
 //! | `standby` | `standby/thread.rs` | only in a standby: measures the lag, and on the leader copies the source and takes over |
 //! | `traces` | `maintenance/traces.rs` | sends traces to a collector |

@@ -76,7 +76,7 @@ async fn serve(
     status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
     let budget = Arc::new(OnceLock::new());
     if let Some(limit_bytes) = limits.memory_bytes {
-        tokio::spawn(super::freed_memory::return_near_limit(limit_bytes, Arc::clone(&budget)));
+        super::freed_memory::start(limit_bytes, Arc::clone(&budget))?;
     }
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
     let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;

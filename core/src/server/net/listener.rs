@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::connection_limit::ConnectionLimit;
 use super::handshake::Handshakes;
+use super::receive_buffer;
 use super::serving::{Open, ServingThreads};
 use super::sockets::{self, Bound, Listener, SocketFile};
 use crate::api::Context;
@@ -86,6 +87,10 @@ pub(crate) fn listen(
                 handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
             let _entered = runtime.enter();
             acceptor.files.extend(socket.take_file());
+            if let Some(socket) = socket.tcp_socket() {
+                // A kernel without the option still serves the clients.
+                drop(receive_buffer::make_small(&socket));
+            }
             let listener = socket.begin().map_err(|error| match error.kind() {
                 std::io::ErrorKind::AddrInUse => Fault::in_use(format!(
                     "another process listens on the client port; stop it, or set {variable} to \
@@ -132,6 +137,10 @@ impl Intake {
         };
         if is_probe && (is_http2 || self.serves == Serves::Grpc || !limit.admit_probe(&memory)) {
             return None;
+        }
+        if is_http2 && let Some(socket) = connection.tcp_socket() {
+            // The windows of HTTP/2 bound what its client sends.
+            drop(receive_buffer::enlarge(&socket));
         }
         self.threads.take(connection, is_http2, self.serves, open, memory).await;
         Some(())

@@ -2,6 +2,9 @@
 //! control of its own, so a request that waits fills that buffer, and autotuning grows it to
 //! megabytes.
 //!
+//! TCP cannot take back the window that it has offered in its handshake. All connections of clients
+//! therefore inherit a small buffer from their listener, and those of HTTP/2 enlarge it.
+//!
 //! Autotuning happens during a read, so it is turned off only for that time. While it is off, the
 //! kernel drops segments whose overhead exceeds the buffer, although TCP's window admitted them.
 
@@ -15,8 +18,8 @@ use crate::api::limits::{RECEIVE_BUFFER_BYTES, Share, Supply};
 
 /// Requests of up to this length do not make the kernel grow a buffer.
 const SHORT_REQUEST_BYTES: usize = 4 << 10;
-/// A request that waits for memory stops before this many of its bytes are read.
-const WAITING_REQUEST_BYTES: usize = 32 << 10;
+/// The window of a small buffer. A longer request would take a second round trip.
+const SMALL_WINDOW_BYTES: usize = RECEIVE_BUFFER_BYTES / 2;
 /// A longer request gains more from a large buffer than a new connection costs afterwards.
 const LONG_REQUEST_BYTES: usize = 256 << 10;
 /// The kernel's default size. Autotuning may never start from a smaller one, and the overhead of
@@ -27,6 +30,17 @@ const TUNED_BYTES_MAX: usize = 3 << 20;
 /// The bit of `SO_BUF_LOCK` that turns autotuning off.
 const SOCK_RCVBUF_LOCK: u32 = 2;
 
+/// The connections of a listener inherit its size.
+pub(super) fn make_small(socket: &SockRef<'_>) -> io::Result<()> {
+    set_size(socket, RECEIVE_BUFFER_BYTES)
+}
+
+/// Gives a small buffer the size from which autotuning works.
+pub(super) fn enlarge(socket: &SockRef<'_>) -> io::Result<()> {
+    set_size(socket, TUNED_BYTES_MIN)?;
+    set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, TUNED_BYTES_MIN as u32)
+}
+
 pub(super) struct ReceiveBuffer {
     /// The size of the buffer, once it has grown.
     memory: Share,
@@ -35,11 +49,10 @@ pub(super) struct ReceiveBuffer {
 }
 
 impl ReceiveBuffer {
-    /// Makes the buffer small. `memory` is an empty share of the kind `Sockets`. This fails before
-    /// Linux 5.15, where autotuning could not be turned on again.
+    /// `memory` is an empty share of the kind `Sockets`. This fails before Linux 5.15.
     pub(super) fn limit(socket: &SockRef<'_>, memory: Share) -> io::Result<Self> {
-        set_autotuning(socket, true)?;
-        set_size(socket, RECEIVE_BUFFER_BYTES)?;
+        // Autotuning was on during the TLS handshake.
+        make_small(socket)?;
         Ok(Self { memory, has_only_short_requests: true, is_locked: false })
     }
 
@@ -60,8 +73,7 @@ impl ReceiveBuffer {
             return set_autotuning(socket, false);
         }
         if !self.has_grown() {
-            set_size(socket, TUNED_BYTES_MIN)?;
-            set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, TUNED_BYTES_MIN as u32)?;
+            enlarge(socket)?;
             self.memory.resize(TUNED_BYTES_MIN);
         }
         Ok(())
@@ -84,7 +96,7 @@ impl ReceiveBuffer {
     fn may_grow(&self, request_bytes: usize) -> bool {
         let least =
             if request_bytes > LONG_REQUEST_BYTES { Supply::Scarce } else { Supply::Abundant };
-        (self.has_grown() || request_bytes > WAITING_REQUEST_BYTES)
+        (self.has_grown() || request_bytes > SMALL_WINDOW_BYTES)
             && self.memory.bytes() < TUNED_BYTES_MAX
             && self.memory.supply() >= least
     }
@@ -100,7 +112,9 @@ impl ReceiveBuffer {
     }
 }
 
+/// Changes nothing before Linux 5.15, where autotuning could not be turned on again.
 fn set_size(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
+    set_autotuning(socket, true)?;
     // The kernel doubles the value, and turns autotuning off.
     socket.set_recv_buffer_size(bytes / 2)?;
     set_autotuning(socket, true)
@@ -132,6 +146,7 @@ mod tests {
     #[test]
     fn a_buffer_grows_only_for_a_long_request_and_only_while_the_budget_covers_it() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        make_small(&SockRef::from(&listener)).unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _address) = listener.accept().unwrap();
         let socket = SockRef::from(&stream);
@@ -151,7 +166,7 @@ mod tests {
             assert!(socket.recv_buffer_size().unwrap() <= charged.max(TUNED_BYTES_MIN));
             (charged, buffer.is_needed())
         };
-        assert_eq!(receive(WAITING_REQUEST_BYTES), (0, false));
+        assert_eq!(receive(SMALL_WINDOW_BYTES), (0, false));
         others.resize(1 << 30);
         assert_eq!(receive(1 << 20), (0, false));
         // This is half of the kind's limit.

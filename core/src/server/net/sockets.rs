@@ -9,7 +9,7 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_settings::listen::{self, widened};
 use metastore_settings::{ListenSettings, ListenUrl, covers};
-use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
+use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::tls;
@@ -79,6 +79,11 @@ impl Bound {
     /// The file of a Unix socket, for an owner that ends before the process does.
     pub(crate) fn take_file(&mut self) -> Option<SocketFile> {
         self.file.take()
+    }
+
+    /// `None` for a Unix socket.
+    pub(crate) fn tcp_socket(&self) -> Option<SockRef<'_>> {
+        matches!(self.place, Place::Address(_)).then(|| SockRef::from(&self.socket))
     }
 
     /// Listens, on the runtime of this thread.
@@ -224,8 +229,6 @@ fn bind_file(path: &Path) -> Result<(Socket, SocketFile), String> {
 
 #[cfg(test)]
 mod tests {
-    use socket2::SockRef;
-
     use super::*;
 
     #[test]

@@ -1,15 +1,20 @@
 //! The kernel grows the receive buffer of a connection that carries long requests. Clients of the
 //! gateway keep such connections in their pools, and can later fill all buffers at once.
 
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use metastore_tests::client::gateway::{Gateway, base64};
-use metastore_tests::member::raise_file_limit;
+use metastore_tests::eventually::{eventually, throughout};
+use metastore_tests::member::{Core, raise_file_limit};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::run::{LIMIT, MEMORY_MAX, REFUSAL};
-use super::target::{Peak, Socket, Target, own_address};
+use super::target::{Peak, Socket, Target, own_address, socket_bytes};
 
 const CLIENTS: u32 = 1_000;
 /// The first size of each buffer, all of the kind `sockets`, and the overhead of segments.
@@ -46,4 +51,24 @@ async fn gateway_clients_send_long_requests_at_once_again_and_again() {
     }
     drop(pool);
     target.until_budget_is_free().await;
+}
+
+/// A member that is busy with a crowd reads a connection as late as this paused one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_core_has_not_seen_takes_a_small_buffer() {
+    const COUNT: u64 = 100;
+    let core = Core::start().await;
+    core.pause();
+    let send = |_| {
+        let mut stream = TcpStream::connect(core.address()).unwrap();
+        stream.set_nonblocking(true).unwrap();
+        assert!(stream.write(&vec![b'P'; 1 << 20]).unwrap() > 0);
+        stream
+    };
+    let _streams: Vec<_> = (0..COUNT).map(send).collect();
+    let kib_each = || (socket_bytes(core.port()) / COUNT) >> 10;
+    eventually("the buffers fill", LIMIT, async || (kib_each() >= 16).then_some(())).await;
+    // The kernel also counts the overhead of segments.
+    let is_small = async || kib_each() < 40;
+    throughout("each buffer stays at about 32 KiB", Duration::from_secs(1), is_small).await;
 }

@@ -107,7 +107,7 @@ pub(super) fn own_address(client: u32) -> Ipv4Addr {
 }
 
 /// The memory of the receive and send queues, which cgroup v2 charges to the container.
-fn socket_bytes(port: u16) -> u64 {
+pub(super) fn socket_bytes(port: u16) -> u64 {
     let listed =
         std::process::Command::new("ss").args(["-tmnH", &format!("sport = :{port}")]).output();
     let listed = String::from_utf8(listed.expect("iproute2 is installed").stdout).unwrap();

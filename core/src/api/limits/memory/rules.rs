@@ -10,8 +10,8 @@ use std::ops::Index;
 pub const CALL_BYTES: usize = 5 << 10;
 /// A message of up to this length may use the reserve of its kind.
 pub const SMALL_MESSAGE_BYTES: usize = 64 << 10;
-/// The first size of an HTTP/1 connection's receive buffer. It is TCP's initial window.
-pub const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
+/// The first size of a connection's receive buffer. It takes TCP's first round trip.
+pub const RECEIVE_BUFFER_BYTES: usize = 32 << 10;
 /// The reserve is an eighth of the kind's limit, in addition to that limit.
 const RESERVE_DIVISOR: usize = 8;
 /// More memory than this for responses or events would not send them faster. The kernel has a

@@ -30,6 +30,8 @@ pub struct Network {
     pub outgoing: Option<Duration>,
     /// Nothing passes on the connections that the member opens, as with a wrong egress rule.
     pub is_egress_blocked: bool,
+    /// The same for the connections that others open to the member.
+    pub is_ingress_blocked: bool,
     /// Every connection of the member ends.
     pub is_cut: bool,
     /// What the member sends arrives as other bytes.
@@ -45,6 +47,7 @@ impl Network {
         incoming: Some(Duration::ZERO),
         outgoing: Some(Duration::ZERO),
         is_egress_blocked: false,
+        is_ingress_blocked: false,
         is_cut: false,
         is_garbled: false,
         file_bytes_max: usize::MAX,
@@ -61,6 +64,7 @@ impl Network {
     /// The member hears the others, and they hear nothing of it.
     pub const MUTE: Self = Self { outgoing: None, ..Self::WHOLE };
     pub const NO_EGRESS: Self = Self { is_egress_blocked: true, ..Self::WHOLE };
+    pub const NO_INGRESS: Self = Self { is_ingress_blocked: true, ..Self::WHOLE };
     pub const CUT: Self = Self { incoming: None, outgoing: None, is_cut: true, ..Self::WHOLE };
 }
 
@@ -253,6 +257,7 @@ impl Connection {
         let member = all[self.member];
         let caller = self.caller.get().map_or(Network::WHOLE, |caller| all[*caller]);
         let (from, to) = if to_member { (caller, member) } else { (member, caller) };
-        (!caller.is_egress_blocked).then_some(from.outgoing? + to.incoming?)
+        let is_blocked = caller.is_egress_blocked || member.is_ingress_blocked;
+        (!is_blocked).then_some(from.outgoing? + to.incoming?)
     }
 }

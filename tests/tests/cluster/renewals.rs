@@ -1,12 +1,18 @@
-//! Time in which the cluster cannot renew a lease does not count against it.
+//! A lease is renewed while the leader is reachable. Time in which the cluster cannot renew it does
+//! not count against it.
 
 use std::time::Duration;
 
 use metastore_tests::client::Client;
+use metastore_tests::client::keep_alive::KeepAlive;
 use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
+use metastore_tests::operator::{logged, make_leader};
+use metastore_tests::relay::Network;
 use tokio::time::sleep;
+
+use crate::harness::world::World;
 
 const TTL: i64 = 2;
 
@@ -40,4 +46,24 @@ async fn a_renewed_lease_outlives_a_pause_of_all_members() {
         })
         .await;
     }
+}
+
+/// On a slow link, heartbeats wait behind entries, while the follower's own calls pass.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_without_heartbeats_renews_leases_while_it_reaches_the_leader() {
+    let World { members, relays } = World::start(3).await;
+    make_leader(&members, 0).await;
+    let client = members.client(2);
+    let id = client.granted(600).await;
+    let mut earlier = KeepAlive::led(&client).await;
+    relays.set(2, Network::NO_INGRESS);
+    logged(&members.cores[2], "this member is not ready").await;
+    let mut later = KeepAlive::led(&client).await;
+    // This outlasts the timeouts of the blocked connections.
+    for _ in 0..10 {
+        assert_eq!((earlier.renew(id).await, later.renew(id).await), (600, 600));
+        sleep(Duration::from_secs(1)).await;
+    }
+    relays.set(2, Network::CUT);
+    assert_eq!(earlier.error().await.message(), "etcdserver: no leader");
 }

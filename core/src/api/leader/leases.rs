@@ -96,13 +96,14 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
     }
 }
 
-/// 0: none is known. While the consensus thread waits for the disk, only the reports of the other
-/// voters show a new leader.
+/// 0: none is known. While the consensus thread waits for the disk or misses heartbeats, only the
+/// reports of the other voters show the leader.
 fn newest_leader(context: &Context) -> u64 {
     let state = context.replica.status.state();
+    let least_term = if state.leader == 0 { state.term } else { state.term + 1 };
     let reported = state.members.iter().filter_map(|member| {
         let report = context.peers.get(member.id)?.disk_report()?;
-        let is_newer = report.is_leader && report.synced_term > state.term;
+        let is_newer = report.is_leader && report.synced_term >= least_term;
         is_newer.then_some((report.synced_term, member.id))
     });
     reported.max().map_or(state.leader, |(_term, id)| id)

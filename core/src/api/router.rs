@@ -12,7 +12,7 @@ use http::{Request, Response, Version, header};
 use metastore_messages::rpcs::{
     AUTH, CLUSTER, ELECTION, HEALTH, KV, LEASE, LOCK, MAINTENANCE, Rpc, SOURCE, WATCH,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -113,6 +113,9 @@ fn start(
     let response = match is_gzip.map(|_| refusal(&call)) {
         Ok(None) => dispatch(call, body),
         Ok(Some(_)) if is_catching_up => Box::pin(after_catching_up(call, body)),
+        Ok(Some(refused)) if is_renewal(rpc.rpc) => {
+            Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
+        }
         Ok(Some(refused)) | Err(refused) => refuse(refused),
     };
     Started { response, call: Some(counted), memory: Some(memory) }
@@ -134,21 +137,24 @@ fn refusal(call: &Call) -> Option<Status> {
     let context = &call.worker.context;
     let member = &context.replica.status;
     let rpc = call.record.rpc.rpc;
-    let is_renewal = (rpc.service, rpc.method) == (LEASE, "LeaseKeepAlive");
     let withheld = || match member.withholds_data()? {
         // The leader answers renewals.
-        Withheld::CatchingUp if is_renewal && !member.may_have_old_rights() => None,
+        Withheld::CatchingUp if is_renewal(rpc) && !member.may_have_old_rights() => None,
         why => refusal_when_withheld(rpc, why),
     };
     if context.serves_as_learner() && !is_for_learners(rpc) {
         Some(status::NOT_FOR_LEARNER.into())
-    } else if is_renewal && lease::passes_renewals_on(context) {
+    } else if is_renewal(rpc) && lease::expects_to_renew(context) {
         withheld()
     } else if call.needs_leader() && lacks_leader(context, rpc) {
         Some(status::NO_LEADER.into())
     } else {
         member.unfit().and_then(|why| refusal_when_unfit(rpc, why)).or_else(withheld)
     }
+}
+
+fn is_renewal(rpc: &Rpc) -> bool {
+    (rpc.service, rpc.method) == (LEASE, "LeaseKeepAlive")
 }
 
 /// Whether a call that requires a leader is refused.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::Client;
 
@@ -51,4 +51,11 @@ impl KeepAlive {
         assert_eq!(renewed, id);
         ttl
     }
+}
+
+/// `KeepAliveOnce` of etcd's Go client repeats a renewal at once after `Unavailable`.
+pub async fn assert_renewal_is_refused_after_a_pause(client: &Client, id: i64) {
+    let asked_at = Instant::now();
+    assert_eq!(client.keep_alive(&[id]).await.unwrap_err().code(), Code::Unavailable);
+    assert!(asked_at.elapsed() >= Duration::from_millis(250), "a Go client would spin");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::etcdserverpb::lease_client::LeaseClient;
-use metastore_tests::client::keep_alive::KeepAlive;
+use metastore_tests::client::keep_alive::{KeepAlive, assert_renewal_is_refused_after_a_pause};
 use metastore_tests::client::requests::{put, watch};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{Client, http};
@@ -18,7 +18,6 @@ use metastore_tests::rounds::rounds;
 use metastore_tests::volume::Volume;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 
 use crate::harness::leases::keep_alive;
 use crate::harness::preload::Preload;
@@ -214,9 +213,7 @@ async fn a_follower_that_refuses_other_calls_renews_leases_while_it_reaches_the_
     }
     // The member knows nothing of these users, so a client must ask another one.
     enable_auth(&members.client(1)).await;
-    let asked_at = Instant::now();
-    assert_eq!(client.keep_alive(&[id]).await.unwrap_err().code(), Code::Unavailable);
-    assert!(asked_at.elapsed() >= Duration::from_millis(250), "a Go client would spin");
+    assert_renewal_is_refused_after_a_pause(&client, id).await;
     members.cores[1].kill();
     members.cores[2].kill();
     eventually("keep-alives are refused", LIMIT, async || {

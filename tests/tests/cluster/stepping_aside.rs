@@ -3,6 +3,7 @@
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::etcdserverpb::watch_client::WatchClient;
 use metastore_tests::client::http;
+use metastore_tests::client::keep_alive::assert_renewal_is_refused_after_a_pause;
 use metastore_tests::client::requests::{key, put, watch, watch_create};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::client::{assert_refused, numbered};
@@ -88,6 +89,22 @@ async fn a_leader_with_a_full_disk_steps_aside_and_catches_up_when_it_has_space(
     filler::free(&volume.path());
     members.ready().await;
     members.assert_have("k", 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_a_full_disk_and_no_leader_refuses_renewals_after_a_pause() {
+    let Some(volume) = Volume::new(VOLUME_MIB, "renewals at a full disk") else { return };
+    let mut members = on_volumes(&[&volume]).await;
+    let client = members.client(0);
+    let id = client.granted(600).await;
+    filler::fill_at_once(&volume.path(), 8 << 20);
+    says(&members.cores[0], FULL).await;
+    members.cores[1..].iter_mut().for_each(Core::kill);
+    eventually("renewals are refused", LIMIT, async || {
+        client.keep_alive(&[id]).await.err().filter(|error| error.message().contains(FULL))
+    })
+    .await;
+    assert_renewal_is_refused_after_a_pause(&client, id).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

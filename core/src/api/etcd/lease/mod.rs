@@ -5,4 +5,6 @@ mod keys;
 mod renewals;
 mod service;
 
-pub use service::{grant, keep_alive, leases, passes_renewals_on, random_id, revoke, time_to_live};
+pub use service::{
+    RETRY_DELAY, expects_to_renew, grant, keep_alive, leases, random_id, revoke, time_to_live,
+};

@@ -15,7 +15,7 @@ use metastore_messages::etcdserverpb as pb;
 use rand::Rng;
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::keys as lease_keys;
 use super::renewals::Renewals;
@@ -36,7 +36,7 @@ use crate::replica::Unreadable;
 /// The length of a lease in the list of all leases.
 const LISTED_LEASE_BYTES: usize = 12;
 /// `KeepAliveOnce` of etcd's Go client repeats a renewal at once after `Unavailable`.
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
 /// random id.
@@ -96,27 +96,28 @@ async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
     }
 }
 
-/// Whether the leader or a standby's source answers renewals now. This member then needs its data
-/// only to check the caller's rights.
-pub fn passes_renewals_on(context: &Context) -> bool {
-    forward::renews_at_source(context) || leases::renewing_leader(context).is_some()
-}
-
+/// Whether the leader or a standby's source answers renewals. This member then needs its data only
+/// to check the caller's rights.
+///
 /// Also holds during an election or a reconnection: a client may give up its leases at an error.
-fn expects_to_renew(context: &Context) -> bool {
-    passes_renewals_on(context) || context.readiness.had_renewer(context.leaderless_timeout())
+pub fn expects_to_renew(context: &Context) -> bool {
+    forward::renews_at_source(context)
+        || leases::renewing_leader(context).is_some()
+        || context.readiness.had_renewer(context.leaderless_timeout())
 }
 
 /// A member that is behind may lack the caller's token or rights, so its refusal is not final.
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    let renewed = try_renew(&call, id).await;
+    let mut renewed = try_renew(&call, id).await;
     if renewed.as_ref().is_err_and(leases::is_refusal)
         && expects_to_renew(context)
         && let Some(why) = context.reason_to_lag()
     {
+        renewed = Err(status::unfit(why));
+    }
+    if renewed.as_ref().is_err_and(|error| error.code() == Code::Unavailable) {
         sleep(RETRY_DELAY).await;
-        return Err(status::unfit(why));
     }
     renewed
 }

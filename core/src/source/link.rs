@@ -70,6 +70,11 @@ impl Link {
         self.renewing.borrow().is_to(source)
     }
 
+    /// Returns when renewals no longer use this connection.
+    pub async fn until_given_up(&self, source: &Arc<SourceClient>) {
+        drop(self.renewing.subscribe().wait_for(|now| !now.is_to(source)).await);
+    }
+
     pub fn is_connected(&self) -> bool {
         matches!(*self.connected.borrow(), Connected::To(_))
     }

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use metastore_messages::etcdserverpb as pb;
-use metastore_tests::client::keep_alive::KeepAlive;
+use metastore_tests::client::keep_alive::{KeepAlive, assert_renewal_is_refused_after_a_pause};
 use metastore_tests::client::{Client, assert_refused, http};
 use metastore_tests::cluster::LIMIT;
-use metastore_tests::etcd::site::Site;
+use metastore_tests::etcd::site::{Site, text};
 use metastore_tests::eventually::eventually;
+use metastore_tests::filler;
 use metastore_tests::operator::{ROOT, enable_auth, logged};
 use metastore_tests::relay::{Network, Relays};
+use metastore_tests::volume::Volume;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
@@ -90,6 +92,83 @@ async fn a_standby_renews_without_a_leader() {
     logged(&standby.cores[0], "this member is not ready").await;
     assert_eq!(stream.renew(id).await, 600);
     assert_eq!(KeepAlive::led(&client).await.renew(id).await, 600);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_without_a_leader_keeps_its_streams_while_it_reconnects() {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let relays = Relays::distant(std::slice::from_ref(&etcd.url));
+    // Streams then outlast six seconds without the source.
+    let election_timeout = ("METASTORE_ELECTION_TIMEOUT", "2s");
+    let variables = [("METASTORE_FOLLOW", &*relays.urls[0]), FORWARD, election_timeout];
+    let mut standby = three_on(&copy(&site, &etcd.url, &[]).await, &variables).await;
+    let client = standby.client(0);
+    let id = client.granted(600).await;
+    let mut earlier = KeepAlive::led(&client).await;
+    standby.cores[1..].iter_mut().for_each(|core| core.kill());
+    logged(&standby.cores[0], "this member is not ready").await;
+
+    relays.set(0, Network::CUT);
+    let refused = async || client.keep_alive(&[id]).await.err();
+    eventually("the source is unreachable", LIMIT, refused).await;
+    assert_renewal_is_refused_after_a_pause(&client, id).await;
+    // A Go client opens a new stream after that error.
+    let mut later = KeepAlive::led(&client).await;
+    // The member decides once a second whether to end its streams.
+    sleep(Duration::from_secs(1)).await;
+    relays.set(0, Network::DISTANT);
+    let renewed = async || client.keep_alive(&[id]).await.ok();
+    eventually("the standby has reconnected", LIMIT, renewed).await;
+    assert_eq!((earlier.renew(id).await, later.renew(id).await), (600, 600));
+
+    relays.set(0, Network::CUT);
+    assert_eq!(earlier.error().await.message(), "etcdserver: no leader");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_that_waits_for_a_leader_replaces_its_connection_for_renewals() {
+    let Some(site) = Site::new() else { return };
+    let etcd = site.etcd().await;
+    let relays = Relays::distant(&[etcd.url.clone(), etcd.url.clone()]);
+    // The member then waits 15 s for a leader after each reconnection.
+    let election_timeout = ("METASTORE_ELECTION_TIMEOUT", "5s");
+    let variables = [("METASTORE_FOLLOW", &*relays.urls.join(",")), FORWARD, election_timeout];
+    let mut standby = three_on(&copy(&site, &etcd.url, &[]).await, &variables).await;
+    let id = standby.client(0).granted(600).await;
+    standby.cores[1..].iter_mut().for_each(|core| core.kill());
+    for url in [1, 0, 1] {
+        renews_through(&relays, url, &standby.client(0), id).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_with_a_full_disk_replaces_its_connection_for_renewals() {
+    let Some(site) = Site::new() else { return };
+    let Some(volume) = Volume::new(512, "a standby with a full disk") else { return };
+    let etcd = site.etcd().await;
+    let relays = Relays::distant(&[etcd.url.clone(), etcd.url.clone()]);
+    let data = volume.path().join("data");
+    let restore = ["restore", "--follow", &etcd.url, "--data-dir", text(&data)];
+    site.core(&restore).await.assert(0, "read-only standby");
+    let standby = three_on(&data, &[("METASTORE_FOLLOW", &relays.urls.join(",")), FORWARD]).await;
+    let client = standby.client(0);
+    let id = client.granted(600).await;
+    filler::fill_at_once(&volume.path(), 8 << 20);
+    logged(&standby.cores[0], "the disk of this member is full").await;
+    renews_through(&relays, 1, &client, id).await;
+    // The member cannot verify that connection, and now pauses for more than ten seconds.
+    sleep(Duration::from_secs(15)).await;
+    renews_through(&relays, 0, &client, id).await;
+}
+
+/// Leaves only one of two URLs reachable. A lease of [`TTL`] would survive that.
+async fn renews_through(relays: &Relays, url: usize, client: &Client, id: i64) {
+    relays.set(url, Network::DISTANT);
+    relays.set(1 - url, Network::CUT);
+    let limit = Duration::from_secs(TTL.unsigned_abs()) * 2 / 3;
+    let renewed = eventually("a renewal", LIMIT, async || client.keep_alive(&[id]).await.ok());
+    assert_eq!(timeout(limit, renewed).await.expect("a renewal in time")[0].ttl, 600);
 }
 
 /// The caller may have logged in at a member that this one cannot reach.

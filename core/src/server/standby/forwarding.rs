@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, reconnect, within};
+use super::session::{
+    CHECK_TIMEOUT, Failure, Retry, Session, no_response, prompt_revision, reconnect, within,
+};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
 use crate::source::{Connected, Link, SourceClient, SourceError};
@@ -69,7 +71,11 @@ async fn try_each(worker: &Worker, urls: &[String]) {
         if !rights.allow_renewals() {
             following.link.set_for_renewals(None);
         }
-        sleep(pause).await;
+        match following.link.for_renewals() {
+            // Leases expire sooner than the longest pause ends.
+            Some(source) => drop(timeout(pause, following.link.until_given_up(&source)).await),
+            None => sleep(pause).await,
+        }
     }
 }
 
@@ -82,6 +88,11 @@ async fn keep(worker: &Worker, url: &str, rights: &mut Rights) -> Result<Infalli
     }
     following.link.set_for_renewals(Some(Arc::clone(&source)));
     check_rights(context, &source, rights).await?;
+    // A member without a leader waits here for seconds, in which renewals may need another URL.
+    tokio::select! {
+        linearized = worker.linearize() => linearized?,
+        () = following.link.until_given_up(&source) => return Err(no_response(url).into()),
+    }
     Session::verify(worker, SourceClient::clone(&source)).await?;
     following.link.set(Connected::To(Arc::clone(&source)));
     loop {

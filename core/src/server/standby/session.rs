@@ -61,8 +61,11 @@ pub(super) async fn within<T>(
     url: &str,
     call: impl Future<Output = Result<T, SourceError>>,
 ) -> Result<T, SourceError> {
-    let late = |_elapsed| SourceError::Unavailable(format!("the source {url} does not respond"));
-    tokio::time::timeout(limit, call).await.map_err(late)?
+    tokio::time::timeout(limit, call).await.map_err(|_elapsed| no_response(url))?
+}
+
+pub(super) fn no_response(url: &str) -> SourceError {
+    SourceError::Unavailable(format!("the source {url} does not respond"))
 }
 
 /// The source's revision. Fails if the member takes longer than an election does.

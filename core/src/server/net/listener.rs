@@ -89,7 +89,7 @@ pub(crate) fn listen(
             acceptor.files.extend(socket.take_file());
             if let Some(socket) = socket.tcp_socket() {
                 // A kernel without the option still serves the clients.
-                drop(receive_buffer::make_small(&socket));
+                drop(receive_buffer::start_small(&socket));
             }
             let listener = socket.begin().map_err(|error| match error.kind() {
                 std::io::ErrorKind::AddrInUse => Fault::in_use(format!(

@@ -30,9 +30,12 @@ const TUNED_BYTES_MAX: usize = 3 << 20;
 /// The bit of `SO_BUF_LOCK` that turns autotuning off.
 const SOCK_RCVBUF_LOCK: u32 = 2;
 
-/// The connections of a listener inherit its size.
-pub(super) fn make_small(socket: &SockRef<'_>) -> io::Result<()> {
-    set_size(socket, RECEIVE_BUFFER_BYTES)
+/// Makes the buffers of a listener's connections small. To be called before it listens.
+pub(super) fn start_small(listener: &SockRef<'_>) -> io::Result<()> {
+    set_size(listener, RECEIVE_BUFFER_BYTES)?;
+    // Since Linux 7.1, the size also clamps the window. The handshake would then choose a window
+    // scale of 0, which limits a connection to 64 KiB for each round trip.
+    set_option(listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, 0)
 }
 
 /// Gives a small buffer the size from which autotuning works.
@@ -49,10 +52,10 @@ pub(super) struct ReceiveBuffer {
 }
 
 impl ReceiveBuffer {
-    /// `memory` is an empty share of the kind `Sockets`. This fails before Linux 5.15.
+    /// `memory` is an empty share of the kind `Sockets`. This fails where [`set_size`] does.
     pub(super) fn limit(socket: &SockRef<'_>, memory: Share) -> io::Result<Self> {
         // Autotuning was on during the TLS handshake.
-        make_small(socket)?;
+        set_size(socket, RECEIVE_BUFFER_BYTES)?;
         Ok(Self { memory, has_only_short_requests: true, is_locked: false })
     }
 
@@ -112,9 +115,11 @@ impl ReceiveBuffer {
     }
 }
 
-/// Changes nothing before Linux 5.15, where autotuning could not be turned on again.
+/// Fails and changes nothing before Linux 5.15 and on gVisor, where autotuning could not be turned
+/// on again.
 fn set_size(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
-    set_autotuning(socket, true)?;
+    // gVisor reports success when this option is set, but not when it is read.
+    option(socket, libc::SOL_SOCKET, libc::SO_BUF_LOCK)?;
     // The kernel doubles the value, and turns autotuning off.
     socket.set_recv_buffer_size(bytes / 2)?;
     set_autotuning(socket, true)
@@ -123,6 +128,17 @@ fn set_size(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
 fn set_autotuning(socket: &SockRef<'_>, is_on: bool) -> io::Result<()> {
     let locks = if is_on { 0 } else { SOCK_RCVBUF_LOCK };
     set_option(socket, libc::SOL_SOCKET, libc::SO_BUF_LOCK, locks)
+}
+
+#[expect(unsafe_code, reason = "neither socket2 nor rustix has these options")]
+fn option(socket: &SockRef<'_>, level: c_int, name: c_int) -> io::Result<u32> {
+    let mut value = 0_u32;
+    let mut len = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the socket is open, and the kernel writes at most the `len` bytes of `value`.
+    let result = unsafe {
+        libc::getsockopt(socket.as_raw_fd(), level, name, (&raw mut value).cast(), &raw mut len)
+    };
+    if result == 0 { Ok(value) } else { Err(io::Error::last_os_error()) }
 }
 
 #[expect(unsafe_code, reason = "neither socket2 nor rustix has these options")]
@@ -138,15 +154,32 @@ fn set_option(socket: &SockRef<'_>, level: c_int, name: c_int, value: u32) -> io
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{SocketAddr, TcpListener, TcpStream};
+
+    use socket2::{Domain, Socket, Type};
 
     use super::*;
     use crate::api::limits::{Budget, Held};
 
     #[test]
+    fn a_small_buffer_does_not_clamp_the_windows_of_a_listener() {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        let listener = SockRef::from(&socket);
+        // Linux 7.1 does this when the size is set.
+        set_option(&listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, 16 << 10).unwrap();
+        start_small(&listener).unwrap();
+        assert_eq!(option(&listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP).unwrap(), 0);
+        assert_eq!(option(&listener, libc::SOL_SOCKET, libc::SO_BUF_LOCK).unwrap(), 0);
+        assert_eq!(listener.recv_buffer_size().unwrap(), RECEIVE_BUFFER_BYTES);
+    }
+
+    #[test]
     fn a_buffer_grows_only_for_a_long_request_and_only_while_the_budget_covers_it() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        make_small(&SockRef::from(&listener)).unwrap();
+        let listener = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        start_small(&SockRef::from(&listener)).unwrap();
+        listener.listen(1).unwrap();
+        let listener = TcpListener::from(listener);
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _address) = listener.accept().unwrap();
         let socket = SockRef::from(&stream);

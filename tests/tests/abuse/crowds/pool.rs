@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::run::{LIMIT, MEMORY_MAX, REFUSAL};
-use super::target::{Peak, Socket, Target, own_address, socket_bytes};
+use super::target::{Peak, Socket, Target, list_sockets, own_address, socket_bytes};
 
 const CLIENTS: u32 = 1_000;
 /// The first size of each buffer, all of the kind `sockets`, and the overhead of segments.
@@ -71,4 +71,18 @@ async fn a_request_that_core_has_not_seen_takes_a_small_buffer() {
     // The kernel also counts the overhead of segments.
     let is_small = async || kib_each() < 40;
     throughout("each buffer stays at about 32 KiB", Duration::from_secs(1), is_small).await;
+}
+
+/// A distant client could otherwise send only 64 KiB in each round trip.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_window_of_a_grpc_client_outgrows_the_small_buffer() {
+    let core = Core::start().await;
+    let client = core.client();
+    eventually("the window exceeds 128 KiB", LIMIT, async || {
+        client.set("large", vec![7; 1_000_000]).await;
+        let listed = list_sockets(core.port(), "--info");
+        let mut limits = listed.split(' ').filter_map(|field| field.strip_prefix("rcv_ssthresh:"));
+        limits.any(|bytes| bytes.parse::<u64>().unwrap() > 128 << 10).then_some(())
+    })
+    .await;
 }

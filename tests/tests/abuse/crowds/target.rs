@@ -1,6 +1,7 @@
 //! The members that a crowd uses, and the memory of their processes and sockets.
 
 use std::net::Ipv4Addr;
+use std::process::Command;
 use std::time::Duration;
 
 use metastore_tests::client::gateway::Gateway;
@@ -106,11 +107,15 @@ pub(super) fn own_address(client: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(0x7f01_0001 + client)
 }
 
+/// What `ss` prints with `option` about the connections that a port has accepted.
+pub(super) fn list_sockets(port: u16, option: &str) -> String {
+    let listed = Command::new("ss").args(["-tnH", option, &format!("sport = :{port}")]).output();
+    String::from_utf8(listed.expect("iproute2 is installed").stdout).unwrap()
+}
+
 /// The memory of the receive and send queues, which cgroup v2 charges to the container.
 pub(super) fn socket_bytes(port: u16) -> u64 {
-    let listed =
-        std::process::Command::new("ss").args(["-tmnH", &format!("sport = :{port}")]).output();
-    let listed = String::from_utf8(listed.expect("iproute2 is installed").stdout).unwrap();
+    let listed = list_sockets(port, "--memory");
     let fields = listed.split('(').flat_map(|socket| socket.split(',').step_by(5).take(2));
     fields.filter_map(|field| field.strip_prefix(['r', 'w'])?.parse::<u64>().ok()).sum()
 }

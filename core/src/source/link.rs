@@ -70,9 +70,9 @@ impl Link {
         self.renewing.borrow().is_to(source)
     }
 
-    /// Returns when renewals no longer use this connection.
-    pub async fn until_given_up(&self, source: &Arc<SourceClient>) {
-        drop(self.renewing.subscribe().wait_for(|now| !now.is_to(source)).await);
+    /// Returns when renewals, or the other requests, no longer use this connection.
+    pub async fn until_given_up(&self, source: &Arc<SourceClient>, is_for_renewals: bool) {
+        drop(self.subscribe(is_for_renewals).wait_for(|now| !now.is_to(source)).await);
     }
 
     pub fn is_connected(&self) -> bool {

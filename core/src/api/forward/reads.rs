@@ -11,7 +11,7 @@ use crate::api::worker::call::Call;
 use crate::api::worker::request_timeout;
 use crate::api::worker::state::Worker;
 use crate::replica::Unavailable;
-use crate::source::{Connected, SourceError};
+use crate::source::SourceError;
 
 /// Waits until the store has every write that this cluster or its source has acknowledged.
 pub async fn linearize(call: &Call) -> Result<(), Status> {
@@ -66,12 +66,10 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     let link = &worker.context.following.link;
     let asking = async {
         while let Some(source) = route::source(worker, kind).await? {
-            let mut connected = link.subscribe(kind == Kind::Renewal);
-            let is_replaced = |now: &Connected| !now.is_to(&source);
             // A member that hangs, or has been fenced, does not respond.
             let outcome = tokio::select! {
                 outcome = call(SourceConnection::clone(&source)) => outcome,
-                _replaced = connected.wait_for(is_replaced) => continue,
+                () = link.until_given_up(&source, kind == Kind::Renewal) => continue,
                 () = worker.context.until(|state| state.standby.is_none()) => break,
             };
             if let Ok(response) = outcome {

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::session::{
-    CHECK_TIMEOUT, Failure, Retry, Session, no_response, prompt_revision, reconnect, within,
-};
+use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, reconnect, within};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
 use crate::source::{Connected, Link, SourceClient, SourceError};
@@ -73,7 +71,9 @@ async fn try_each(worker: &Worker, urls: &[String]) {
         }
         match following.link.for_renewals() {
             // Leases expire sooner than the longest pause ends.
-            Some(source) => drop(timeout(pause, following.link.until_given_up(&source)).await),
+            Some(source) => {
+                drop(timeout(pause, following.link.until_given_up(&source, true)).await);
+            }
             None => sleep(pause).await,
         }
     }
@@ -88,12 +88,8 @@ async fn keep(worker: &Worker, url: &str, rights: &mut Rights) -> Result<Infalli
     }
     following.link.set_for_renewals(Some(Arc::clone(&source)));
     check_rights(context, &source, rights).await?;
-    // A member without a leader waits here for seconds, in which renewals may need another URL.
-    tokio::select! {
-        linearized = worker.linearize() => linearized?,
-        () = following.link.until_given_up(&source) => return Err(no_response(url).into()),
-    }
-    Session::verify(worker, SourceClient::clone(&source)).await?;
+    let given_up = following.link.until_given_up(&source, true);
+    Session::verify(worker, SourceClient::clone(&source), given_up).await?;
     following.link.set(Connected::To(Arc::clone(&source)));
     loop {
         following.succeed(Task::Forwarding);

@@ -1,6 +1,7 @@
 //! One connection to a member of the source, whose identity and history were verified, and what a
 //! task does after it has failed at one member.
 
+use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +65,7 @@ pub(super) async fn within<T>(
     tokio::time::timeout(limit, call).await.map_err(|_elapsed| no_response(url))?
 }
 
-pub(super) fn no_response(url: &str) -> SourceError {
+fn no_response(url: &str) -> SourceError {
     SourceError::Unavailable(format!("the source {url} does not respond"))
 }
 
@@ -140,15 +141,25 @@ pub(super) async fn connect_with(
 
 impl<'w> Session<'w> {
     pub(super) async fn open(worker: &'w Worker, url: &str) -> Result<Self, Failure> {
-        Self::verify(worker, reconnect(&worker.context, url).await?).await
+        Self::verify(worker, reconnect(&worker.context, url).await?, pending()).await
     }
 
-    pub(super) async fn verify(worker: &'w Worker, source: SourceClient) -> Result<Self, Failure> {
+    /// A member without a leader waits here for seconds, in which renewals may need another URL.
+    /// `given_up` ends that wait.
+    pub(super) async fn verify(
+        worker: &'w Worker,
+        source: SourceClient,
+        given_up: impl Future<Output = ()>,
+    ) -> Result<Self, Failure> {
         let context = &*worker.context;
         // At a member whose disk hangs, the reads below would wait for the source's own timeout.
         prompt_revision(&source).await?;
+        tokio::select! {
+            biased;
+            linearized = worker.linearize() => linearized?,
+            () = given_up => return Err(no_response(&source.url).into()),
+        }
         let session = Self { worker, context, source };
-        worker.linearize().await?;
         session.verify_history().await.map(|()| session)
     }
 

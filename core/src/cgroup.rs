@@ -1,5 +1,7 @@
-//! The limits of memory and CPU that the cgroups of this process impose, in versions 1 and 2.
+//! The limits of memory and CPU that the cgroups of this process impose, and how often the CPU
+//! limit pauses it, in versions 1 and 2.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use metastore_messages::failpoints::Limit;
@@ -8,6 +10,7 @@ use metastore_messages::failpoints::Limit;
 pub(crate) const ONE_CPU: u64 = 1000;
 /// cgroup v1 says "no limit" with a very large number.
 const NO_LIMIT: u64 = 1 << 60;
+const ROOT: &str = "/sys/fs/cgroup";
 
 /// `None`: there is no limit, or it is not known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,18 +20,24 @@ pub(crate) struct Limits {
 }
 
 pub(crate) fn limits() -> Limits {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = of_cgroup(&groups, Path::new("/sys/fs/cgroup"));
+    let limits = of_cgroup(&own_groups(), Path::new(ROOT));
     let in_test = Some(Limit::MemoryBytes.or(usize::MAX) as u64).filter(|bytes| *bytes < NO_LIMIT);
     Limits { memory_bytes: least(limits.memory_bytes, in_test), ..limits }
+}
+
+fn own_groups() -> String {
+    std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
+}
+
+/// The controllers of each hierarchy, and the path of the group in it. Version 2 names none.
+fn hierarchies(groups: &str) -> impl Iterator<Item = (&str, &str)> {
+    groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'))
 }
 
 /// `groups` is `/proc/self/cgroup`, `root` where cgroups are mounted.
 fn of_cgroup(groups: &str, root: &Path) -> Limits {
     let mut limits = Limits::default();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
+    for (controllers, path) in hierarchies(groups) {
         let has = |name| controllers.split(',').any(|controller| controller == name);
         if controllers.is_empty() {
             limits.add_memory(&chain(root, path), "memory.max");
@@ -63,6 +72,40 @@ impl Limits {
     fn add_cpu(&mut self, limit: Option<u64>) {
         self.cpu_thousandths = least(self.cpu_thousandths, limit);
     }
+}
+
+/// The scheduler's periods so far, for each group that contains this process: those in which the
+/// group was throttled, and all in which it ran.
+#[derive(Debug, Default)]
+pub(crate) struct Throttling(HashMap<PathBuf, (u64, u64)>);
+
+impl Throttling {
+    /// The throttled periods and all periods since the last call, of the most throttled group.
+    pub(crate) fn sample(&mut self) -> (u64, u64) {
+        self.sample_of(&own_groups(), Path::new(ROOT))
+    }
+
+    fn sample_of(&mut self, groups: &str, root: &Path) -> (u64, u64) {
+        let groups = hierarchies(groups).flat_map(|(controllers, path)| match controllers {
+            "" => chain(root, path),
+            _ if controllers.split(',').any(|name| name == "cpu") => chain(&root.join("cpu"), path),
+            _ => Vec::new(),
+        });
+        let totals = groups.filter_map(|group| Some((group.clone(), periods(&group)?)));
+        let before = std::mem::replace(&mut self.0, totals.collect());
+        let increases = self.0.iter().filter_map(|(group, (throttled, all))| {
+            let (throttled_before, all_before) = before.get(group)?;
+            Some((throttled.checked_sub(*throttled_before)?, all.checked_sub(*all_before)?))
+        });
+        increases.max().unwrap_or_default()
+    }
+}
+
+/// Both versions have these two lines in `cpu.stat`.
+fn periods(group: &Path) -> Option<(u64, u64)> {
+    let text = read(&group.join("cpu.stat"))?;
+    let number = |name| text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
+    number("nr_throttled ").zip(number("nr_periods "))
 }
 
 /// The directories of a group and of those above it: the lowest of their limits holds. In a
@@ -134,6 +177,25 @@ mod tests {
             ("cpu/cpu.cfs_period_us", "100000"),
         ]);
         assert_eq!(of_cgroup("2:memory:/\n3:cpu:/\n", none.path()), Limits::default());
+    }
+
+    #[test]
+    fn throttling_is_that_of_the_most_throttled_group_in_either_version() {
+        let stat = |all, throttled| {
+            format!("usage_usec 7\nnr_periods {all}\nnr_throttled {throttled}\nthrottled_usec 9")
+        };
+        for (groups, pod, core) in [
+            ("0::/pod/core\n", "pod/cpu.stat", "pod/core/cpu.stat"),
+            ("3:cpu,cpuacct:/pod/core\n0::/\n", "cpu/pod/cpu.stat", "cpu/pod/core/cpu.stat"),
+            ("3:cpu:/host/pod\n2:cpuset:/\n", "cpu/cpu.stat", "cpuset/cpu.stat"),
+        ] {
+            let root = mounted(&[(pod, &stat(500, 400)), (core, &stat(500, 0))]);
+            let mut throttling = Throttling::default();
+            assert_eq!(throttling.sample_of(groups, root.path()), (0, 0), "the past is ignored");
+            std::fs::write(root.path().join(pod), stat(510, 408)).unwrap();
+            std::fs::write(root.path().join(core), stat(510, 1)).unwrap();
+            assert_eq!(throttling.sample_of(groups, root.path()), (8, 10), "{groups}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::path::Path;
 
 use prost::Message;
+use tonic_prost_build::{Builder, configure};
 
 /// The directory that the names of the `.proto` files are relative to.
 const INCLUDE: &str = "..";
@@ -49,27 +50,22 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut etcd = protox::compile(ETCD, [INCLUDE])?;
     etcd.file.iter_mut().for_each(|file| file.source_code_info = None);
     std::fs::write(descriptors, etcd.encode_to_vec())?;
-    generate(ETCD.into_iter().chain([RAFT, STORE, SOURCE]), Serve::No)?;
-    generate([ADMIN, TAKE_OVER, UNDO, PEER], Serve::Yes)
-}
-
-#[derive(PartialEq)]
-enum Serve {
-    Yes,
-    No,
+    generate(ETCD.into_iter().chain([RAFT, STORE, SOURCE]), configure().build_server(false))?;
+    // This also writes an empty file for the imported package, which the next call replaces.
+    generate([PEER], configure().extern_path(".metastore.admin.v1", "crate::admin"))?;
+    generate([ADMIN, TAKE_OVER, UNDO], configure())
 }
 
 fn generate(
     files: impl IntoIterator<Item = &'static str>,
-    serve: Serve,
+    builder: Builder,
 ) -> Result<(), Box<dyn Error>> {
-    let as_json = |builder: tonic_prost_build::Builder, name| builder.type_attribute(name, SERDE);
+    let as_json = |builder: Builder, name| builder.type_attribute(name, SERDE);
     AS_JSON
         .into_iter()
-        .fold(tonic_prost_build::configure(), as_json)
+        .fold(builder, as_json)
         .bytes(".")
         .skip_debug(WITH_SECRETS)
-        .build_server(serve == Serve::Yes)
         .compile_fds(protox::compile(files, [INCLUDE])?)?;
     Ok(())
 }

@@ -9,6 +9,7 @@ pub mod admin;
 pub mod auth;
 mod error;
 pub mod etcd;
+pub mod facts;
 pub mod forward;
 pub mod grpc;
 mod hand_over;

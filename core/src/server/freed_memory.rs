@@ -14,7 +14,7 @@ use metastore_domain::Fault;
 use mimalloc as _;
 
 use super::threads::spawn;
-use crate::api::admin::resident_bytes;
+use crate::api::facts::resident_bytes;
 use crate::api::limits::Budget;
 
 /// `mi_option_purge_delay`: the milliseconds for which mimalloc keeps freed pages.

@@ -27,7 +27,7 @@ use super::{admin, limits, threads};
 use crate::api::admin::observe::Process;
 use crate::api::auth::Secrets;
 use crate::api::worker::context::Hooks;
-use crate::api::{Context, Identity, Worker};
+use crate::api::{Context, Identity, Worker, facts};
 use crate::disk::faults::with_scarce_resource;
 use crate::disk::private;
 use crate::replica::{MemberStatus, Phase, Withheld};
@@ -157,6 +157,7 @@ fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangup
     tokio::spawn(Arc::clone(worker).keep_tokens());
     tokio::spawn(Arc::clone(context).watch_readiness());
     tokio::spawn(Arc::clone(context).count_seconds());
+    tokio::spawn(facts::sample(Arc::clone(context)));
     let (aside, status) = (Aside::of(directory.path()), Arc::clone(&context.replica.status));
     tokio::spawn(rejoin::keep_for_a_while(aside, context.identity.cluster_id, status));
 }

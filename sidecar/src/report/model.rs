@@ -169,6 +169,14 @@ pub struct ClusterMember {
     pub version: Option<String>,
     /// What the member waits for; `null` if it does not wait.
     pub waits_for: Option<String>,
+    /// The duration of the newest sync of its log.
+    #[serde(default)]
+    pub sync_us: Option<u64>,
+    /// The duration of the reporting member's newest ping to this one.
+    #[serde(default)]
+    pub round_trip_us: Option<u64>,
+    #[serde(default)]
+    pub applied_index: Option<u64>,
 }
 
 /// What clients have lately asked of this member.

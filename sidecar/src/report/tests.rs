@@ -326,6 +326,8 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
             ClusterMember { lag: Some(0), ..member(1, "a", "0.2.0") },
             ClusterMember {
                 lag: Some(1_234),
+                sync_us: Some(2_500_000),
+                round_trip_us: Some(30_400),
                 contact_age_ms: Some(12_000),
                 waits_for: "a connection: Connection refused".to_owned(),
                 ..member(2, "b", "0.1.0")
@@ -336,13 +338,13 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
     let lines = traffic::members(&sample.report()).unwrap().lines;
     let phrases: Vec<_> =
         lines.iter().map(|line| (line.name.as_str(), line.phrase.as_str())).collect();
-    let lost = "follower, 0.1.0, lag 1,234 entries, last seen 12 s ago, unreachable: \
-                Connection refused";
+    let lost = "follower, 0.1.0, lag 1,234 entries, sync 2.5 s, round trip 30 ms, last seen 12 s \
+                ago, unreachable: Connection refused";
     assert_eq!(
         phrases,
         [("a", "leader, 0.2.0, lag 0 entries, ok"), ("b", lost), ("ab", "not started")]
     );
-    assert_eq!(lines[2].cells, ["not started", "-", "-", "-", "-"]);
+    assert_eq!(lines[2].cells, ["not started", "-", "-", "-", "-", "-", "-"]);
     assert!(lines.iter().map(|line| line.level).eq([Level::Plain, Level::Warn, Level::Warn]));
 }
 

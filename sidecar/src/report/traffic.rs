@@ -73,6 +73,9 @@ pub(super) fn cluster(response: &pb::ObserveResponse) -> Vec<ClusterMember> {
         contact_age_ms: member.contact_age_ms,
         version: known(&member.version),
         waits_for: known(&member.waits_for),
+        sync_us: member.sync_us,
+        round_trip_us: member.round_trip_us,
+        applied_index: member.applied_index,
     };
     consensus.members.iter().map(member).collect()
 }
@@ -124,8 +127,9 @@ pub fn members(report: &Report) -> Option<Table> {
     (report.cluster.len() > 1).then(|| Table {
         id: "cluster",
         title: "Members",
-        caption: "Each member of the cluster with its version, its replication lag, and its status.",
-        heads: &["member", "role", "version", "lag", "last seen", "status"],
+        caption: "Each member of the cluster with its version, its replication lag, its newest sync, \
+                  the round trip to it, and its status.",
+        heads: &["member", "role", "version", "lag", "sync", "round trip", "last seen", "status"],
         lines: report.cluster.iter().map(member_in_words).collect(),
         note: String::new(),
     })
@@ -208,6 +212,8 @@ fn member_in_words(member: &ClusterMember) -> Line {
         ("", Some(if member.role == "voter" { "follower" } else { &member.role }.to_owned())),
         ("", member.version.clone()),
         ("lag ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
+        ("sync ", member.sync_us.map(microseconds)),
+        ("round trip ", member.round_trip_us.map(microseconds)),
         ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),
         ("", status),
     ];

@@ -25,7 +25,10 @@ async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
         eventually("the member is in step", LIMIT, async || {
             let member = member(&sidecar, index).await?;
             let is_reported = member["version"] == env!("CARGO_PKG_VERSION") && member["lag"] == 0;
-            (is_reported && member["waits_for"].is_null()).then_some(())
+            let is_measured = member["sync_us"].is_u64()
+                && member["applied_index"].is_u64()
+                && member["round_trip_us"].is_u64() == (index != own);
+            (is_reported && is_measured && member["waits_for"].is_null()).then_some(())
         })
         .await;
     }

@@ -8,4 +8,6 @@ pub mod member;
 pub mod membership;
 pub mod rollout;
 pub mod siblings;
+pub mod stall;
 pub mod start;
+pub mod sustained;

@@ -18,6 +18,5 @@ mod usage;
 
 pub use backups::BackupsService;
 pub use compaction::FROM_COMMAND;
-pub(crate) use observe::resident_bytes;
 pub use reports::wrong_peer_url;
 pub use service::AdminService;

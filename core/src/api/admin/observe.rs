@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use metastore_domain::alarm::{Alarm, AlarmCause, AlarmKind};
 use metastore_messages::admin as pb;
 
+use crate::api::facts;
 use crate::clock;
 use crate::replica::{MemberStatus, Operation, Phase, Role};
-use crate::tls::{self, Side};
 
 /// Identifies this process. Known before the store is open.
 #[derive(Debug, Clone)]
@@ -51,11 +51,8 @@ pub fn observe(
         alarms: status.alarms().into_iter().map(alarm).collect(),
         operations: operations(status),
         warnings: status.warnings(),
-        memory: Some(pb::Memory {
-            resident_bytes: resident_bytes(),
-            limit_bytes: status.state().memory_limit,
-        }),
-        tls_ports: Side::ALL.into_iter().filter_map(tls_port).collect(),
+        memory: Some(facts::memory(status)),
+        tls_ports: facts::tls_ports(),
         // `service.rs` adds the rest when the store is open.
         rate_rules: Vec::new(),
         quotas: Vec::new(),
@@ -66,30 +63,6 @@ pub fn observe(
         standby: None,
         data_dir: String::new(),
     }
-}
-
-fn tls_port(side: Side) -> Option<pb::TlsPort> {
-    let (port, now) = (tls::port(side)?, clock::unix_ms() / 1000);
-    let expiry = |tls::Expiry { file, unix_seconds }| pb::TlsExpiry {
-        file,
-        unix_seconds,
-        left_seconds: unix_seconds - now,
-    };
-    Some(pb::TlsPort {
-        name: side.name().to_owned(),
-        reload_failure: port.reload_failure().unwrap_or_default(),
-        expiries: port.expiries().into_iter().map(expiry).collect(),
-    })
-}
-
-/// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not
-/// known.
-pub(crate) fn resident_bytes() -> u64 {
-    // Pages: the size of the process, those in memory, and those of them that are in files.
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let mut pages = pages.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
-    let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
-    resident.saturating_sub(of_files) * rustix::param::page_size() as u64
 }
 
 fn process_of(status: &MemberStatus, process: &Process) -> pb::Process {

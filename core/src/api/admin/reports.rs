@@ -5,9 +5,11 @@ use metastore_domain::cluster::member::{Member, without_user};
 use metastore_messages::admin as pb;
 use metastore_messages::peer::Progress;
 
+use crate::api::facts::own_facts;
 use crate::api::limits::{ClientUse, RuleUse};
 use crate::api::telemetry::record::CallRecord;
 use crate::api::transport::Peer;
+use crate::api::transport::peer_facts::shortened;
 use crate::api::worker::context::{AdmissionControl, Context};
 use crate::clock;
 use crate::rpc::names::had_same_address;
@@ -57,9 +59,6 @@ fn slow_call(call: &CallRecord) -> pb::SlowCall {
     }
 }
 
-/// The most characters that are reported of a connection error. Another program may have written
-/// that text.
-const REASON_MAX: usize = 200;
 const BEHIND: &str = "a snapshot: the leader has removed the log entries that it needs";
 
 /// All members by name, this one too.
@@ -82,11 +81,43 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
             contact_age_ms: (contact_at > 0).then(|| (now_ms - contact_at).max(0).unsigned_abs()),
             version: if is_own { env!("CARGO_PKG_VERSION").to_owned() } else { version() },
             waits_for: waits_for(peer.as_deref(), progress),
+            ..if is_own {
+                own_state(context, now_ms)
+            } else {
+                peer.as_deref().map(|peer| peer_state(peer, now_ms)).unwrap_or_default()
+            }
         }
     };
     let mut members: Vec<_> = status.members().iter().map(member).collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     members
+}
+
+fn own_state(context: &Context, now_ms: i64) -> pb::ClusterMember {
+    let status = &context.replica.status;
+    pb::ClusterMember {
+        sync_us: Some(status.last_sync_us()).filter(|sync_us| *sync_us > 0),
+        applied_index: Some(status.applied_index()),
+        stalled_ms: context.measured.stalled_ms(now_ms),
+        clock_offset_ms: Some(0),
+        facts: Some(own_facts(context)),
+        ..pb::ClusterMember::default()
+    }
+}
+
+fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
+    let known = peer.facts.lock();
+    let reported = known.reported.as_ref();
+    pb::ClusterMember {
+        sync_us: Some(peer.sync_us()).filter(|sync_us| *sync_us > 0),
+        round_trip_us: known.last_round_trip.map(|took| took.as_micros() as u64),
+        applied_index: Some(known.applied_index).filter(|index| *index > 0),
+        stalled_ms: known.stall.duration_ms(now_ms),
+        clock_offset_ms: known.clock_offset_ms,
+        facts: reported.map(|(facts, _)| facts.clone()),
+        facts_age_ms: reported.map_or(0, |(_, at_ms)| (now_ms - at_ms).max(0).unsigned_abs()),
+        ..pb::ClusterMember::default()
+    }
 }
 
 /// A warning if the member list has this member at none of its own peer URLs, as after a restore on
@@ -114,8 +145,7 @@ pub fn wrong_peer_url(context: &Context) -> Option<String> {
 /// What a member waits for; empty: nothing. `peer` is `None` for this member itself.
 fn waits_for(peer: Option<&Peer>, progress: Option<&Progress>) -> String {
     if let Some(why) = peer.and_then(Peer::trouble) {
-        let why: String = why.chars().take(REASON_MAX).collect();
-        return format!("a connection: {why}");
+        return format!("a connection: {}", shortened(&why));
     }
     let is_behind = progress.is_some_and(|it| it.is_behind);
     if is_behind { BEHIND.to_owned() } else { String::new() }

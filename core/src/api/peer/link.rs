@@ -21,6 +21,7 @@ use crate::api::transport::reach::reach;
 use crate::api::transport::{known, peer_errors};
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
+use crate::clock;
 use crate::replica::{Input, MemberStatus};
 
 /// Why a member with a new peer URL does not dial another member.
@@ -131,13 +132,18 @@ async fn measure(
     loop {
         sleep(MEASURE).await;
         let (sent, since) = (peer.outbox.sent(), Instant::now());
-        if let Ok(response) = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await {
+        let sent_unix_ms = clock::unix_ms();
+        let response = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await;
+        peer.facts.lock().record_ping(since.elapsed(), clock::monotonic_ms());
+        if let Ok(response) = response {
             // A process that was still starting could not be checked.
             if response.boot != peer.boot() {
                 return Status::unavailable("the member has started since the connection was made");
             }
-            peer.record_introduction(&response);
-            context.replica.status.notify();
+            record(context, peer, &response);
+            if let Some(facts) = &response.facts {
+                peer.facts.lock().record_clock(facts.unix_ms, sent_unix_ms..=clock::unix_ms());
+            }
             if response.is_overloaded {
                 context.readiness.note_overload();
             }
@@ -159,6 +165,16 @@ async fn measure(
             );
         }
     }
+}
+
+fn record(context: &Context, peer: &Peer, response: &Introduction) {
+    peer.record_introduction(response);
+    // The address may belong to a member of another cluster by now.
+    if response.member_id == peer.id && response.cluster_id == context.identity.cluster_id {
+        let applied = context.newest_applied_index();
+        peer.facts.lock().record(response, applied, clock::monotonic_ms());
+    }
+    context.replica.status.notify();
 }
 
 /// `None` if this member listens on all addresses: then the source of its connections is one.
@@ -206,8 +222,7 @@ async fn stream_packets(
     if let Err(refusal) = check_reached(context, peer, url, &response) {
         return refusal;
     }
-    peer.record_introduction(&response);
-    context.replica.status.notify();
+    record(context, peer, &response);
     url.clone_into(&mut peer.url.lock());
     // A member that has just begun to listen does not know its incarnation yet.
     if response.volume != 0 && response.cluster_id == 0 {

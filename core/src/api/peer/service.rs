@@ -31,6 +31,7 @@ use super::callers::{self, Call, Calls};
 use super::snapshot::Transfers;
 use super::{disks, inspection};
 use crate::api::error::RequestError;
+use crate::api::facts::own_facts;
 use crate::api::leader::{leases, members};
 use crate::api::transport::peers::readable;
 use crate::api::transport::pending::Caller;
@@ -419,6 +420,8 @@ impl Peers for PeerService {
             response.origin = state.origin;
             if check_handshake(&request).is_ok() {
                 response.addresses = context.peers.addresses();
+                // The frequent questions about the disk name no member, and need no facts.
+                response.facts = (request.get_ref().member_id != 0).then(|| own_facts(context));
             }
             let Process { list, keeps_urls, .. } = context.view().own;
             response.keeps_peer_urls = keeps_urls;

@@ -121,6 +121,11 @@ impl RpcMetrics {
         }
     }
 
+    /// The calls that have ended since the start.
+    pub fn ended(&self) -> u64 {
+        self.handled.iter().map(IntCounter::get).sum()
+    }
+
     /// Calls of these RPCs that have failed since the start, by their code. Those that their
     /// clients have cancelled are not among them.
     pub fn failed(rpcs: &[Self]) -> Vec<(&'static str, u64)> {

@@ -5,6 +5,7 @@ pub(crate) mod dial;
 pub(super) mod known;
 pub(super) mod outbox;
 pub mod peer_errors;
+pub(crate) mod peer_facts;
 pub(super) mod peers;
 pub(super) mod pending;
 pub(super) mod protocol;

@@ -12,6 +12,7 @@ use metastore_domain::cluster::links::{Claim, FormerUrls, MemberList, Process, V
 use metastore_domain::cluster::member::is_among;
 use metastore_domain::cluster::rollout::Availability;
 use metastore_domain::machine::level::LEVEL_FIRST;
+use metastore_messages::admin::Link;
 use metastore_messages::peer::peers_client::PeersClient;
 use metastore_messages::peer::{Introduction, Packet};
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ use tonic::transport::Channel;
 use super::claims::Claims;
 use super::known;
 use super::outbox::Outbox;
+use super::peer_facts::{PeerFacts, shortened};
 use crate::clock;
 use crate::rpc::names;
 
@@ -28,6 +30,8 @@ use crate::rpc::names;
 const REPORT_AGE_MAX_MS: i64 = 3000;
 /// A member counts as applying entries for this time after its applied index has changed.
 const APPLIES_WITHIN_MS: i64 = 1500;
+/// A link works if it has had a response within this time, which allows for one lost ping.
+const WORKS_WITHIN_MS: i64 = 7000;
 /// The most characters that are kept of a peer's version.
 const VERSION_MAX: usize = 32;
 
@@ -57,6 +61,7 @@ pub struct Peer {
     /// Its applied index, and when that last changed.
     applied: Mutex<(u64, i64)>,
     sync_us: AtomicU64,
+    pub(crate) facts: Mutex<PeerFacts>,
     /// The URL of the newest connection.
     pub(crate) url: Mutex<String>,
     /// Its member list, once it has accepted the handshake of that connection.
@@ -98,6 +103,7 @@ impl Peer {
             disk: Mutex::default(),
             applied: Mutex::default(),
             sync_us: AtomicU64::new(0),
+            facts: Mutex::default(),
             url: Mutex::default(),
             list: Mutex::default(),
             version: ArcSwap::default(),
@@ -159,6 +165,23 @@ impl Peer {
     pub fn trouble(&self) -> Option<String> {
         let is_rejected = self.was_rejected.load(Ordering::Relaxed) && !self.has_accepted();
         (!self.is_linked() || is_rejected).then(|| self.trouble.lock().clone())
+    }
+
+    /// The state of the connection to it, for this member's report.
+    pub(crate) fn link(&self, now_ms: i64) -> Link {
+        let failure = self.trouble();
+        let responds = now_ms - self.responded_at.load(Ordering::Relaxed) < WORKS_WITHIN_MS;
+        let works = failure.is_none() && self.has_accepted() && responds;
+        let facts = self.facts.lock();
+        let sampled =
+            facts.connection.filter(|(is_connected, _)| *is_connected == failure.is_none());
+        Link {
+            to: self.id,
+            failure: shortened(&failure.unwrap_or_default()),
+            unchanged_ms: sampled.map_or(0, |(_, since_ms)| now_ms.abs_diff(since_ms)),
+            works,
+            round_trip_us: facts.round_trip_us.level(now_ms),
+        }
     }
 
     /// Records that the peer has answered at this address.
@@ -324,6 +347,19 @@ impl Peers {
 
     pub fn get(&self, id: u64) -> Option<Arc<Peer>> {
         self.all.load().get(&id).cloned()
+    }
+
+    /// To be called each second.
+    pub(crate) fn sample_links(&self, now_ms: i64) {
+        for peer in self.all.load().values() {
+            let is_connected = peer.trouble().is_none();
+            peer.facts.lock().record_connection(is_connected, now_ms);
+        }
+    }
+
+    /// The newest entry that another member has reported as applied.
+    pub(crate) fn newest_applied_index(&self) -> u64 {
+        self.all.load().values().map(|peer| peer.facts.lock().applied_index).max().unwrap_or(0)
     }
 
     /// The address of each connected member that has a host name.

@@ -25,6 +25,7 @@ use super::read_rounds::ReadRounds;
 use super::readiness::Readiness;
 use crate::api::auth::Authenticator;
 use crate::api::auth::audit::{self, Actor, Refusals};
+use crate::api::facts::measured::Measured;
 use crate::api::limits::{Budget, Busiest, Held, Permits, Rates, UnauthenticatedBudget};
 use crate::api::standby::{self, Following, TakeOverCalls};
 use crate::api::status;
@@ -51,6 +52,7 @@ pub struct Context {
     pub auth: Arc<Authenticator>,
     pub admission: AdmissionControl,
     pub telemetry: Telemetry,
+    pub(crate) measured: Measured,
     pub usage: Usage,
     pub following: Following,
     pub take_over: TakeOverCalls,
@@ -169,6 +171,7 @@ impl Context {
             auth,
             admission,
             telemetry,
+            measured: Measured::default(),
             usage: Usage::default(),
             following: Following::default(),
             take_over: TakeOverCalls::default(),
@@ -297,6 +300,11 @@ impl Context {
         members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect()
     }
 
+    /// The newest entry that this member or another one has applied.
+    pub(crate) fn newest_applied_index(&self) -> u64 {
+        self.replica.status.applied_index().max(self.peers.newest_applied_index())
+    }
+
     /// The round trip to the most distant other voter.
     fn longest_round_trip(&self) -> Duration {
         let peers = self.voter_ids().into_iter().filter_map(|id| self.peers.get(id));
@@ -361,6 +369,7 @@ impl Context {
             record.note_late_members(&self.replica.status);
             self.telemetry.slow.take(record, code);
         }
+        self.measured.note_call(record.rpc.rpc, code, took);
         self.telemetry.metrics.stages(record);
         self.telemetry.traces.ended(record, code, is_slow);
     }

@@ -50,10 +50,13 @@ impl MemberStatus {
 
     /// What an operator should know of the settings and the machine, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
-        let damage = self.state().damage.as_ref().map(|damage| {
+        self.process.warnings.lock().iter().cloned().chain(self.damage_warning()).collect()
+    }
+
+    pub fn damage_warning(&self) -> Option<String> {
+        self.state().damage.as_ref().map(|damage| {
             format!("the files of this member are damaged: {damage}; see docs/operations/recovery.md, \"Damaged data\"")
-        });
-        self.process.warnings.lock().iter().cloned().chain(damage).collect()
+        })
     }
 
     pub fn warn(&self, warning: String) {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::handshake::Stage;
 use super::serving::Open;
 use crate::api::Context;
-use crate::api::admin::resident_bytes;
+use crate::api::facts::resident_bytes;
 use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};
 
 /// The least and the most connections beyond the limit, so that clients keep no probe out. The

@@ -1,0 +1,97 @@
+//! Composes this member's report. Nothing here waits for the disk or for consensus.
+
+use metastore_messages::admin as pb;
+
+use crate::api::transport::peer_facts::shortened;
+use crate::api::worker::context::Context;
+use crate::clock;
+use crate::replica::{MemberStatus, Phase, Unfit};
+use crate::tls::{self, Side};
+
+pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
+    let status = &context.replica.status;
+    let now_ms = clock::monotonic_ms();
+    let members = status.members();
+    let peers = members.iter().filter_map(|member| context.peers.get(member.id));
+    let shorten =
+        |port: pb::TlsPort| pb::TlsPort { reload_failure: shortened(&port.reload_failure), ..port };
+    let facts = pb::MemberFacts {
+        unready: shortened(&unready(context).unwrap_or_default()),
+        tls_ports: tls_ports().into_iter().map(shorten).collect(),
+        unix_ms: clock::unix_ms(),
+        links: peers.map(|peer| peer.link(now_ms)).collect(),
+        settings: Some(common_settings(context)),
+        memory: Some(memory(status)),
+        disk_hangs: status.disk_hangs(),
+        damage: status.damage_warning().unwrap_or_default(),
+        refuses_connections: context.readiness.refusal_warning().unwrap_or_default().to_owned(),
+        ..pb::MemberFacts::default()
+    };
+    let levels = context.measured.levels.lock();
+    pb::MemberFacts {
+        sync_us: levels.sync_us.level(now_ms),
+        throttled_permille: levels.throttled_permille.level(now_ms),
+        timed_out_permille: levels.timed_out_permille.level(now_ms),
+        lag_ms: levels.lag_ms.level(now_ms),
+        ..facts
+    }
+}
+
+/// Why this member serves no clients.
+fn unready(context: &Context) -> Option<String> {
+    let status = &context.replica.status;
+    match status.phase() {
+        Phase::Serving => {}
+        Phase::Draining | Phase::Faulted => return Some("it is stopping".to_owned()),
+        _ => return Some("it is starting".to_owned()),
+    }
+    let unfit = status.unfit().or(status.disk_hangs().then_some(Unfit::DiskHangs));
+    unfit
+        .map(|why| why.to_string())
+        .or_else(|| status.withholds_data().map(|why| why.to_string()))
+        .or_else(|| context.read_failure())
+        .or_else(|| context.readiness.accept_failure())
+}
+
+fn common_settings(context: &Context) -> pb::CommonSettings {
+    let settings = context.settings();
+    pb::CommonSettings {
+        heartbeat_interval_ms: settings.raft.heartbeat_interval.as_millis() as u64,
+        election_timeout_ms: settings.raft.election_timeout.as_millis() as u64,
+        quota_bytes: context.replica.status.quota_bytes(),
+        max_request_bytes: settings.limits.max_request_bytes as u64,
+        max_txn_ops: settings.limits.max_txn_ops as u64,
+    }
+}
+
+pub(crate) fn tls_ports() -> Vec<pb::TlsPort> {
+    Side::ALL.into_iter().filter_map(tls_port).collect()
+}
+
+fn tls_port(side: Side) -> Option<pb::TlsPort> {
+    let (port, now) = (tls::port(side)?, clock::unix_ms() / 1000);
+    let expiry = |tls::Expiry { file, unix_seconds }| pb::TlsExpiry {
+        file,
+        unix_seconds,
+        left_seconds: unix_seconds - now,
+    };
+    Some(pb::TlsPort {
+        name: side.name().to_owned(),
+        reload_failure: port.reload_failure().unwrap_or_default(),
+        expiries: port.expiries().into_iter().map(expiry).collect(),
+    })
+}
+
+pub(crate) fn memory(status: &MemberStatus) -> pb::Memory {
+    pb::Memory { resident_bytes: resident_bytes(), limit_bytes: status.state().memory_limit }
+}
+
+/// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not
+/// known.
+pub(crate) fn resident_bytes() -> u64 {
+    // Pages: the size of the process, those in memory, and those of them that are in files.
+    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let mut pages = pages.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
+    let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
+    resident.saturating_sub(of_files) * rustix::param::page_size() as u64
+}

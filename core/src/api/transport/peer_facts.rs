@@ -1,0 +1,100 @@
+//! What the pings to another member have shown: its own report, the progress of its log, the round
+//! trip, and the offset of its clock.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use metastore_domain::cluster::stall::{LogEnd, Stall};
+use metastore_domain::cluster::sustained::Sustained;
+use metastore_messages::admin::MemberFacts;
+use metastore_messages::peer::Introduction;
+use prost::Message;
+
+/// The most characters of an error in a report. Another program may have written that text.
+const REASON_MAX: usize = 200;
+/// A larger report is ignored, because the sidecar limits the size of an observation.
+const FACTS_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) fn shortened(reason: &str) -> String {
+    reason.chars().take(REASON_MAX).collect()
+}
+
+/// Times are on the monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct PeerFacts {
+    boot: u64,
+    /// The newest report of that process, and when it arrived. An older release sends none.
+    pub reported: Option<(MemberFacts, i64)>,
+    pub applied_index: u64,
+    pub stall: Stall,
+    /// How far its clock is at least ahead of this member's; negative: behind.
+    pub clock_offset_ms: Option<i64>,
+    pub last_round_trip: Option<Duration>,
+    pub round_trip_us: Sustained,
+    /// Whether there was a connection at the last sample, and since when that has been so.
+    pub connection: Option<(bool, i64)>,
+}
+
+impl PeerFacts {
+    /// `applied` is the newest entry that any member has applied.
+    pub(crate) fn record(&mut self, introduction: &Introduction, applied: u64, now_ms: i64) {
+        let boot = introduction.boot;
+        if std::mem::replace(&mut self.boot, boot) != boot {
+            self.reported = None;
+            self.clock_offset_ms = None;
+        }
+        let facts = introduction.facts.as_ref();
+        if let Some(facts) = facts.filter(|facts| facts.encoded_len() <= FACTS_BYTES_MAX) {
+            self.reported = Some((facts.clone(), now_ms));
+        }
+        self.applied_index = introduction.applied_index;
+        self.stall.record(LogEnd { boot, index: introduction.last_index }, applied, now_ms);
+    }
+
+    /// A ping has ended, with or without a response.
+    pub(crate) fn record_ping(&mut self, took: Duration, now_ms: i64) {
+        self.last_round_trip = Some(took);
+        self.round_trip_us.add(now_ms, took.as_micros() as u64, 1);
+    }
+
+    /// The member's clock showed `unix_ms` at some time of the ping, which lasted for `own_ms` by
+    /// this member's clock. So a slow network causes no offset.
+    pub(crate) fn record_clock(&mut self, unix_ms: i64, own_ms: RangeInclusive<i64>) {
+        let nearest_ms = unix_ms.max(*own_ms.start()).min(*own_ms.end());
+        self.clock_offset_ms = Some(unix_ms.saturating_sub(nearest_ms));
+    }
+
+    pub(crate) fn record_connection(&mut self, is_connected: bool, now_ms: i64) {
+        let unchanged = self.connection.filter(|(was_connected, _)| *was_connected == is_connected);
+        self.connection = unchanged.or(Some((is_connected, now_ms)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_lasts_until_the_member_restarts() {
+        let mut peer = PeerFacts::default();
+        let huge = MemberFacts { unready: "x".repeat(FACTS_BYTES_MAX), ..MemberFacts::default() };
+        for (now_ms, boot, facts, expected) in [
+            (1, 7, Some(MemberFacts::default()), Some(1)),
+            (2, 7, None, Some(1)),
+            (3, 7, Some(huge), Some(1)),
+            (4, 8, None, None),
+        ] {
+            peer.record(&Introduction { boot, facts, ..Introduction::default() }, 0, now_ms);
+            assert_eq!(peer.reported.as_ref().map(|(_, at_ms)| *at_ms), expected);
+        }
+    }
+
+    #[test]
+    fn the_offset_of_a_clock_excludes_the_round_trip() {
+        for (unix_ms, expected) in [(1000, 0), (2500, 0), (9000, 6000), (400, -600)] {
+            let mut peer = PeerFacts::default();
+            peer.record_clock(unix_ms, 1000..=3000);
+            assert_eq!(peer.clock_offset_ms, Some(expected));
+        }
+    }
+}

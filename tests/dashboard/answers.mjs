@@ -17,13 +17,15 @@ export async function askAll(dashboard, prometheus, span) {
   return found;
 }
 
-// What a reader sees: `offered` contains the values of each variable, and `shown` the tiles of each stat panel by its title.
+// What a reader sees: `offered` contains the values of each variable, `findings` the tiles of that panel, and `shown` the
+// tiles of each other stat panel by its title.
 // `selected` contains the values that the reader has selected for some variables.
 export async function look(dashboard, prometheus, span, selected = {}) {
   const { offered, words } = await choose(dashboard, prometheus, span, selected);
   const stats = panels(dashboard).filter(({ type }) => type === 'stat');
   const shown = await Promise.all(stats.map(async (panel) => [panel.title, tiles(panel, await ask(prometheus, panel, span, words))]));
-  return { offered, shown: Object.fromEntries(shown) };
+  const { Findings: findings, ...ofMembers } = Object.fromEntries(shown);
+  return { offered, findings, shown: ofMembers };
 }
 
 // The values that each variable offers, and what stands for it in a query.

@@ -138,6 +138,29 @@ const SITUATIONS = {
 };
 const GONE = [pod(0, [DAY + 9, DAY, member('a')])];
 
+// The releases that report findings also count leases.
+const reporter = (...found) => [...member('a'), ['metastore_leases', 0], ...found.map((labels) => ['metastore_finding', 1, labels])];
+const SLOW = { kind: 'slow_disk', member: 'store-2' };
+const NO_FINDINGS = ['no findings : green 0'];
+const UNKNOWN = ['unknown: no member reports findings : gray -1'];
+
+// For each situation: its targets, and the tiles of the panel Findings.
+const FINDINGS = {
+  'a finding that every member reports has one tile': [
+    [pod(0, [70, 0, reporter(SLOW, { kind: 'backup_failing' })]), pod(1, [70, 0, reporter(SLOW, { ...SLOW, member: 'store-1' })])],
+    ['backup_failing : red 1', 'slow_disk store-1: red 1', 'slow_disk store-2: red 1'],
+  ],
+  'a sidecar reports a finding without its core': [
+    [pod(0, [70, 0, [...sidecar({ coreUp: 0 }), ['metastore_finding', 1, { kind: 'core_down', member: 'store-0' }]]])],
+    ['core_down store-0: red 1'],
+  ],
+  'a finding that has ended has no tile': [[pod(0, [70, 1, reporter(SLOW)], [0, 0, reporter()])], NO_FINDINGS],
+  'one member that reports findings is enough': [[pod(0, [70, 0, reporter()]), pod(1, [70, 0, member('b')])], NO_FINDINGS],
+  'the findings are unknown if nothing is scraped': [[pod(0, [70, 1, reporter()], [0, 0, FAILED])], UNKNOWN],
+  'the findings are unknown if all members are older': [survivors(), UNKNOWN],
+  'the findings are unknown without a sidecar': [[pod(0, [70, 0, [...core('a'), ['metastore_leases', 0]]])], UNKNOWN],
+};
+
 // Each situation has a namespace of its own.
 const within = (namespace, targets) => targets.flat().map(({ labels, samples }) => ({ labels: { ...labels, namespace }, samples }));
 let place;
@@ -146,7 +169,7 @@ let prometheus;
 before(async () => {
   place = mkdtempSync(join(tmpdir(), 'ms-dashboard-'));
   prometheus = await Prometheus.start(process.env.PROMETHEUS, place, new Map());
-  await prometheus.write([...Object.entries(SITUATIONS).flatMap(([name, [targets]]) => within(name, targets)), ...within('gone', GONE)]);
+  await prometheus.write([...Object.entries({ ...SITUATIONS, ...FINDINGS }).flatMap(([name, [targets]]) => within(name, targets)), ...within('gone', GONE)]);
 });
 
 after(async () => {
@@ -160,6 +183,13 @@ for (const [name, [, expected, former = []]] of Object.entries(SITUATIONS)) {
     assert.deepEqual(differences(shown, expected), []);
     assert.ok(offered.namespace.includes(name));
     assert.deepEqual(offered.pod, [...Object.keys(expected), ...former].sort());
+  });
+}
+
+for (const [name, [, expected]] of Object.entries(FINDINGS)) {
+  test(name, async () => {
+    const { findings } = await look(dashboard, prometheus, HOUR, { namespace: [name] });
+    assert.deepEqual(findings, expected);
   });
 }
 

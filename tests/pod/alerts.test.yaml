@@ -1,6 +1,5 @@
 # Each alert with what makes it fire, in the words of `promtool test rules`; rendered for a release named
 # store in the namespace shop, by tests/pod/test_monitoring.py. The first case is a healthy day.
-rule_files: [rules.yaml]
 evaluation_interval: 1m
 
 tests:
@@ -31,6 +30,8 @@ tests:
       - {series: 'metastore_sidecar_disk_measured_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0+60x400'}
       - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '0x400'}
       - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60+60x400'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
+      - {series: 'up{namespace="shop",pod="store-metastore-0"}', values: '1x400'}
       - {series: 'metastore_sidecar_config_last_reload_successful{namespace="shop",pod="store-metastore-0"}', values: '1x400'}
       - {series: 'metastore_sidecar_config_taken_by_core{namespace="shop",pod="store-metastore-0"}', values: '1x400'}
       - {series: 'metastore_rate_limit_calls_total{namespace="shop",pod="store-metastore-0",rule="Put=5/10",trial="false",outcome="delayed"}', values: '0+600x400'}
@@ -121,6 +122,8 @@ tests:
       - eval_time: 6h
         alertname: MetastoreCallsRefused
         exp_alerts: []
+      - {eval_time: 6h, alertname: MetastoreTargetDown, exp_alerts: []}
+      - {eval_time: 6h, alertname: MetastoreFinding, exp_alerts: []}
   - name: nothing is scraped
     interval: 1m
     input_series:
@@ -133,6 +136,86 @@ tests:
         alertname: MetastoreTargetMissing
         exp_alerts:
           - exp_labels: {namespace: shop, severity: critical}
+  - name: one sidecar is lost, and one restarts
+    interval: 1m
+    input_series:
+      - {series: 'up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x20'}
+      - {series: 'metastore_core_up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x20'}
+      - {series: 'up{namespace="shop",pod="store-metastore-1",job="etcd-store"}', values: '1x4 0x2 1x12'}
+      - {series: 'metastore_core_up{namespace="shop",pod="store-metastore-1",job="etcd-store"}', values: '1x4 stale _ _ 1x12'}
+      - {series: 'up{namespace="shop",pod="store-metastore-2",job="etcd-store"}', values: '1x4 0x15'}
+      - {series: 'metastore_core_up{namespace="shop",pod="store-metastore-2",job="etcd-store"}', values: '1x4 stale'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MetastoreTargetDown, exp_alerts: []}
+      - eval_time: 10m
+        alertname: MetastoreTargetDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-2, severity: warning}
+      - {eval_time: 15m, alertname: MetastoreTargetMissing, exp_alerts: []}
+  - name: a target has never responded, and then all targets are lost
+    interval: 1m
+    input_series:
+      - {series: 'up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x9 0x10'}
+      - {series: 'metastore_core_up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x9 stale'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-0",server_id="a1",job="etcd-store"}', values: '1x9 stale'}
+      - {series: 'etcd_network_active_peers{namespace="shop",pod="store-metastore-0",Remote="b2"}', values: '0x9 stale'}
+      - {series: 'up{namespace="shop",pod="store-metastore-1",job="etcd-store"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MetastoreTargetDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+      - {eval_time: 16m, alertname: MetastoreTargetDown, exp_alerts: []}
+      - eval_time: 16m
+        alertname: MetastoreTargetMissing
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: critical}
+  - name: the target of a member vanishes, and another member is scaled away
+    interval: 1m
+    input_series:
+      - {series: 'metastore_core_up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x90'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-0",server_id="a1"}', values: '1x90'}
+      - {series: 'etcd_network_active_peers{namespace="shop",pod="store-metastore-0",Remote="b2"}', values: '1x4 0x85'}
+      - {series: 'etcd_network_active_peers{namespace="shop",pod="store-metastore-0",Remote="c3"}', values: '1x4 stale'}
+      - {series: 'up{namespace="shop",pod="store-metastore-1",job="etcd-store"}', values: '1x4 stale'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-1",server_id="b2"}', values: '1x4 stale'}
+      - {series: 'up{namespace="shop",pod="store-metastore-2",job="etcd-store"}', values: '1x4 0 stale'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3"}', values: '1x4 stale'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MetastoreTargetDown, exp_alerts: []}
+      - eval_time: 10m
+        alertname: MetastoreTargetDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+      - eval_time: 90m
+        alertname: MetastoreTargetDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+  - name: another job and a former address neither raise nor hide a lost target
+    interval: 1m
+    input_series:
+      - {series: 'up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x20'}
+      - {series: 'metastore_core_up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x20'}
+      - {series: 'up{namespace="shop",pod="store-metastore-0",job="etcd-store",instance="former"}', values: '0x20'}
+      - {series: 'up{namespace="shop",pod="store-metastore-1",job="etcd-store"}', values: '0x20'}
+      - {series: 'up{namespace="shop",pod="store-metastore-1",job="mesh"}', values: '1x20'}
+      - {series: 'up{namespace="shop",pod="store-metastore-7",job="mesh"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MetastoreTargetDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+  - name: one of the cores that are scraped alone is lost
+    interval: 1m
+    input_series:
+      - {series: 'up{namespace="shop",pod="store-metastore-0",job="etcd-store"}', values: '1x20'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-0",server_id="a1",job="etcd-store"}', values: '1x20'}
+      - {series: 'up{namespace="shop",pod="store-metastore-1",job="etcd-store"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MetastoreTargetDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
   - name: another release is not this one
     interval: 1m
     input_series:
@@ -198,7 +281,7 @@ tests:
         alertname: MetastoreHighNumberOfLeaderChanges
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-0, severity: warning}
-  - name: a member is down, one hangs, and one restarts
+  - name: of three members that were never scraped, one is down, one hangs, and one restarts
     interval: 1m
     input_series:
       - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="b2"}', values: '3x5 63+60x20'}
@@ -211,8 +294,125 @@ tests:
       - eval_time: 11m
         alertname: MetastoreMembersDown
         exp_alerts:
-          - exp_labels: {namespace: shop, pod: store-metastore-0, To: b2, severity: warning}
-          - exp_labels: {namespace: shop, pod: store-metastore-0, To: c3, severity: warning}
+          - exp_labels: {namespace: shop, member: b2, severity: warning}
+          - exp_labels: {namespace: shop, member: c3, severity: warning}
+  - name: two members name a dead one, whose name is not that of its target
+    interval: 1m
+    input_series:
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_unreachable",member="host-c"}', values: '1x2 stale 1x16'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-1",kind="member_unreachable",member="host-c"}', values: '1x2 stale 1x16'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+60x20'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-1",To="c3"}', values: '0+60x20'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3"}', values: '1 stale'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MetastoreMembersDown, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: host-c, severity: warning}
+      - eval_time: 15m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: host-c, severity: warning}
+      - {eval_time: 15m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: older members, or cores alone, name a dead member by its pod
+    interval: 1m
+    input_series:
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+60x90'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-1",To="c3"}', values: '0+60x90'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-0",server_id="a1"}', values: '1x90'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-1",server_id="b2"}', values: '1x90'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3",instance="former"}', values: '1 stale'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3"}', values: '_ 1 stale'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: store-metastore-2, severity: warning}
+      - eval_time: 90m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: store-metastore-2, severity: warning}
+  - name: an older and a newer member raise one alert
+    interval: 1m
+    input_series:
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_unreachable",member="store-metastore-2"}', values: '1x20'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+60x20'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-1",To="c3"}', values: '0+60x20'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3"}', values: '1 stale'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: store-metastore-2, severity: warning}
+  - name: a member that is cut off does not name the healthy ones, until no member has a leader
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_has_leader{namespace="shop",pod="store-metastore-0"}', values: '1x9 0x10'}
+      - {series: 'etcd_server_has_leader{namespace="shop",pod="store-metastore-1"}', values: '1x9 0x10'}
+      - {series: 'etcd_server_has_leader{namespace="shop",pod="store-metastore-2"}', values: '0x20'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+60x20'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-1",To="c3"}', values: '0+60x20'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-2",kind="member_unreachable",member="store-metastore-0"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-2",kind="member_unreachable",member="store-metastore-1"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: store-metastore-2, severity: warning}
+      - eval_time: 15m
+        alertname: MetastoreMembersDown
+        exp_alerts:
+          - exp_labels: {namespace: shop, member: store-metastore-0, severity: warning}
+          - exp_labels: {namespace: shop, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, member: store-metastore-2, severity: warning}
+  - name: a member restarts within two minutes
+    interval: 1m
+    input_series:
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_unreachable",member="store-metastore-2"}', values: '_x5 1 1 stale'}
+      - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0x4 60 120x15'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-2",server_id="c3"}', values: '1x4 stale _ 1x13'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MetastoreMembersDown, exp_alerts: []}
+      - {eval_time: 10m, alertname: MetastoreMembersDown, exp_alerts: []}
+      - {eval_time: 11m, alertname: MetastoreMembersDown, exp_alerts: []}
+  - name: members are 30 ms apart, 100 ms with jitter into the next bucket, or stall once
+    interval: 1m
+    input_series:
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{namespace="shop",pod="store-metastore-0",To="b2"}', values: '0+0.9x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{namespace="shop",pod="store-metastore-0",To="b2"}', values: '0+30x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+3.06x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+30x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{namespace="shop",pod="store-metastore-0",To="c3",le="0.0512"}', values: '0+0x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{namespace="shop",pod="store-metastore-0",To="c3",le="0.1024"}', values: '0+15x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{namespace="shop",pod="store-metastore-0",To="c3",le="0.2048"}', values: '0+30x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{namespace="shop",pod="store-metastore-0",To="c3",le="+Inf"}', values: '0+30x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{namespace="shop",pod="store-metastore-1",To="c3"}', values: '0+0.9x5 65+0.9x24'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{namespace="shop",pod="store-metastore-1",To="c3"}', values: '0+30x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{namespace="shop",pod="store-metastore-2",To="b2"}', values: '5x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{namespace="shop",pod="store-metastore-2",To="b2"}', values: '9x30'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-1",server_id="b2"}', values: '1x30'}
+    alert_rule_test:
+      - {eval_time: 16m, alertname: MetastoreMemberCommunicationSlow, exp_alerts: []}
+      - {eval_time: 30m, alertname: MetastoreMemberCommunicationSlow, exp_alerts: []}
+  - name: two members are 200 ms away, and one of them is not scraped
+    interval: 1m
+    input_series:
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{namespace="shop",pod="store-metastore-0",To="b2"}', values: '0+6x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{namespace="shop",pod="store-metastore-0",To="b2"}', values: '0+30x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+6x30'}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+30x30'}
+      - {series: 'etcd_server_id{namespace="shop",pod="store-metastore-1",server_id="b2"}', values: '1x30'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="slow_network",member="store-metastore-1"}', values: '1x30'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MetastoreMemberCommunicationSlow, exp_alerts: []}
+      - eval_time: 15m
+        alertname: MetastoreMemberCommunicationSlow
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-0, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, pod: store-metastore-0, member: c3, severity: warning}
+      - {eval_time: 15m, alertname: MetastoreFinding, exp_alerts: []}
   - name: one member is cut off, and then the quorum is lost
     interval: 1m
     input_series:
@@ -540,31 +740,144 @@ tests:
     interval: 1m
     input_series:
       - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '0 0 1 2 3x180'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x180'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="compaction_overdue"}', values: '1x180'}
     alert_rule_test:
       - eval_time: 2h
         alertname: MetastoreCompactionFailing
         exp_alerts:
-          - exp_labels: {namespace: shop, pod: store-metastore-0, result: failed, severity: warning}
-  - name: no compaction for long
+          - exp_labels: {namespace: shop, severity: warning}
+      - {eval_time: 2h, alertname: MetastoreFinding, exp_alerts: []}
+  - name: compactions fail at two leaders, and then succeed at a third
     interval: 1m
     input_series:
-      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x400'}
+      - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '0x20 1 2x40'}
+      - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-1",result="failed"}', values: '0x30 1 2x30'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x60'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-2"}', values: '0x44 2700x15'}
     alert_rule_test:
-      - eval_time: 6h
+      - {eval_time: 30m, alertname: MetastoreCompactionFailing, exp_alerts: []}
+      - eval_time: 44m
+        alertname: MetastoreCompactionFailing
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: warning}
+      - {eval_time: 45m, alertname: MetastoreCompactionFailing, exp_alerts: []}
+  - name: a compaction succeeds right after three failures
+    interval: 1m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '0x20 3x40'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x20 1230x40'}
+    alert_rule_test:
+      - {eval_time: 21m, alertname: MetastoreCompactionFailing, exp_alerts: []}
+      - {eval_time: 40m, alertname: MetastoreCompactionFailing, exp_alerts: []}
+  - name: a new sidecar fails three times in its first minute, and then succeeds
+    interval: 1m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '_x20 0 3x20'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '_x20 0 1250x20'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: MetastoreCompactionFailing, exp_alerts: []}
+  - name: no member has compacted for six hours
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x11 3600x84'}
+      - {series: 'metastore_sidecar_compaction_lag_revisions{namespace="shop",pod="store-metastore-0"}', values: '500x96'}
+      - {series: 'metastore_sidecar_compaction_lag_revisions{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'etcd_debugging_mvcc_compact_revision{namespace="shop",pod="store-metastore-0"}', values: '278x96'}
+      - {series: 'etcd_debugging_mvcc_compact_revision{namespace="shop",pod="store-metastore-1"}', values: '0x11 278x84'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="compaction_overdue"}', values: '1x96'}
+    alert_rule_test:
+      - {eval_time: 7h, alertname: MetastoreCompactionStale, exp_alerts: []}
+      - eval_time: 7h20m
         alertname: MetastoreCompactionStale
-        exp_alerts: []
+        exp_alerts:
+          - exp_labels: {namespace: shop, severity: warning}
+      - {eval_time: 7h20m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: a former leader keeps the time of its last compaction
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0+300x96'}
+    alert_rule_test:
+      - {eval_time: 7h, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: no running sidecar has ever compacted
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-2"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-2"}', values: '0x96'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: MetastoreCompactionStale, exp_alerts: []}
+      - {eval_time: 6h, alertname: MetastoreCompactionStale, exp_alerts: []}
       - eval_time: 6h20m
         alertname: MetastoreCompactionStale
         exp_alerts:
-          - exp_labels: {namespace: shop, pod: store-metastore-0, severity: warning}
-  - name: no compaction yet
-    interval: 1m
+          - exp_labels: {namespace: shop, severity: warning}
+  - name: a cluster starts, and has not compacted yet
+    interval: 5m
     input_series:
-      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '_x84 0x12'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '_x84 0x12'}
     alert_rule_test:
-      - eval_time: 6h20m
-        alertname: MetastoreCompactionStale
-        exp_alerts: []
+      - {eval_time: 8h, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: the sidecar that compacted last restarts
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0+300x80 0x15'}
+    alert_rule_test:
+      - {eval_time: 8h, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: compaction is turned off, and on again after seven hours
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0 1x83 0x11'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x96'}
+    alert_rule_test:
+      - {eval_time: 6h30m, alertname: MetastoreCompactionStale, exp_alerts: []}
+      - {eval_time: 8h, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: a leader without a sidecar compacts by itself
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_lag_revisions{namespace="shop",pod="store-metastore-1"}', values: '500x96'}
+      - {series: 'etcd_debugging_mvcc_compact_revision{namespace="shop",pod="store-metastore-1"}', values: '0+100x96'}
+    alert_rule_test:
+      - {eval_time: 7h, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: there is no history to remove
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_lag_revisions{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'etcd_debugging_mvcc_compact_revision{namespace="shop",pod="store-metastore-1"}', values: '278x96'}
+    alert_rule_test:
+      - {eval_time: 7h, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: a release is removed an hour after its last compaction
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x12 stale'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x12 stale'}
+    alert_rule_test:
+      - {eval_time: 6h30m, alertname: MetastoreCompactionStale, exp_alerts: []}
+  - name: one core of a standby is down, and then all of them
+    interval: 5m
+    input_series:
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x96'}
+      - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x96'}
+      - {series: 'metastore_standby_stopped{namespace="shop",pod="store-metastore-0"}', values: '0x84 stale'}
+      - {series: 'metastore_standby_stopped{namespace="shop",pod="store-metastore-1"}', values: '0 stale'}
+    alert_rule_test:
+      - {eval_time: 7h, alertname: MetastoreCompactionStale, exp_alerts: []}
+      - {eval_time: 8h, alertname: MetastoreCompactionStale, exp_alerts: []}
   - name: a setting was refused
     interval: 1m
     input_series:
@@ -675,6 +988,7 @@ tests:
       - {series: 'metastore_standby_hashes_agree{namespace="shop",pod="store-metastore-0"}', values: '_ 1x32'}
       - {series: 'metastore_standby_task_failing{namespace="shop",pod="store-metastore-0",task="lag"}', values: '0x10 1 1 1 0x20'}
       - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="skipped"}', values: '0+1x400'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
       - {series: 'metastore_sidecar_compaction_runs_total{namespace="shop",pod="store-metastore-0",result="failed"}', values: '0x400'}
       - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
     alert_rule_test:
@@ -688,6 +1002,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'metastore_sidecar_compaction_last_success_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '60x400'}
+      - {series: 'metastore_sidecar_compaction_paused{namespace="shop",pod="store-metastore-0"}', values: '0x400'}
       - {series: 'metastore_standby_stopped{namespace="shop",pod="store-metastore-0"}', values: '_x10 0x390'}
     alert_rule_test:
       - {eval_time: 6h30m, alertname: MetastoreCompactionStale, exp_alerts: []}
@@ -730,3 +1045,146 @@ tests:
         alertname: MetastoreStandbyTaskFailing
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-0, task: users, severity: warning}
+  - name: every member reports a finding, with gaps; another finding is brief
+    interval: 1m
+    input_series:
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="cpu_throttled",member="store-metastore-2"}', values: '1 1 stale 1 1 stale 1x4 stale'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-1",kind="cpu_throttled",member="store-metastore-2"}', values: '1 1 stale 1 1 stale 1x4 stale'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-2",kind="cpu_throttled",member="store-metastore-2"}', values: '1 1 stale 1 1 stale 1x4 stale'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="memory_low",member="store-metastore-0"}', values: '_ _ _ 1 1 stale'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MetastoreFinding, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MetastoreFinding
+        exp_alerts:
+          - exp_labels: {namespace: shop, kind: cpu_throttled, member: store-metastore-2, severity: warning}
+      - eval_time: 8m
+        alertname: MetastoreFinding
+        exp_alerts:
+          - exp_labels: {namespace: shop, kind: cpu_throttled, member: store-metastore-2, severity: warning}
+      - {eval_time: 13m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: findings that no other alert reports, also of an unknown kind
+    interval: 1m
+    input_series:
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="not_healthy",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_stalled",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_behind",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="slow_disk",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="calls_refused",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="calls_time_out",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="connections_refused",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="memory_low",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="clock_skew",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="of_a_later_release",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="quota_almost_full"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="prefix_quota_full"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="compaction_overdue"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="backup_failing"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="standby_lagging"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MetastoreFinding
+        exp_alerts:
+          - exp_labels: {namespace: shop, kind: not_healthy, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: member_stalled, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: member_behind, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: slow_disk, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: calls_refused, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: calls_time_out, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: connections_refused, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: memory_low, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: clock_skew, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: of_a_later_release, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: quota_almost_full, severity: warning}
+          - exp_labels: {namespace: shop, kind: prefix_quota_full, severity: warning}
+          - exp_labels: {namespace: shop, kind: compaction_overdue, severity: warning}
+          - exp_labels: {namespace: shop, kind: backup_failing, severity: warning}
+          - exp_labels: {namespace: shop, kind: standby_lagging, severity: warning}
+  - name: findings that other alerts always report
+    interval: 1m
+    input_series:
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="core_down",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="starting",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="not_ready",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="no_quorum",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_unreachable",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="link_broken",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="slow_network",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="sidecar_lost",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="certificate_expired",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="certificate_expiring",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="tls_reload_failed",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="files_damaged",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="disk_low",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="prefix_quota_almost_full",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="standby_stopped",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="standby_differs",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="standby_task_failing",member="store-metastore-1"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: one disk takes 200 ms for a sync, and another takes seconds
+    interval: 1m
+    input_series:
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-1",le="0.128"}', values: '0+0x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-1",le="0.256"}', values: '0+100x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-1",le="4.096"}', values: '0+100x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-1",le="+Inf"}', values: '0+100x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-2",le="0.128"}', values: '0+0x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-2",le="0.256"}', values: '0+0x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-2",le="4.096"}', values: '0+100x20'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{namespace="shop",pod="store-metastore-2",le="+Inf"}', values: '0+100x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="slow_disk",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="slow_disk",member="store-metastore-2"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="memory_low",member="store-metastore-2"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: MetastoreFinding
+        exp_alerts:
+          - exp_labels: {namespace: shop, kind: slow_disk, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: memory_low, member: store-metastore-2, severity: warning}
+      - eval_time: 15m
+        alertname: MetastoreFinding
+        exp_alerts:
+          - exp_labels: {namespace: shop, kind: slow_disk, member: store-metastore-1, severity: warning}
+          - exp_labels: {namespace: shop, kind: memory_low, member: store-metastore-2, severity: warning}
+      - eval_time: 15m
+        alertname: MetastoreHighFsyncDurations
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-2, severity: warning}
+  - name: the store passes 80 % and then 90 % of its quota
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{namespace="shop",pod="store-metastore-0"}', values: '85x9 95x10'}
+      - {series: 'etcd_server_quota_backend_bytes{namespace="shop",pod="store-metastore-0"}', values: '100x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="quota_almost_full"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MetastoreFinding
+        exp_alerts:
+          - exp_labels: {namespace: shop, kind: quota_almost_full, severity: warning}
+      - {eval_time: 20m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: other alerts report a low disk, a member that is behind, and its failing calls
+    interval: 1m
+    input_series:
+      - {series: 'metastore_sidecar_disk_level{namespace="shop",pod="store-metastore-0",level="low"}', values: '1x20'}
+      - {series: 'etcd_server_proposals_committed_total{namespace="shop",pod="store-metastore-0"}', values: '100+100x20'}
+      - {series: 'etcd_server_proposals_applied_total{namespace="shop",pod="store-metastore-1"}', values: '0x20'}
+      - {series: 'grpc_server_handled_total{namespace="shop",pod="store-metastore-1",grpc_method="Put",grpc_code="DeadlineExceeded"}', values: '0+10x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="not_healthy",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_behind",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="calls_time_out",member="store-metastore-1"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MetastoreFinding, exp_alerts: []}
+      - {eval_time: 20m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: other alerts report a rate limit, missing backups and the lag of a standby
+    interval: 1m
+    input_series:
+      - {series: 'metastore_rate_limit_calls_total{namespace="shop",pod="store-metastore-1",rule="Put=5/10",trial="false",outcome="refused"}', values: '0+1x20'}
+      - {series: 'metastore_backup_enabled{namespace="shop",pod="store-metastore-0"}', values: '1x20'}
+      - {series: 'metastore_standby_lag_seconds{namespace="shop",pod="store-metastore-0"}', values: '90x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="calls_refused",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="backup_failing",member="store-metastore-0"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="standby_lagging",member="store-metastore-0"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MetastoreFinding, exp_alerts: []}
+      - {eval_time: 20m, alertname: MetastoreFinding, exp_alerts: []}

@@ -25,7 +25,6 @@ def rules(values: dict | None = None) -> list[dict]:
 
 # promtool would need a minute to evaluate the default of 50 hours.
 ALL = {"metrics": {"detail": "extensive", "prometheusRule": {"enabled": True}}, "backup": {"verify": {"maxAge": "3h"}}}
-ALL["follow"] = {"urls": ["http://source:2379"]}
 
 
 def series(expression: str) -> set[str]:
@@ -96,6 +95,11 @@ def test_panels_do_not_overlap():
     assert len({panel["id"] for panel in PLACED}) == len(PLACED)
 
 
+def test_the_first_panel_lists_the_findings() -> None:
+    first = min(panels(), key=lambda panel: (panel["gridPos"]["y"], panel["gridPos"]["x"]))
+    assert "metastore_finding" in first["targets"][0]["expr"]
+
+
 def test_the_dashboard_is_installed_as_it_is():
     data = release({"metrics": {"dashboard": {"enabled": True}}}).one("ConfigMap", "-dashboard")["data"]
     assert json.loads(data["store-metastore.json"]) == DASHBOARD
@@ -119,11 +123,28 @@ def test_a_runbook_url_that_names_the_index_leads_to_each_alert():
     assert sorted(linked) == sorted(it["alert"].lower() for it in ALERTS)
 
 
+def test_the_alert_for_findings_follows_the_alerts_that_it_reads() -> None:
+    *others, last = ALERTS
+    assert last["alert"] == "MetastoreFinding"
+    for pattern in re.findall(r'alertname=~?"([^"]+)"', last["expr"]):
+        assert any(re.fullmatch(pattern, other["alert"]) for other in others), pattern
+
+
+def test_the_runbook_lists_the_findings_that_other_alerts_report() -> None:
+    expression = ALERTS[-1]["expr"]
+    omitted = "|".join(re.findall(r'(?:kind!~|"kind", )"([^"]+)"', expression)).split("|")
+    rows = re.findall(r"^\| (`.*?) \|", OPERATIONS.partition("## MetastoreFinding")[2], re.MULTILINE)
+    assert sorted(re.findall(r"`(\w+)`", "".join(rows))) == sorted(omitted)
+
+
 def test_rules_are_about_this_release_only():
     for rule in rules(ALL):
         selectors = re.findall(r"\{([^}]*)\}", rule["expr"])
         assert selectors, rule["alert"]
         for selector in selectors:
+            # An alert about the whole cluster has no label `pod`.
+            if selector.startswith('namespace="shop",alertname='):
+                continue
             assert 'namespace="shop",pod=~"store-metastore-[0-9]+"' in selector, rule["alert"]
 
 
@@ -173,11 +194,18 @@ def test_alerts_fire_and_only_when_they_should(promtool, tmp_path):
     """Runs tests/pod/alerts.test.yaml with Prometheus' promtool."""
     whole = rules(ALL)
     bare = [{key: part for key, part in rule.items() if key != "annotations"} for rule in whole]
-    for file, rows in (("whole.yaml", whole), ("rules.yaml", bare)):
-        (tmp_path / file).write_text(yaml.safe_dump({"groups": [{"name": "metastore", "rules": rows}]}))
+    groups = {"whole.yaml": whole}
     cases = (ROOT / "tests" / "pod" / "alerts.test.yaml").read_text()
-    (tmp_path / "cases.yaml").write_text(cases)
-    for command in (["check", "rules", "whole.yaml"], ["test", "rules", "cases.yaml"]):
+    suite, files = yaml.safe_load(cases), []
+    # Evaluating every rule in every case takes minutes. Only MetastoreFinding depends on other rules.
+    for number, case in enumerate(suite["tests"]):
+        asked = {test["alertname"] for test in case["alert_rule_test"]}
+        groups[f"rules-{number}.yaml"] = [rule for rule in bare if asked & {rule["alert"], "MetastoreFinding"}]
+        files.append(f"case-{number}.yaml")
+        (tmp_path / files[-1]).write_text(yaml.safe_dump({**suite, "rule_files": [f"rules-{number}.yaml"], "tests": [case]}))
+    for file, rows in groups.items():
+        (tmp_path / file).write_text(yaml.safe_dump({"groups": [{"name": "metastore", "rules": rows}]}))
+    for command in (["check", "rules", "whole.yaml"], ["test", "rules", *files]):
         done = subprocess.run([promtool, *command], cwd=tmp_path, capture_output=True, text=True, timeout=300)
         assert done.returncode == 0, done.stdout + done.stderr
     tested = set(re.findall(r"alertname: (\w+)\n *exp_alerts:\n", cases))

@@ -2,7 +2,7 @@
 # compares the two. WHERE stands for the pods of this release. An alert with etcd's name behind `Metastore` is about the same
 # as the one of etcd's mixin, for each member. `extensive`: its series exist only with metrics.detail=extensive.
 # `age`: which limit of templates/backup/_alerts.tpl MAX_AGE stands for, in seconds; with 0 the alert is left out.
-# `primary`: with follow.urls, the alert does not fire while the member is a standby.
+# NAMESPACE stands for the release's namespace, and selects series that have no label `pod`.
 alerts:
   - alert: MetastoreTargetMissing
     expr: absent(metastore_core_up{WHERE})
@@ -10,6 +10,23 @@ alerts:
     severity: critical
     summary: Nothing is scraped from metastore.
     description: Neither core nor the sidecar has been seen for 5 minutes; the pod is gone or does not start, or Prometheus cannot reach it.
+
+  # Only jobs that scrape a member count, so this alert is silent if no member responds. If a target has vanished, its pod is
+  # expected for as long as another member lists it as a peer.
+  - alert: MetastoreTargetDown
+    expr: |
+      group by (namespace, pod) (
+        up{WHERE} == 0
+        and on (namespace, job) (metastore_core_up{WHERE} or etcd_server_id{WHERE})
+        or last_over_time(etcd_server_id{WHERE}[7d])
+        and on (namespace, server_id) label_replace(etcd_network_active_peers{WHERE}, "server_id", "$1", "Remote", "(.*)")
+        unless on (namespace, server_id) etcd_server_id{WHERE}
+      )
+      unless on (namespace, pod) (metastore_core_up{WHERE} or etcd_server_id{WHERE})
+    for: 5m
+    severity: warning
+    summary: One member is not scraped.
+    description: "{{ $labels.pod }}: no metrics for 5 minutes, so the alerts about its disk and certificates cannot fire; its sidecar or its pod is down, or Prometheus cannot reach it."
 
   - alert: MetastoreCoreDown
     expr: metastore_core_up{WHERE} == 0
@@ -55,12 +72,55 @@ alerts:
     summary: The leader changes often.
     description: "{{ $labels.pod }}: {{ $value }} changes of leader in 15 minutes; with one member, these are restarts."
 
+  # A finding names the member. If a pod reports none, as with an older sidecar or core alone, its failed connections count,
+  # and the name is that of the pod that last had the id, or else the id. A member that is cut off from the leader would name
+  # all the healthy members, so it is ignored.
   - alert: MetastoreMembersDown
-    expr: increase(etcd_network_peer_sent_failures_total{WHERE}[2m]) > 2
+    expr: |
+      group by (namespace, member) (
+        (
+          max_over_time(metastore_finding{WHERE,kind="member_unreachable"}[2m])
+          or on (namespace, pod) (
+            (increase(etcd_network_peer_sent_failures_total{WHERE}[2m]) > 2)
+            * on (namespace, To) group_left (member) topk by (namespace, To) (1, label_replace(
+              label_replace(last_over_time(etcd_server_id{WHERE}[7d]), "To", "$1", "server_id", "(.*)"),
+              "member", "$1", "pod", "(.*)"
+            ))
+            or on (namespace, pod, To)
+            label_replace(increase(etcd_network_peer_sent_failures_total{WHERE}[2m]) > 2, "member", "$1", "To", "(.*)")
+          )
+        )
+        unless on (namespace, pod) (etcd_server_has_leader{WHERE} == 0 and on (namespace) etcd_server_has_leader{WHERE} == 1)
+      )
     for: 5m
     severity: warning
-    summary: A member cannot reach another one.
-    description: "{{ $labels.pod }}: connections to the member {{ $labels.To }} have failed for 5 minutes; without a majority the cluster stops."
+    summary: A member is down, or another member cannot reach it.
+    description: "{{ $labels.member }}: connections to this member have failed for 5 minutes; without a majority the cluster stops."
+
+  # etcd's alert tests the 99th percentile. One bucket spans 102 to 205 ms, so that test fires at 100 ms with a little jitter.
+  # The mean does not depend on the buckets.
+  - alert: MetastoreMemberCommunicationSlow
+    expr: |
+      max by (namespace, pod, member) (
+        (
+          rate(etcd_network_peer_round_trip_time_seconds_sum{WHERE}[5m])
+          / rate(etcd_network_peer_round_trip_time_seconds_count{WHERE}[5m])
+        )
+        * on (namespace, To) group_left (member) topk by (namespace, To) (1, label_replace(
+          label_replace(etcd_server_id{WHERE}, "To", "$1", "server_id", "(.*)"),
+          "member", "$1", "pod", "(.*)"
+        ))
+        or on (namespace, pod, To) label_replace(
+          rate(etcd_network_peer_round_trip_time_seconds_sum{WHERE}[5m])
+          / rate(etcd_network_peer_round_trip_time_seconds_count{WHERE}[5m]),
+          "member", "$1", "To", "(.*)"
+        )
+      )
+      > 0.15
+    for: 10m
+    severity: warning
+    summary: Communication between two members is slow.
+    description: "{{ $labels.pod }}: the mean round trip to {{ $labels.member }} takes {{ $value | humanizeDuration }}."
 
   - alert: MetastoreMemberBehind
     expr: |
@@ -233,22 +293,37 @@ alerts:
     summary: The disk will be full within four hours.
     description: "{{ $labels.pod }}: at the pace of the last four hours the disk is full within the next four."
 
+  # Any sidecar may compact, so a later success at one of them ends the alert. The subquery finds the time of the last failure,
+  # which it sees a few minutes late.
   - alert: MetastoreCompactionFailing
-    expr: increase(metastore_sidecar_compaction_runs_total{WHERE,result="failed"}[3h]) > 2
+    expr: |
+      sum by (namespace) (increase(metastore_sidecar_compaction_runs_total{WHERE,result="failed"}[3h])) > 2
+      unless on (namespace)
+      max by (namespace) (max_over_time(metastore_sidecar_compaction_last_success_timestamp_seconds{WHERE}[3h]) > 0) + 5 * 60
+      > max by (namespace) (
+        max_over_time(timestamp(increase(metastore_sidecar_compaction_runs_total{WHERE,result="failed"}[3m]) > 0)[3h:1m])
+      )
     for: 0m
     severity: warning
     summary: Compactions of history fail.
-    description: "{{ $labels.pod }}: {{ $value }} compactions failed in three hours; history grows."
+    description: "{{ $value | humanize }} compactions failed in three hours, and none has succeeded since; history grows."
 
-  # A sidecar keeps the time of its last compaction when its cluster hands over.
+  # The first three lines require that compaction is on, and has been for six hours. The exceptions are, in this order: a
+  # success at any sidecar, also before its restart; a compaction by core or a client; no history to remove; and a standby.
   - alert: MetastoreCompactionStale
-    primary: true
     expr: |
-      time() - (metastore_sidecar_compaction_last_success_timestamp_seconds{WHERE} > 0) > 6 * 60 * 60
+      max by (namespace) (max_over_time(metastore_sidecar_compaction_paused{WHERE}[6h])) == 0
+      and on (namespace) metastore_sidecar_compaction_paused{WHERE}
+      and on (namespace) last_over_time(metastore_sidecar_compaction_paused{WHERE}[1h] offset 6h)
+      unless on (namespace) time() - max_over_time(metastore_sidecar_compaction_last_success_timestamp_seconds{WHERE}[6h]) <= 6 * 60 * 60
+      unless on (namespace) max by (namespace) (etcd_debugging_mvcc_compact_revision{WHERE})
+        > max by (namespace) (etcd_debugging_mvcc_compact_revision{WHERE} offset 6h)
+      unless on (namespace) max by (namespace) (metastore_sidecar_compaction_lag_revisions{WHERE}) == 0
+      unless on (namespace) last_over_time(metastore_standby_stopped{WHERE}[6h])
     for: 10m
     severity: warning
     summary: History has not been compacted for a long time.
-    description: "{{ $labels.pod }}: the last compaction that succeeded, or found nothing to do, was {{ $value | humanizeDuration }} ago."
+    description: Compaction is on, but no member has compacted for six hours; history grows.
 
   - alert: MetastoreDiskNotMeasured
     expr: time() - metastore_sidecar_disk_measured_timestamp_seconds{WHERE} > 2 * 60
@@ -357,3 +432,33 @@ alerts:
     severity: warning
     summary: A task of the standby fails.
     description: "{{ $labels.pod }}: the task {{ $labels.task }} has failed for 10 minutes; the status page gives the reason."
+
+  # Every sidecar reports on all members, and a finding may have short gaps. The selector omits the kinds that another alert
+  # always reports, so a new kind fires. Other kinds are omitted only while an alert with another threshold is pending or
+  # firing. This rule must be the last one, so that it reads the current state of the others.
+  - alert: MetastoreFinding
+    expr: |
+      group by (namespace, kind, member) (max_over_time(metastore_finding{
+        WHERE,
+        kind!~"core_down|starting|not_ready|no_quorum|member_unreachable|link_broken|slow_network|sidecar_lost",
+        kind!~"certificate_expired|certificate_expiring|tls_reload_failed|files_damaged|disk_low",
+        kind!~"prefix_quota_almost_full|standby_stopped|standby_differs|standby_task_failing"
+      }[2m]))
+      unless on (namespace, kind, member) label_replace(
+        label_replace(ALERTS{WHERE,alertname="MetastoreHighFsyncDurations"}, "kind", "slow_disk", "", "")
+        or label_replace(ALERTS{WHERE,alertname="MetastoreMemberBehind"}, "kind", "member_behind", "", "")
+        or label_replace(ALERTS{WHERE,alertname="MetastoreCallsRefused"}, "kind", "calls_refused", "", "")
+        or label_replace(ALERTS{WHERE,alertname="MetastoreHighNumberOfFailedGRPCRequests"}, "kind", "calls_time_out", "", ""),
+        "member", "$1", "pod", "(.*)"
+      )
+      unless on (namespace, kind) (
+        label_replace(ALERTS{WHERE,alertname="MetastoreDatabaseQuotaLowSpace"}, "kind", "quota_almost_full", "", "")
+        or label_replace(ALERTS{WHERE,alertname="MetastoreDiskLow"}, "kind", "not_healthy", "", "")
+        or label_replace(ALERTS{NAMESPACE,alertname=~"MetastoreCompaction(Failing|Stale)"}, "kind", "compaction_overdue", "", "")
+        or label_replace(ALERTS{NAMESPACE,alertname=~"MetastoreBackup(Log)?Stale"}, "kind", "backup_failing", "", "")
+        or label_replace(ALERTS{NAMESPACE,alertname=~"MetastoreStandby(Lagging|Stopped)"}, "kind", "standby_lagging", "", "")
+      )
+    for: 5m
+    severity: warning
+    summary: The members report a problem.
+    description: "{{ or $labels.member \"The cluster\" }}: the finding {{ $labels.kind }} has lasted for several minutes. Run `metastore-sidecar status --check` at any member for the evidence and the advice."

@@ -1,7 +1,8 @@
 {{- include "metastore.prepare" . -}}
 {{- with .Values.metrics.prometheusRule }}
 {{- if .enabled }}
-{{- $where := printf "namespace=%q,pod=~\"%s-[0-9]+\"" (include "metastore.namespace" $) (include "metastore.fullname" $) }}
+{{- $namespace := printf "namespace=%q" (include "metastore.namespace" $) }}
+{{- $where := printf "%s,pod=~\"%s-[0-9]+\"" $namespace (include "metastore.fullname" $) }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -18,10 +19,7 @@ spec:
         {{- if and $isMeasured (or (not .age) $age) (not (has .alert $values.disabled)) }}
         - alert: {{ .alert }}
           expr: |-
-            {{- .expr | replace "WHERE" $where | replace "MAX_AGE" (toString $age) | trim | nindent 12 }}
-            {{- if and .primary $.Values.follow.urls }}
-            unless on (namespace, pod) {{ printf "metastore_standby_stopped{%s}" $where }}
-            {{- end }}
+            {{- .expr | replace "WHERE" $where | replace "NAMESPACE" $namespace | replace "MAX_AGE" (toString $age) | trim | nindent 12 }}
           for: {{ .for }}
           labels:
             {{- merge dict $values.alertLabels (dict "severity" .severity) | toYaml | nindent 12 }}

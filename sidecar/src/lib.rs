@@ -6,7 +6,7 @@
 //! ```text
 //!  core ◄── admin ◄─┬─ health::observer ──► Observation ─┬─► health::evaluate ──► Verdict
 //!                   ├─ metrics::core                     ├─► disk, compaction, backup
-//!                   ├─ compaction::scheduler             ├─► report
+//!                   ├─ compaction::scheduler             ├─► findings ──► report
 //!                   └─ reload::core_settings             └─► reload::core_settings
 //!
 //!  clients ──► server ──► server::state (the newest result of each task)
@@ -24,6 +24,7 @@ pub mod health;
 pub mod backup;
 pub mod compaction;
 pub mod disk;
+pub mod findings;
 pub mod kubernetes;
 pub mod metrics;
 pub mod report;

@@ -105,7 +105,7 @@ try {
   await check('the member, its verdict and its checks are shown', async () => {
     await until('it is healthy', async () => (await text('h1')) === 'Healthy');
     assert.match(await text('section[aria-labelledby=member]'), /alpha.*leader.*this member/s);
-    assert.match(await text('section[aria-labelledby=warnings]'), /METASTORE_WAL_DIR/);
+    assert.match(await text('section[aria-labelledby=advice]'), /METASTORE_WAL_DIR/);
     assert.match(await text('section[aria-labelledby=storage]'), /GiB/);
     assert.deepEqual(await tab.evaluate(`[...document.querySelectorAll('.probes li')].map((probe) => probe.querySelector('b').textContent)`), ['ok', 'ok', 'ok', 'ok']);
     assert.match(await tab.evaluate('document.title'), /^Healthy · alpha/);

@@ -7,7 +7,7 @@ import { Pod } from './pod.mjs';
 import { cramped, inEveryView } from './usage.mjs';
 
 const SECTION = 'section[aria-labelledby=quotas]';
-const WARNINGS = 'section[aria-labelledby=warnings]';
+const WARNINGS = '#findings';
 const EVENTS = 'section[aria-labelledby=events]';
 // The settings accept no spaces, quotes or equals signs in a prefix.
 const MARKUP = '</span><img><script>alert(1)</script>&amp;`a`/';

@@ -1,10 +1,10 @@
-//! What the page, `status` and the warnings show about backups.
+//! What the page, `status` and the findings show about backups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metastore_backups::{Damage, shown_time};
-use metastore_messages::words::{duration, id};
+use metastore_backups::Damage;
+use metastore_messages::words::duration;
 use metastore_settings::BackupSettings;
 
 /// A backup is late when this much more than two intervals have passed.
@@ -136,31 +136,12 @@ impl BackupState {
         (age > self.interval.saturating_mul(2).saturating_add(LATE_AFTER)).then_some(age)
     }
 
-    pub fn warnings(&self, now_ms: i64) -> Vec<String> {
-        let failures = self.failures.iter().map(|(step, why)| format!("{}: {why}", step.failure()));
-        let late = self.late(now_ms).map(|age| {
-            format!("the last backup is {} old: see the log of each sidecar", duration(age))
-        });
-        let shared = self.shared_id.map(|cluster| {
-            format!(
-                "another cluster with the id {} writes to the same METASTORE_BACKUP_URL, so a \
-                restore must name a timeline and no old backup is deleted: give each cluster its own prefix",
-                id(cluster)
-            )
-        });
-        let damage = self.damage.map(|Damage { found_ms, has_full_backup }| {
-            let next = if has_full_backup {
-                "a full backup was stored since: run verify again"
-            } else {
-                "a full backup is due"
-            };
-            format!("verify has found a damaged backup at {}; {next}", shown_time(found_ms))
-        });
+    /// What is wrong with the settings or the clock, one sentence each.
+    pub fn advice(&self) -> impl Iterator<Item = String> + use<> {
         let skew = skew_warning(self.skew_ms).map(|(reason, remedy)| format!("{reason}: {remedy}"));
-        let ahead = self.ahead.as_ref().map(Ahead::warning);
         let plain = self.lacks_recipients.then(|| LACKS_RECIPIENTS.to_owned());
         let plain = plain.or_else(|| self.is_mixed.then(|| MIXED.to_owned()));
-        failures.chain([plain, ahead, damage, late, shared, skew].into_iter().flatten()).collect()
+        plain.into_iter().chain(skew)
     }
 }
 
@@ -178,20 +159,4 @@ pub fn skew_warning(skew_ms: i64) -> Option<(String, &'static str)> {
 /// Zero for a time in the future.
 pub fn age(unix_ms: i64, now_ms: i64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(unix_ms).try_into().unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failure_and_a_late_backup_are_warnings() {
-        let interval = Duration::from_secs(3600);
-        let mut state = BackupState { interval, backup_ms: Some(0), ..BackupState::default() };
-        assert!(state.warnings(7_200_000).is_empty());
-        state.failures.insert(BackupStep::Log, "403".to_owned());
-        let warnings = state.warnings(3 * 3_600_000);
-        assert_eq!(warnings[0], "the log is not being stored: 403");
-        assert!(warnings[1].starts_with("the last backup is 3"), "{warnings:?}");
-    }
 }

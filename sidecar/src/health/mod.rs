@@ -4,13 +4,13 @@
 //!  observer (asks core) ──► observation, with the trend of its responses ──► evaluate ──► verdict
 //! ```
 
+pub mod checks;
 pub mod evaluate;
 pub mod observation;
 pub mod observer;
 pub mod response;
 pub mod trend;
 pub mod verdict;
-pub mod warnings;
 
 pub use evaluate::evaluate;
 pub use observation::Observation;

@@ -1,7 +1,12 @@
 //! Facts that follow from a single response of core.
 
-use metastore_messages::admin::{AlarmKind, ObserveResponse, Phase, Process, Role};
-use metastore_messages::words::{bytes, count};
+use metastore_messages::admin::{AlarmKind, ClusterMember, ObserveResponse, Phase, Process, Role};
+use metastore_messages::words::{bytes, count, id};
+
+/// The beginning of a member's `waits_for` if it is unreachable.
+pub const NO_CONNECTION: &str = "a connection";
+/// Members that run have contact every 2 s.
+const SILENCE_LONG_MS: u64 = 10_000;
 
 pub fn phase(response: &ObserveResponse) -> Phase {
     response.process.as_ref().map_or(Phase::Unspecified, Process::phase)
@@ -110,4 +115,19 @@ pub fn declares_operation(response: &ObserveResponse) -> bool {
 pub fn is_same_process(one: &ObserveResponse, other: &ObserveResponse) -> bool {
     let boot = |response: &ObserveResponse| response.process.as_ref().map(|it| it.boot_id);
     boot(one) == boot(other)
+}
+
+/// A member that has never started has only an id.
+pub fn name(member: &ClusterMember) -> String {
+    if member.name.is_empty() { id(member.id) } else { member.name.clone() }
+}
+
+/// Why core has no connection to a member.
+pub fn connection_failure(member: &ClusterMember) -> Option<&str> {
+    Some(member.waits_for.strip_prefix(NO_CONNECTION)?.trim_start_matches([':', ' ']))
+}
+
+/// Whether a member is silent, or core has no connection to it.
+pub fn is_unreachable(member: &ClusterMember) -> bool {
+    member.contact_age_ms > Some(SILENCE_LONG_MS) || connection_failure(member).is_some()
 }

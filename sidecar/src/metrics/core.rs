@@ -16,7 +16,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The prefixes of the sidecar's names. Core's families with such a name are left out: a scrape may
 /// contain a family only once.
-pub(super) const OWN_PREFIXES: [&str; 3] = [families::PREFIX, "metastore_core_up", probes::PREFIX];
+pub(super) const OWN_PREFIXES: [&str; 4] =
+    [families::PREFIX, "metastore_core_up", "metastore_finding", probes::PREFIX];
 
 /// Publishes core's newest metrics, or nothing while core does not answer. All scrapes share the
 /// same bytes: there may be hundreds of kilobytes.

@@ -10,6 +10,7 @@ use prometheus::{Gauge, GaugeVec, IntCounter, IntGauge, Opts, Registry, TextEnco
 use super::dropped_lines;
 use super::families::{VALID, gauge, gauge_vec, opts};
 use super::probes::ProbeCounts;
+use crate::findings::Finding;
 use crate::health::verdict::{Probe, Status, Verdict};
 
 const UNIQUE: &str = "names are constants, and no two are the same";
@@ -21,6 +22,7 @@ pub struct Metrics {
     observation_age: Gauge,
     probes: GaugeVec,
     checks: GaugeVec,
+    findings: GaugeVec,
     warnings: Gauge,
     /// Locked while a scrape updates it.
     dropped_lines: Mutex<IntCounter>,
@@ -42,6 +44,11 @@ impl Metrics {
             gauge("observation_age_seconds", "Age of core's newest response; -1 before the first.");
         let checks = opts("check_success", "Whether a check succeeds now; absent where unknown.");
         let checks = GaugeVec::new(checks, &["probe", "check"]).expect(VALID);
+        let findings = Opts::new(
+            "metastore_finding",
+            "A problem that this sidecar sees at a member; without a member, in the whole cluster.",
+        );
+        let findings = GaugeVec::new(findings, &["kind", "member"]).expect(VALID);
         let warnings = gauge("config_warnings", "Warnings about the configuration.");
         let dropped = opts(
             "log_lines_dropped_total",
@@ -57,18 +64,25 @@ impl Metrics {
             observation_age: register(&registry, &age),
             probes: register(&registry, &probes),
             checks: register(&registry, &checks),
+            findings: register(&registry, &findings),
             warnings: register(&registry, &warnings),
             registry,
         }
     }
 
-    /// The text of all families, for this verdict and number of warnings.
-    pub fn text(&self, verdict: &Verdict, warnings: usize) -> String {
+    /// The text of all families, for this verdict, these findings, and this number of warnings
+    /// about the settings.
+    pub fn text(&self, verdict: &Verdict, findings: &[Finding], warnings: usize) -> String {
         self.warnings.set(warnings as f64);
         let dropped = self.dropped_lines.lock().unwrap_or_else(PoisonError::into_inner);
         dropped.inc_by(dropped_lines::total().saturating_sub(dropped.get()));
         self.core_up.set(verdict.is_observed().into());
         self.observation_age.set(verdict.age.map_or(-1.0, |age| age.as_secs_f64()));
+        self.findings.reset();
+        for finding in findings.iter().filter(|finding| finding.is_problem()) {
+            let member = finding.member.as_deref().unwrap_or_default();
+            self.findings.with_label_values(&[&finding.kind.to_string(), member]).set(1.0);
+        }
         // A check that has become unknown loses its last value.
         self.checks.reset();
         for probe in Probe::ALL {
@@ -122,7 +136,7 @@ mod tests {
         let outcome = Outcome::Compacted { revision: 9, removed: 5 };
         compaction.record(&outcome, SECOND, UNIX_EPOCH + 7 * SECOND);
         let text =
-            Metrics::new(compaction.families()).text(&verdict(Duration::from_millis(500)), 2);
+            Metrics::new(compaction.families()).text(&verdict(Duration::from_millis(500)), &[], 2);
         for line in [
             "metastore_core_up 1",
             "metastore_sidecar_observation_age_seconds 0.5",
@@ -144,7 +158,7 @@ mod tests {
     #[test]
     fn a_stale_observation_means_down() {
         let metrics = Metrics::new([]);
-        let text = metrics.text(&verdict(3 * SECOND), 0);
+        let text = metrics.text(&verdict(3 * SECOND), &[], 0);
         assert!(text.contains("\nmetastore_core_up 0\n"), "{text}");
         assert!(text.contains("{probe=\"readiness\"} 0"));
         assert!(text.contains("{check=\"observed\",probe=\"readiness\"} 0\n"), "{text}");
@@ -153,7 +167,7 @@ mod tests {
 
     #[test]
     fn each_family_has_one_of_the_sidecars_prefixes() {
-        let text = Metrics::new([]).text(&verdict(SECOND), 0);
+        let text = Metrics::new([]).text(&verdict(SECOND), &[], 0);
         let is_own = |line: &str| OWN_PREFIXES.iter().any(|prefix| line.starts_with(prefix));
         assert!(text.lines().all(|line| line.starts_with('#') || is_own(line)), "{text}");
     }

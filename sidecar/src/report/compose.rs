@@ -7,7 +7,6 @@ use metastore_messages::words;
 use metastore_settings::CompactionSettings;
 use tokio::time::Instant;
 
-use super::checks::meaning;
 use super::events;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::model::{
@@ -21,10 +20,12 @@ use crate::compaction::state::{self, CompactionState};
 use crate::disk::levels::Level;
 use crate::disk::space;
 use crate::disk::state::DiskState;
+use crate::findings::Diagnosis;
+use crate::health::checks::meaning;
 use crate::health::observation::Observation;
 use crate::health::response::{alarm_name, phase_in_words, role_in_words};
+use crate::health::response::{is_unreachable, name};
 use crate::health::verdict::{self, Verdict};
-use crate::health::warnings::{is_unreachable, name};
 use crate::tunable::Tunable;
 use crate::wall_clock::{rfc3339, unix_ms};
 
@@ -36,7 +37,7 @@ pub struct Facts<'a> {
     pub disk: &'a DiskState,
     pub compaction: &'a CompactionState,
     pub backup: &'a BackupState,
-    pub warnings: &'a [String],
+    pub diagnosis: &'a Diagnosis,
     pub hour: &'a LastHour,
     /// When the sidecar started.
     pub started: Instant,
@@ -75,7 +76,9 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         backup: backup(facts.backup, unix_ms(facts.time)),
         standby: response.and_then(|response| response.standby.as_ref()).map(standby),
         alarms: all(response, |response| alarms(facts, response)),
-        warnings: advice_last(facts.warnings),
+        findings: Some(facts.diagnosis.findings.clone()),
+        advice: facts.diagnosis.advice.clone(),
+        warnings: facts.diagnosis.warnings.clone(),
         events: facts.hour.events.newest_first().map(|it| event(facts, it)).collect(),
         sidecar: Sidecar {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -92,18 +95,6 @@ fn all<T>(
     of: impl FnOnce(&ObserveResponse) -> Vec<T>,
 ) -> Vec<T> {
     response.map(of).unwrap_or_default()
-}
-
-/// Moves advice on a setting, such as `METASTORE_X="1": …`, to the end. It may stand for months,
-/// and must not hide what has just happened.
-fn advice_last(warnings: &[String]) -> Vec<String> {
-    let is_advice = |warning: &String| {
-        let subject = warning.split_once(['=', ':']).map_or("", |(subject, _)| subject);
-        ["METASTORE_", "ETCD_"].iter().any(|it| subject.starts_with(*it)) && !subject.contains(' ')
-    };
-    let mut sorted = warnings.to_vec();
-    sorted.sort_by_key(is_advice);
-    sorted
 }
 
 fn backup(state: &BackupState, now_ms: i64) -> Option<Backup> {

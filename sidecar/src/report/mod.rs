@@ -10,7 +10,6 @@
 //! [`headline`], [`rows`] and [`traffic`] produce the shared wording, so that HTML and text differ
 //! in their markup only.
 
-pub mod checks;
 pub mod compose;
 pub mod drawing;
 pub mod events;

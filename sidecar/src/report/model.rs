@@ -8,6 +8,8 @@
 use metastore_messages::admin::{PrefixQuota, UsageReport};
 use serde::{Deserialize, Serialize};
 
+use crate::findings::Finding;
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// The time of the report, RFC 3339.
@@ -64,6 +66,13 @@ pub struct Report {
     #[serde(default)]
     pub standby: Option<Standby>,
     pub alarms: Vec<Alarm>,
+    /// What is wrong at any member, each cause above its symptoms. Missing in the report of an
+    /// earlier release.
+    #[serde(default)]
+    pub findings: Option<Vec<Finding>>,
+    /// About the settings and the machine, one sentence each.
+    #[serde(default)]
+    pub advice: Vec<String>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
     /// The newest of each kind since the sidecar started, the newest first.
@@ -71,6 +80,12 @@ pub struct Report {
     pub events: Vec<Event>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
+}
+
+impl Report {
+    pub fn findings(&self) -> &[Finding] {
+        self.findings.as_deref().unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

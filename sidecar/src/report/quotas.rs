@@ -6,7 +6,7 @@ use metastore_messages::words::{bytes, count};
 use super::model::Report;
 use super::rows::Level;
 use super::traffic::{Bar, Line, Table};
-use crate::health::warnings::{is_almost_full, is_full, used_permille};
+use crate::findings::capacity::{is_almost_full, is_full, used_permille};
 
 /// Whether a quota is full or almost full. The table then belongs near the top.
 pub fn has_trouble(report: &Report) -> bool {

@@ -11,11 +11,9 @@ use super::model::{
     Backup, Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report,
     RequestRate, Requests, Space, Standby, Status, TlsPort, Work,
 };
+use crate::findings::certificates::EXPIRY_NEAR_SECONDS;
+use crate::findings::standby::LAG_LONG_MS;
 use crate::health::response::is_short;
-use crate::health::warnings::EXPIRY_NEAR_SECONDS;
-
-/// A standby usually lags by milliseconds.
-pub(super) const STANDBY_LAG_LONG_MS: u64 = 30_000;
 
 /// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +51,7 @@ impl Row {
     }
 }
 
-pub(super) fn age(heard: &Heard) -> String {
+fn age(heard: &Heard) -> String {
     heard.age_ms.map_or_else(|| "never".to_owned(), milliseconds)
 }
 
@@ -143,7 +141,7 @@ fn standby(standby: &Standby) -> Vec<Row> {
     let lag = match standby {
         // A restored source may be behind the standby.
         Standby { stopped: Some(_), .. } => row("lag", "unknown", "").at(Level::Unknown),
-        Standby { lag_ms: ..=STANDBY_LAG_LONG_MS, .. } => row("lag", lag, missing),
+        Standby { lag_ms: ..=LAG_LONG_MS, .. } => row("lag", lag, missing),
         _ => row("lag", lag, missing).at(Level::Warn),
     };
     vec![

@@ -8,6 +8,7 @@ use super::rows::{Level, sections, stale};
 use super::samples::{AT, Sample, hostile, members};
 use super::*;
 use crate::disk;
+use crate::health::checks;
 
 /// The value and the note of a row.
 fn row(report: &Report, section: &str, label: &str) -> (String, String) {
@@ -18,8 +19,9 @@ fn row(report: &Report, section: &str, label: &str) -> (String, String) {
 }
 
 fn words(sample: &Sample) -> (String, String) {
-    let headline = headline(&sample.report());
-    (headline.word, headline.sentence)
+    let report = sample.report();
+    let headline = headline(&report);
+    (headline.word, headline.sentence.unwrap_or_else(|| report.findings()[0].evidence.clone()))
 }
 
 #[test]
@@ -86,13 +88,13 @@ fn every_failure_of_core_has_advice() {
     let phase =
         Sample::with(|response| response.process.as_mut().unwrap().set_phase(Phase::Draining));
     for sample in [phase, Sample::healthy().silent(5), Sample::healthy().silent(61), hostile()] {
-        let headline = headline(&sample.report());
-        assert!(headline.advice.is_some(), "{headline:?}");
+        let report = sample.report();
+        assert!(!report.findings()[0].advice.is_empty(), "{:?}", report.findings);
     }
-    assert_eq!(headline(&Sample::healthy().report()).advice, None);
+    assert_eq!(Sample::healthy().report().findings(), []);
     for sample in [Sample::healthy().silent(70), hostile()] {
         for check in sample.report().checks.iter().filter(|check| check.status == Status::Failed) {
-            assert!(checks::advice(&check.name, false).is_some(), "{}", check.name);
+            assert!(!checks::advice(&check.name, false).is_empty(), "{}", check.name);
         }
     }
 }
@@ -416,7 +418,7 @@ fn advice_on_settings_is_the_last_of_the_warnings() {
     let changed = "METASTORE_NAME has changed: restart";
     sample.warnings = [standing, changed].map(str::to_owned).into();
     let warnings = sample.report().warnings;
-    assert_eq!((warnings[0].as_str(), warnings[2].as_str()), (changed, standing));
+    assert_eq!(warnings[1..], [changed, standing]);
 }
 
 #[test]

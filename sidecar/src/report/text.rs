@@ -4,14 +4,14 @@
 use metastore_messages::words::moment;
 use metastore_settings::harmless;
 
-use super::checks::label;
 use super::drawing::{Drawing, HEIGHT, WINDOW_NOTE, drawings};
-use super::headline::headline;
+use super::headline::{Item, headline, items};
 use super::model::{Alarm, Report};
 use super::quotas;
 use super::rows::{Level, Row, reading, sections, stale, status};
 use super::traffic::{Table, events, members, tables};
 use super::usage;
+use crate::health::checks::label;
 
 const WIDTH: usize = 80;
 const LABEL: usize = 16;
@@ -56,7 +56,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
     }
     page.probes(report);
     page.alarms(&report.alarms);
-    page.warnings(&report.warnings);
+    page.advice(report);
     let mut quotas = quotas::table(report);
     let urgent = quotas.take_if(|_| quotas::has_trouble(report));
     for table in urgent.into_iter().chain(events(report)) {
@@ -120,9 +120,15 @@ impl Page {
         let gap = " ".repeat(WIDTH.saturating_sub(columns_used).max(1));
         let word = self.colour.paint(headline.level, &word);
         self.line(&format!("{left}{word}{gap}{at}"));
-        self.wrapped("", 0, Level::Plain, &headline.sentence);
-        if let Some(advice) = headline.advice {
-            self.wrapped("", 0, Level::Plain, advice);
+        if let Some(sentence) = &headline.sentence {
+            self.wrapped("", 0, Level::Plain, sentence);
+        }
+        for Item { finding, level, shows_advice } in items(report) {
+            self.wrapped("- ", 2, level, &finding.sentence());
+            if shows_advice {
+                self.wrapped("  ", 2, Level::Plain, &finding.advice);
+                self.wrapped("  Runbook: ", 11, Level::Plain, &finding.runbook);
+            }
         }
         if let Some(old) = stale(report) {
             self.wrapped("", 0, Level::Warn, &old);
@@ -168,13 +174,15 @@ impl Page {
         }
     }
 
-    fn warnings(&mut self, warnings: &[String]) {
-        self.title("WARNINGS");
-        if warnings.is_empty() {
+    fn advice(&mut self, report: &Report) {
+        // The report of an earlier release has only its warnings.
+        let sentences = if report.findings.is_some() { &report.advice } else { &report.warnings };
+        self.title("ADVICE");
+        if sentences.is_empty() {
             self.line("  none");
         }
-        for warning in warnings {
-            self.wrapped("  - ", 4, Level::Warn, warning);
+        for sentence in sentences {
+            self.wrapped("  - ", 4, Level::Plain, sentence);
         }
     }
 

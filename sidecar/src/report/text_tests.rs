@@ -55,13 +55,17 @@ fn backups_show_their_ages_and_failures() {
 /// For every text of a report: another program may have written it.
 #[test]
 fn no_text_of_a_report_steers_the_terminal() {
+    fn is_fixed(name: &str, value: &Value) -> bool {
+        let is_severity = ["notice", "warning", "critical"].iter().any(|word| value == word);
+        name == "status" || name == "level" && is_severity
+    }
     fn spoil(value: &mut Value) {
         match value {
             Value::String(text) => TEXT.clone_into(text),
             Value::Array(values) => values.iter_mut().for_each(spoil),
             Value::Object(fields) => {
                 // Only fixed words are valid here.
-                let texts = fields.iter_mut().filter(|(name, _)| *name != "status");
+                let texts = fields.iter_mut().filter(|(name, value)| !is_fixed(name, value));
                 texts.for_each(|(_, value)| spoil(value));
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}

@@ -9,7 +9,7 @@ use super::model::{
     Client, ClusterMember, Event, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
 };
 use super::rows::Level;
-use crate::health::warnings::NO_CONNECTION;
+use crate::health::response::NO_CONNECTION;
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use crate::backup::BackupState;
 use crate::compaction::CompactionState;
 use crate::disk::{self, DiskState};
-use crate::health::{self, Observation, Verdict, evaluate};
+use crate::findings::{self, Diagnosis, diagnose};
+use crate::health::{Observation, Verdict, evaluate};
 use crate::kubernetes::pod::PodState;
 use crate::metrics::Metrics;
 use crate::report::{Facts, LastHour, Report, compose};
@@ -46,82 +47,49 @@ impl AppState {
         self.pod.borrow().check().into_iter().fold(verdict.and(disk), Verdict::and)
     }
 
-    /// What an operator should know although no probe fails, one sentence each: about the
-    /// configuration, core and the disk.
-    pub fn warnings(&self, now: Instant) -> Vec<String> {
-        let mut all = self.of_settings();
-        let age_max = self.tunable.borrow().health.observation_max_age;
-        let observation = self.observed.borrow();
-        let latest = observation.latest.as_ref();
-        if let Some(latest) = latest.filter(|latest| now.duration_since(latest.at) <= age_max) {
-            add(&mut all, health::warnings::warnings(&latest.response));
-        }
-        add(&mut all, self.pod.borrow().warnings.iter().cloned());
-        add(&mut all, self.scaling.borrow().iter().cloned());
-        add(&mut all, self.backup.borrow().warnings(unix_ms((self.clock)())));
-        add(&mut all, disk::check::warning(&self.disk.borrow()));
-        all
+    pub fn diagnosis(&self, verdict: &Verdict) -> Diagnosis {
+        let kubernetes = [&self.pod.borrow().warnings[..], &self.scaling.borrow()].concat();
+        diagnose(&findings::Facts {
+            observation: &self.observed.borrow(),
+            verdict,
+            tunable: &self.tunable.borrow(),
+            disk: &self.disk.borrow(),
+            backup: &self.backup.borrow(),
+            settings: &self.of_settings(),
+            kubernetes: &kubernetes,
+            unix_ms: unix_ms((self.clock)()),
+        })
     }
 
     /// The warnings about the settings of core and the sidecar.
     pub fn of_settings(&self) -> Vec<String> {
         let mut all = self.warnings.borrow().to_vec();
-        add(&mut all, self.core_settings.borrow().iter().cloned());
+        for warning in self.core_settings.borrow().iter() {
+            // Both programs may warn of the same setting.
+            if !all.contains(warning) {
+                all.push(warning.clone());
+            }
+        }
         all
     }
 
     pub fn report(&self, now: Instant) -> Report {
         let hour = self.hour.borrow();
         // A second borrow of a channel would wait for a writer on another thread.
-        let backup = self.backup.borrow().clone();
+        let verdict = self.verdict(now);
+        let diagnosis = self.diagnosis(&verdict);
         compose(&Facts {
             observation: &self.observed.borrow(),
-            verdict: &self.verdict(now),
+            verdict: &verdict,
             tunable: &self.tunable.borrow(),
             disk: &self.disk.borrow(),
             compaction: &self.compaction.borrow(),
-            backup: &backup,
-            warnings: &self.warnings(now),
+            backup: &self.backup.borrow(),
+            diagnosis: &diagnosis,
             hour: &hour,
             started: hour.start(),
             now,
             time: (self.clock)(),
         })
-    }
-}
-
-/// Appends warnings without duplicates: both processes may warn of the same setting.
-fn add(all: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
-    for warning in more {
-        if !all.contains(&warning) {
-            all.push(warning);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use crate::disk::Level;
-    use crate::report::samples::Sample;
-
-    #[test]
-    fn warnings_are_of_the_configuration_core_and_the_disk() {
-        let mut sample = Sample::with(|response| {
-            response.warnings = ["of the configuration", "of core"].map(str::to_owned).into();
-        });
-        sample.warnings = vec!["of the configuration".to_owned()];
-        sample.disk.level = Level::Warn;
-        let now = sample.start + sample.age;
-        let fills = "disk space is low: 60.0 GiB of 100 GiB are free";
-        let state = sample.state();
-        assert_eq!(state.warnings(now), ["of the configuration", "of core", fills]);
-        let later = now + Duration::from_secs(3);
-        assert_eq!(
-            state.warnings(later),
-            ["of the configuration", fills],
-            "core's response is old"
-        );
     }
 }

@@ -49,7 +49,7 @@ async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
         member["waits_for"].as_str()?.starts_with("a connection: ").then_some(())
     })
     .await;
-    let warning = format!("no contact with m{other}: the cluster stops if one more member fails");
+    let warning = format!("m{other}: there is no connection to it (");
     eventually(&warning, LIMIT, async || {
         sidecar.probe("/health").await.body.contains(&warning).then_some(())
     })
@@ -67,9 +67,10 @@ async fn the_headline_counts_the_members_and_names_the_lost_ones() {
     assert!(text.contains("next run at the leader"), "{text}");
 
     members.cores[other].kill();
-    let text = shown(&on_host, &format!("with m{other}: the next failure stops the cluster")).await;
+    let text = shown(&on_host, "; the next failure stops the cluster").await;
     assert!(text.starts_with(&format!("m{own} 2 OF 3 MEMBERS")), "{text}");
-    assert!(text.contains("meanwhile. MEMBERS m0"), "the members are right below: {text}");
+    assert!(text.contains(&format!("- m{other}: there is no connection to it")), "{text}");
+    assert!(text.contains("#member_unreachable MEMBERS m0"), "the members are right below: {text}");
 
     members.cores[leader].kill();
     let text = shown(&on_host, "NO QUORUM").await;

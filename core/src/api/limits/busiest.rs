@@ -18,6 +18,9 @@ const TOP: usize = 10;
 const SPAN: usize = 10;
 /// About the seconds over which the use of a rule is averaged.
 const RULE_SECONDS: u64 = 5;
+/// Refusals are counted over the last six periods of ten seconds, including the current one.
+const REFUSAL_PERIODS: usize = 6;
+const REFUSAL_PERIOD_SECONDS: u64 = 10;
 /// Clients that the log names in one second.
 const LINES_MAX: usize = 10;
 
@@ -30,7 +33,7 @@ pub struct ClientUse {
     pub bytes_per_second: u64,
     pub under_way: u64,
     pub waiting: u64,
-    /// Since the minute began.
+    /// In the last minute.
     pub refused: u64,
 }
 
@@ -56,9 +59,9 @@ struct Known {
     seen: u64,
     /// The sums of the last seconds; the newest is at `second % SPAN`.
     sums: [Used; SPAN],
-    /// Calls that were refused: so far, before this minute, and up to the last line in the log.
+    /// Calls that were refused: so far, before each period, and up to the last line in the log.
     refused: u64,
-    refused_before: u64,
+    refused_before: [u64; REFUSAL_PERIODS],
     refused_in_log: u64,
     /// The next line may be written in this second.
     next_line: u64,
@@ -96,19 +99,21 @@ impl Past {
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
         let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
         let per_second = |now: u64, before: u64| now.saturating_sub(before) / SPAN as u64;
+        if second.is_multiple_of(REFUSAL_PERIOD_SECONDS) {
+            known.refused_before.rotate_left(1);
+            let [.., newest] = &mut known.refused_before;
+            *newest = known.refused;
+        }
         (known.seen, known.refused) = (second, refused);
-        let top = ClientUse {
+        let [refused_before, ..] = known.refused_before;
+        ClientUse {
             name: client.name.clone(),
             calls_per_second: per_second(used.calls, before.calls),
             bytes_per_second: per_second(used.bytes, before.bytes),
             under_way: used.under_way,
             waiting: client.waiting.load(Ordering::Relaxed) as u64,
-            refused: refused.saturating_sub(known.refused_before),
-        };
-        if second.is_multiple_of(60) {
-            known.refused_before = refused;
+            refused: refused.saturating_sub(refused_before),
         }
-        top
     }
 
     /// The clients that the log names now, each with the calls that were refused since its last
@@ -134,7 +139,7 @@ impl Known {
             seen: 0,
             sums: [used; SPAN],
             refused: 0,
-            refused_before: 0,
+            refused_before: [0; REFUSAL_PERIODS],
             refused_in_log: 0,
             next_line: 0,
         }
@@ -147,7 +152,8 @@ fn busiest(mut all: Vec<ClientUse>) -> Vec<ClientUse> {
     let measures: [fn(&ClientUse) -> u64; 3] = [
         |it| it.calls_per_second,
         |it| it.bytes_per_second,
-        |it| it.under_way + it.waiting + it.refused,
+        // Refusals come first, because the finding about them depends on this list.
+        |it| (it.refused << 32) + it.under_way + it.waiting,
     ];
     let mut found: Vec<ClientUse> = Vec::new();
     for measure in measures {
@@ -187,6 +193,20 @@ mod tests {
             named.extend(past.refused(second).into_iter().map(|(_, calls)| (second, calls)));
         }
         assert_eq!(named, [(1, 1), (61, 60), (121, 38)]);
+    }
+
+    #[test]
+    fn a_refusal_is_counted_for_most_of_a_minute_whenever_it_happens() {
+        for refused_at in [1, 59, 60, 61] {
+            let (clients, mut past) = (Clients::default(), Past::default());
+            let client = &clients.connect((Ipv4Addr::new(10, 0, 0, 1), 1).into(), drop).client;
+            let is_counted = |second: &u64| {
+                client.refused.store(u64::from(*second >= refused_at), Ordering::Relaxed);
+                past.follow(client, *second).refused == 1
+            };
+            let seconds = (1..200).filter(is_counted).count();
+            assert!((50..=60).contains(&seconds), "{seconds} s after second {refused_at}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use metastore_messages::admin::ObserveResponse;
 use metastore_settings::PodSettings;
 
-use crate::health::warnings::is_unreachable;
+use crate::health::response::is_unreachable;
 
 /// The pods with lower ordinals for which a core without a leader waits. The StatefulSet controller
 /// replaces them only after this pod is ready.

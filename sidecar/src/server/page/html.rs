@@ -4,10 +4,10 @@ use metastore_messages::words::moment;
 
 use super::chart::chart;
 use super::markup::Markup;
+use crate::health::checks::label;
 use crate::report::Report;
-use crate::report::checks::label;
 use crate::report::drawing::{WINDOW_NOTE, drawings};
-use crate::report::headline::{Headline, headline};
+use crate::report::headline::{Headline, Item, headline, items};
 use crate::report::model::{Alarm, Check, Probe};
 use crate::report::quotas;
 use crate::report::rows::{Level, Row, Section, reading, sections, stale, status};
@@ -38,7 +38,7 @@ pub(super) fn render(report: &Report) -> String {
     place(&mut page, "members", members(report));
     page.raw("<div class=\"pair\">");
     alarms(&mut page, &report.alarms);
-    warnings(&mut page, &report.warnings);
+    advice(&mut page, &report.advice);
     page.raw("</div>");
     let mut quotas = quotas::table(report);
     place(&mut page, "trouble", quotas.take_if(|_| quotas::has_trouble(report)));
@@ -58,7 +58,8 @@ const FOOTER: &str = "<footer><nav aria-label=\"Endpoints\"><a href=\"health\">h
     <a href=\"startup?verbose\">startup</a> <a href=\"metrics\">metrics</a> \
     <a href=\"version\">version</a> <a href=\"?format=text\">as text</a> \
     <a href=\"report.json\">as JSON</a> <a href=\"configuration\">all settings</a></nav>\
-    <p>What to do at each alert: <code>docs/operations/alerts.md</code> of this version.</p></footer>";
+    <p>The runbooks are <code>docs/operations/findings.md</code> and <code>alerts.md</code> of this \
+    version.</p></footer>";
 
 fn head(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw(
@@ -132,16 +133,34 @@ fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw("<section").attribute("class", &format!("verdict {}", class(headline.level)));
     page.raw("><h1 aria-live=\"polite\">");
     shape(page, headline.level);
-    page.element("<span>", &headline.word, "</span></h1><p>");
-    page.text(&headline.sentence).raw("</p>");
-    if let Some(advice) = headline.advice {
-        page.element("<p class=\"advice\">", advice, "</p>");
+    page.element("<span>", &headline.word, "</span></h1>");
+    if let Some(sentence) = &headline.sentence {
+        page.element("<p class=\"state\">", sentence, "</p>");
     }
+    page.raw("<ul id=\"findings\" class=\"findings\">");
+    items(report).for_each(|item| finding(page, &item));
+    page.raw("</ul>");
     if let Some(old) = stale(report) {
         page.element("<p class=\"advice\">", &old, "</p>");
     }
     probes(page, &report.probes);
     page.raw("</section>");
+}
+
+fn finding(page: &mut Markup, item: &Item<'_>) {
+    let Item { finding, level, shows_advice } = *item;
+    page.raw("<li><b").attribute("class", class(level)).raw(">");
+    shape(page, level);
+    page.raw("</b><div><p>");
+    if let Some(member) = &finding.member {
+        page.element("<b>", member, ":</b> ");
+    }
+    page.text(&finding.evidence).raw("</p>");
+    if shows_advice {
+        page.element("<p class=\"advice\">", &finding.advice, " <span class=\"runbook\">Runbook: ");
+        page.text(&finding.runbook).raw("</span></p>");
+    }
+    page.raw("</div></li>");
 }
 
 fn probes(page: &mut Markup, probes: &[Probe]) {
@@ -183,16 +202,16 @@ fn alarms(page: &mut Markup, alarms: &[Alarm]) {
     page.raw("</ul></section>");
 }
 
-fn warnings(page: &mut Markup, warnings: &[String]) {
-    page.raw("<section aria-labelledby=\"warnings\"><h2 id=\"warnings\">Warnings</h2>");
-    if warnings.is_empty() {
+fn advice(page: &mut Markup, sentences: &[String]) {
+    page.raw("<section aria-labelledby=\"advice\"><h2 id=\"advice\">Advice</h2>");
+    if sentences.is_empty() {
         page.raw("<p class=\"note\">none</p>");
     }
     page.raw("<ul class=\"findings\">");
-    for warning in warnings {
-        page.raw("<li><b class=\"warn\">");
-        shape(page, Level::Warn);
-        page.element("</b><div>", warning, "</div></li>");
+    for sentence in sentences {
+        page.raw("<li><b class=\"unknown\">");
+        shape(page, Level::Unknown);
+        page.element("</b><div>", sentence, "</div></li>");
     }
     page.raw("</ul></section>");
 }

@@ -83,6 +83,7 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     let all = verdict.checks_of(Probe::Health);
     let checks: Vec<_> = all.filter(|check| parameters.include_in_health(check)).collect();
     state.metrics.probe_counts.health(checks.iter().all(|check| check.failure().is_none()));
+    let diagnosis = state.diagnosis(&verdict);
     let observation = state.observed.borrow();
     let current = observation.response().filter(|_| verdict.is_observed());
     let remarks = respond::Remarks {
@@ -90,7 +91,7 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
         disk: state.disk.borrow().space,
         memory: current.and_then(memory),
     };
-    respond::health(&checks, remarks, state.warnings(now), (state.clock)())
+    respond::health(&checks, remarks, diagnosis, (state.clock)())
 }
 
 async fn itself(pairs: Pairs) -> Response {
@@ -105,7 +106,8 @@ async fn version(State(state): State<AppState>) -> Response {
 
 async fn metrics(State(state): State<AppState>, headers: HeaderMap) -> Response {
     let warnings = state.of_settings().len();
-    let own = state.metrics.text(&state.verdict(Instant::now()), warnings);
+    let verdict = state.verdict(Instant::now());
+    let own = state.metrics.text(&verdict, &state.diagnosis(&verdict).findings, warnings);
     let mut accepted = headers.get_all(ACCEPT_ENCODING).iter();
     let accepts_gzip = accepted.any(|line| web::accepts_gzip(line.as_bytes()));
     let core = state.core_metrics.borrow().clone();

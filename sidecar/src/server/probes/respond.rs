@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use super::parameters::Parameters;
 use crate::disk::space::Space;
+use crate::findings::{Diagnosis, Finding};
 use crate::health::verdict::{Check, Part, Probe, Status};
 use crate::server::json;
 use crate::wall_clock::rfc3339;
@@ -132,6 +133,8 @@ struct Health<'a> {
     timestamp: String,
     checks: Parts,
     details: Vec<Detail<'a>>,
+    findings: Vec<Finding>,
+    advice: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -156,7 +159,7 @@ pub(super) struct Remarks {
 pub(super) fn health(
     checks: &[&Check],
     remarks: Remarks,
-    warnings: Vec<String>,
+    Diagnosis { findings, advice, warnings }: Diagnosis,
     now: SystemTime,
 ) -> Response {
     let failure = checks.iter().find_map(|check| check.failure());
@@ -179,6 +182,8 @@ pub(super) fn health(
             }),
         },
         details: checks.iter().map(|check| Detail::of(check)).collect(),
+        findings,
+        advice,
         warnings,
     };
     as_json(code(healthy), &body)

@@ -38,7 +38,7 @@ const ROWS: [Row; 17] = [
     Row {
         name: "serving",
         meaning: "core is neither starting nor stopping",
-        advice: "Core does not serve clients. Wait if it is starting or stopping, or see the warnings.",
+        advice: "Core does not serve clients. Wait if it is starting or stopping, or see the other findings.",
     },
     Row {
         name: "data_corruption",
@@ -49,15 +49,15 @@ const ROWS: [Row; 17] = [
     Row {
         name: "space",
         meaning: "there is no alarm NOSPACE",
-        advice: "Core refuses writes; reads and deletes work. The alarm below has the commands that \
+        advice: "Core refuses writes; reads and deletes work. The list of alarms has the commands that \
                  free space.",
     },
     Row {
         name: "linearizable_read",
         meaning: "a linearizable read has completed recently",
-        advice: "Writes and linearizable reads require a majority that has elected a leader. If the \
-                 other members serve, check this member's disk, and that it can connect to their \
-                 peer ports.",
+        advice: "Writes and linearizable reads require a majority that has elected a leader. If no \
+                 other finding gives the cause, check this member's disk, and its connections to \
+                 the other members.",
     },
     Row {
         name: "accepting",
@@ -126,13 +126,11 @@ pub fn label(check: &str) -> &str {
     }
 }
 
-/// What to do when the check fails; `None` for an unknown check.
-pub fn advice(check: &str, is_in_pod: bool) -> Option<&'static str> {
+/// What to do when the check fails; empty for an unknown check.
+pub fn advice(check: &str, is_in_pod: bool) -> &'static str {
     if is_in_pod && ["observed", "answering", "ticking", "applying"].contains(&check) {
-        return Some(
-            "Read core's log: kubectl logs POD -c core, with --previous after a restart. Kubelet \
-             restarts a core that has exited, or fails its liveness probe.",
-        );
+        return "Read core's log: kubectl logs POD -c core, with --previous after a restart. Kubelet \
+             restarts a core that has exited, or fails its liveness probe.";
     }
-    row(check).map(|row| row.advice)
+    row(check).map_or("", |row| row.advice)
 }

@@ -1,0 +1,75 @@
+//! Findings about backups.
+
+use std::time::Duration;
+
+use metastore_backups::{Damage, shown_time};
+use metastore_messages::words::{duration, id};
+
+use super::{Facts, Finding, Kind, Severity};
+use crate::backup::BackupState;
+use crate::backup::state::{Ahead, BackupStep};
+
+/// A shorter outage of the object store is no problem for the log, which is stored afterwards.
+const LOG_OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+const FAILING: &str = "A restore would lose the writes that are not stored. Check the object store, \
+    the credentials and the log of each sidecar, and then run: metastore-sidecar backup.";
+const DAMAGED: &str = "Do not rely on that backup. Wait for a full one, and verify it.";
+const HISTORY: &str = "List the timelines with: metastore-sidecar backups.";
+
+pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let (state, now_ms) = (facts.backup, facts.unix_ms);
+    let failing =
+        |evidence, advice| Finding::new(Kind::BackupFailing, "Backups fail", evidence, advice);
+    let mut found = Vec::new();
+    for (step, why) in &state.failures {
+        let is_problem = has_failed_twice(state, *step, now_ms);
+        let finding = failing(format!("{}: {why}", step.failure()), FAILING);
+        let level = if is_problem { Severity::Warning } else { Severity::Notice };
+        found.push(finding.about(facts.own_name()).at(level));
+    }
+    if let Some(age) = state.late(now_ms) {
+        found.push(failing(format!("the last backup is {} old", duration(age)), FAILING));
+    }
+    if let Some(Damage { found_ms, has_full_backup }) = state.damage {
+        let next = match has_full_backup {
+            true => "a full backup was stored since: run verify again",
+            false => "a full backup is due",
+        };
+        let at = shown_time(found_ms);
+        found.push(failing(format!("verify has found a damaged backup at {at}; {next}"), DAMAGED));
+    }
+    found.extend(of_history(state));
+    found
+}
+
+/// Whether the step has missed two of its turns. Without any known backup, one failure is enough.
+fn has_failed_twice(state: &BackupState, step: BackupStep, now_ms: i64) -> bool {
+    let is_older = |stored_ms: Option<i64>, limit: Duration| {
+        stored_ms.is_none_or(|stored_ms| state.age(stored_ms, now_ms) > limit)
+    };
+    match step {
+        BackupStep::List | BackupStep::Backup => {
+            is_older(state.backup_ms, state.interval.saturating_mul(2))
+        }
+        BackupStep::Log => {
+            is_older(state.log_ms, state.log_interval.saturating_mul(2).max(LOG_OUTAGE_MAX))
+        }
+        // Nothing is lost, and an object store may forbid deletions on purpose.
+        BackupStep::Retention => false,
+    }
+}
+
+/// The object store has the writes of another history.
+fn of_history(state: &BackupState) -> impl Iterator<Item = Finding> {
+    let shared = state.shared_id.map(|cluster| {
+        format!(
+            "another cluster with the id {} writes to the same METASTORE_BACKUP_URL, so a restore \
+             must name a timeline and no old backup is deleted: give each cluster its own prefix",
+            id(cluster)
+        )
+    });
+    state.ahead.as_ref().map(Ahead::warning).into_iter().chain(shared).map(|evidence| {
+        Finding::new(Kind::BackupHistory, "Backups differ", evidence, HISTORY).at(Severity::Notice)
+    })
+}

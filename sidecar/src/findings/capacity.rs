@@ -1,0 +1,126 @@
+//! Findings about what runs out: quotas, rate limits, connections, memory and disk space.
+
+use metastore_messages::admin::{ObserveResponse, PrefixQuota};
+use metastore_messages::words::{bytes, count};
+
+use super::facts::Reporting;
+use super::{Facts, Finding, Kind, Severity};
+use crate::disk;
+use crate::health::response::is_short;
+
+/// As the alert `MetastorePrefixQuotaAlmostFull`.
+const WARN_PERMILLE: u64 = 800;
+/// A quota counts as full for a minute after a refusal.
+const REFUSAL_RECENT_MS: u64 = 60_000;
+const NAMES_MAX: usize = 5;
+
+const PREFIX_FULL: &str = "Delete keys with that prefix, or raise its limit in \
+    METASTORE_PREFIX_QUOTAS. Keys outside that prefix are not affected.";
+const THROTTLING: &str =
+    "The table of the busiest clients shows which. Slow them down, or raise the limits.";
+const CONNECTIONS: &str = "Connected clients are served. Look for a client that leaks connections.";
+const MEMORY: &str = "Give core more memory, or let clients ask for less at once.";
+const DAMAGE: &str = "Keys in the damaged block cannot be read at that member. Check its disk.";
+const DISK: &str =
+    "Expand the volume, delete keys or keep less history, before core refuses writes.";
+const DISK_OF_STANDBY: &str = "Expand the volume, before the standby pauses following.";
+
+pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let mut found: Vec<_> = facts.reporting().iter().flat_map(of_member).collect();
+    found.extend(low_disk(facts));
+    if let Some(response) = facts.current() {
+        found.extend(prefix_quotas(&response.quotas));
+        found.extend(refused_calls(response).map(|finding| finding.about(facts.own_name())));
+        found.extend(low_memory(response.memory).map(|finding| finding.about(facts.own_name())));
+    }
+    found
+}
+
+fn of_member(member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
+    let reported = |kind, title, text: &String, advice| {
+        (!text.is_empty()).then(|| Finding::new(kind, title, text, advice))
+    };
+    let refusal = &member.facts.refuses_connections;
+    let found = [
+        reported(Kind::ConnectionsRefused, "Connections are refused", refusal, CONNECTIONS),
+        reported(Kind::FilesDamaged, "Damaged files", &member.facts.damage, DAMAGE)
+            .map(|finding| finding.at(Severity::Critical)),
+    ];
+    found.into_iter().flatten().map(|finding| finding.about(&member.name))
+}
+
+fn low_memory(memory: Option<metastore_messages::admin::Memory>) -> Option<Finding> {
+    let memory =
+        memory.filter(|it| it.limit_bytes > 0 && is_short(it.resident_bytes, it.limit_bytes))?;
+    let evidence = format!(
+        "core uses {} of {} of memory, and is killed at its limit",
+        bytes(memory.resident_bytes),
+        bytes(memory.limit_bytes)
+    );
+    Some(Finding::new(Kind::MemoryLow, "Low memory", evidence, MEMORY))
+}
+
+fn low_disk(facts: &Facts<'_>) -> Option<Finding> {
+    let is_standby = facts.current().is_some_and(|response| response.standby.is_some());
+    let advice = if is_standby { DISK_OF_STANDBY } else { DISK };
+    let evidence = disk::check::warning(facts.disk)?;
+    Some(Finding::new(Kind::DiskLow, "Low disk space", evidence, advice).about(facts.own_name()))
+}
+
+/// A client has exceeded a rate limit, or its share of the queue, in the last minute.
+fn refused_calls(response: &ObserveResponse) -> Option<Finding> {
+    response.clients.iter().find(|client| client.calls_refused > 0)?;
+    let refusing = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
+    let rules: Vec<_> =
+        refusing.map(|rule| format!("{} ({} so far)", rule.rule, count(rule.refused))).collect();
+    let evidence = match rules.is_empty() {
+        true => "some clients get \"too many requests\"".to_owned(),
+        false => format!("rate limits refuse calls: {}", rules.join(", ")),
+    };
+    Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING))
+}
+
+fn prefix_quotas(quotas: &[PrefixQuota]) -> impl Iterator<Item = Finding> {
+    let full = prefix_names(quotas, is_full).map(|names| {
+        let evidence = format!("quotas refuse writes to these prefixes: {names}");
+        Finding::new(Kind::PrefixQuotaFull, "Quota exceeded", evidence, PREFIX_FULL)
+    });
+    let almost_full = prefix_names(quotas, is_almost_full).map(|names| {
+        let percent = WARN_PERMILLE / 10;
+        let evidence = format!("prefixes use {percent} % of their quota or more: {names}");
+        Finding::new(Kind::PrefixQuotaAlmostFull, "Quota almost full", evidence, PREFIX_FULL)
+    });
+    full.into_iter().chain(almost_full)
+}
+
+/// The larger share of the two limits; `None` until the prefix is measured.
+pub fn used_permille(quota: &PrefixQuota) -> Option<u64> {
+    let share = |used: i64, limit: Option<i64>| match limit {
+        None => 0,
+        Some(0) => u64::from(used > 0) * 1000,
+        Some(limit) => used.unsigned_abs().saturating_mul(1000) / limit.unsigned_abs(),
+    };
+    let of_bytes = share(quota.used_bytes?, quota.limit_bytes);
+    Some(of_bytes.max(share(quota.used_keys?, quota.limit_keys)))
+}
+
+/// Whether it refuses writes. A large write is refused below the limit, too. A trial is never full.
+pub fn is_full(quota: &PrefixQuota) -> bool {
+    let has_refused = quota.refused_age_ms.is_some_and(|age_ms| age_ms < REFUSAL_RECENT_MS);
+    !quota.is_trial && (has_refused || used_permille(quota) >= Some(1000))
+}
+
+pub fn is_almost_full(quota: &PrefixQuota) -> bool {
+    !quota.is_trial && !is_full(quota) && used_permille(quota) >= Some(WARN_PERMILLE)
+}
+
+/// The first prefixes of the quotas that pass `test`, for a sentence. `None` if there are none.
+fn prefix_names(quotas: &[PrefixQuota], test: fn(&PrefixQuota) -> bool) -> Option<String> {
+    let mut names: Vec<_> =
+        quotas.iter().filter(|quota| test(quota)).map(|quota| quota.prefix.clone()).collect();
+    if names.len() > NAMES_MAX {
+        let more = names.drain(NAMES_MAX..).count();
+        names.push(format!("{more} more"));
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}

@@ -1,0 +1,42 @@
+//! Applies all rules.
+
+use super::{Facts, Finding, Kind, Severity};
+use super::{backups, capacity, certificates, links, probes, settings, standby};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// Causes come before their symptoms, and notices come last.
+    pub findings: Vec<Finding>,
+    /// Advice about the settings and the machine, one sentence each. It may stand for months.
+    pub advice: Vec<String>,
+    /// The older list `warnings`: the findings for which no probe fails, and then the advice.
+    pub warnings: Vec<String>,
+}
+
+pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
+    let others = [
+        links::findings(facts),
+        certificates::findings(facts),
+        capacity::findings(facts),
+        standby::findings(facts),
+        backups::findings(facts),
+        facts.kubernetes.iter().map(|text| of_kubernetes(text).about(facts.own_name())).collect(),
+    ];
+    let mut findings = others.concat();
+    let order = |finding: &Finding| (!finding.is_problem(), finding.kind);
+    findings.sort_by_key(order);
+    let advice = settings::advice(facts);
+    let warning = |finding: &Finding| match finding.member.as_deref() {
+        Some(member) if member == facts.own_name() => finding.evidence.clone(),
+        Some(_) | None => finding.sentence(),
+    };
+    let warnings = findings.iter().map(warning).chain(advice.iter().cloned()).collect();
+    findings.extend(probes::finding(facts));
+    findings.sort_by_key(order);
+    Diagnosis { findings, advice, warnings }
+}
+
+fn of_kubernetes(text: &str) -> Finding {
+    let advice = "Compare the members with the pods: kubectl get pods.";
+    Finding::new(Kind::Kubernetes, "Pods need attention", text, advice).at(Severity::Notice)
+}

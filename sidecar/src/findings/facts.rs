@@ -1,0 +1,74 @@
+//! The input of the rules.
+
+use std::time::Duration;
+
+use metastore_messages::admin::{ClusterMember, Consensus, MemberFacts, ObserveResponse};
+
+use crate::backup::BackupState;
+use crate::disk::DiskState;
+use crate::health::response::name;
+use crate::health::{Observation, Verdict};
+use crate::tunable::Tunable;
+
+/// A report counts for this time. A member that lacks CPU or loses packets misses many pings, and
+/// its last report then has the cause.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
+
+pub struct Facts<'a> {
+    pub observation: &'a Observation,
+    pub verdict: &'a Verdict,
+    pub tunable: &'a Tunable,
+    pub disk: &'a DiskState,
+    pub backup: &'a BackupState,
+    /// The sidecar's warnings about the settings, one sentence each.
+    pub settings: &'a [String],
+    /// What hinders scaling or a rollout, one sentence each.
+    pub kubernetes: &'a [String],
+    /// The time of day.
+    pub unix_ms: i64,
+}
+
+/// A member, with a recent report of its own.
+pub(super) struct Reporting<'a> {
+    pub name: String,
+    pub member: &'a ClusterMember,
+    pub facts: &'a MemberFacts,
+}
+
+impl<'a> Facts<'a> {
+    /// Core's newest response, if it is new enough for the probes.
+    pub(super) fn current(&self) -> Option<&'a ObserveResponse> {
+        self.observation.response().filter(|_| self.verdict.is_observed())
+    }
+
+    fn consensus(&self) -> Option<&'a Consensus> {
+        self.observation.response()?.consensus.as_ref()
+    }
+
+    /// Empty before core has responded.
+    pub(super) fn own_name(&self) -> &'a str {
+        self.consensus().map_or("", |consensus| &consensus.name)
+    }
+
+    pub(super) fn is_own(&self, member: &ClusterMember) -> bool {
+        self.consensus().is_some_and(|consensus| consensus.member_id == member.id)
+    }
+
+    /// All members, this one too. Empty while core does not respond.
+    pub(super) fn members(&self) -> &'a [ClusterMember] {
+        self.consensus().filter(|_| self.current().is_some()).map_or(&[], |it| &it.members)
+    }
+
+    /// The members whose reports are recent, this one too. A member of an older release is never
+    /// among them.
+    pub(super) fn reporting(&self) -> Vec<Reporting<'a>> {
+        let consensus = self.consensus().filter(|_| !self.observation.is_core_absent());
+        let response_age = self.verdict.age.unwrap_or_default();
+        let reporting = |member: &'a ClusterMember| {
+            let age = response_age.saturating_add(Duration::from_millis(member.facts_age_ms));
+            let facts = member.facts.as_ref().filter(|_| age <= REPORT_AGE_MAX)?;
+            Some(Reporting { name: name(member), member, facts })
+        };
+        consensus.iter().flat_map(|consensus| &consensus.members).filter_map(reporting).collect()
+    }
+}

@@ -1,0 +1,95 @@
+//! The finding for the most serious probe of this member that fails.
+
+use metastore_messages::words::duration;
+
+use super::links::Quorum;
+use super::{Facts, Finding, Kind, Severity};
+use crate::health::Probe;
+use crate::health::checks::advice;
+
+const REMOVED: &str = "This member was removed from its cluster, and does not start on this data. \
+    See docs/operations/members.md, \"A member exits with code 65\".";
+const STANDBY_FULL: &str = "The standby has paused following, and serves old data. Give it more \
+    space before the source compacts; the list of alarms has the commands.";
+const NO_QUORUM: &str = "Writes and linearizable reads fail. Start the missing members, or repair \
+    the network. If their data is lost, see docs/operations/recovery.md, \"When a majority is \
+    lost\".";
+const NO_QUORUM_IN_POD: &str = "Writes and linearizable reads fail. Check why the missing pods are \
+    down: kubectl describe pod POD. If they do not exist, scale the StatefulSet back to the number \
+    of members. If their volumes are lost, name the surviving pod in the \
+    chart's value recoverFrom: docs/operations/recovery.md, \"When a majority is lost\".";
+
+pub(super) fn finding(facts: &Facts<'_>) -> Option<Finding> {
+    let of_member = |finding: Finding| finding.about(facts.own_name());
+    let mut found = failure(facts, Probe::Live, Kind::CoreDown, "Not alive")
+        .or_else(|| silence(facts))
+        .or_else(|| {
+            let starting = failure(facts, Probe::Startup, Kind::Starting, "Starting")?;
+            Some(starting.at(Severity::Warning))
+        })
+        .map(of_member)
+        .or_else(|| no_quorum(facts))
+        .or_else(|| failure(facts, Probe::Ready, Kind::NotReady, "Not ready").map(of_member))
+        .or_else(|| {
+            failure(facts, Probe::Health, Kind::NotHealthy, "Not healthy").map(of_member)
+        })?;
+    if is_removed(facts) && !facts.tunable.is_in_pod {
+        REMOVED.clone_into(&mut found.advice);
+    }
+    Some(found)
+}
+
+fn failure(facts: &Facts<'_>, probe: Probe, kind: Kind, title: &str) -> Option<Finding> {
+    let mut checks = facts.verdict.checks_of(probe);
+    let (check, reason) = checks.find_map(|check| Some((check.name, check.failure()?)))?;
+    let is_standby = facts.current().is_some_and(|response| response.standby.is_some());
+    let advice = match check {
+        "space" if is_standby => STANDBY_FULL,
+        _ => advice(check, facts.tunable.is_in_pod),
+    };
+    Some(Finding::new(kind, title, reason, advice).at(Severity::Critical))
+}
+
+/// Core has not responded yet, or not recently.
+fn silence(facts: &Facts<'_>) -> Option<Finding> {
+    if facts.verdict.is_observed() {
+        return None;
+    }
+    let cause = facts.observation.silence.as_ref().map(|silence| silence.cause.to_string());
+    let advice = advice("observed", facts.tunable.is_in_pod);
+    let Some(age) = facts.verdict.age else {
+        let reason = facts.verdict.reason(Probe::Startup).unwrap_or_default();
+        let evidence =
+            cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason}: {cause}"));
+        return Some(Finding::new(Kind::CoreDown, "Waiting for core", evidence, advice));
+    };
+    let cause = cause.as_deref().unwrap_or("the sidecar has not asked it since");
+    let evidence = format!("core last responded {} ago: {cause}", duration(age));
+    let finding = Finding::new(Kind::CoreDown, "Core is not responding", evidence, advice);
+    Some(finding.at(Severity::Critical))
+}
+
+/// This member has no leader, and reaches too few voters to elect one.
+fn no_quorum(facts: &Facts<'_>) -> Option<Finding> {
+    let quorum = Quorum::of(facts.members());
+    let mut checks = facts.verdict.checks_of(Probe::Health);
+    let is_lost = !quorum.unreachable.is_empty()
+        && quorum.spare().is_none()
+        && checks.any(|check| check.name == "linearizable_read" && check.failure().is_some());
+    let evidence = format!(
+        "{}, and no leader: no contact with {}",
+        quorum.in_words(),
+        quorum.unreachable.join(", ")
+    );
+    let advice = if facts.tunable.is_in_pod { NO_QUORUM_IN_POD } else { NO_QUORUM };
+    let finding = Finding::new(Kind::NoQuorum, "No quorum", evidence, advice);
+    is_lost.then(|| finding.at(Severity::Critical))
+}
+
+/// Whether core's last list of members lacked this one. Core may exit before the sidecar sees that.
+fn is_removed(facts: &Facts<'_>) -> bool {
+    let consensus = facts.observation.response().and_then(|response| response.consensus.as_ref());
+    consensus.is_some_and(|consensus| {
+        !consensus.members.is_empty() && !consensus.members.iter().any(|it| facts.is_own(it))
+    })
+}

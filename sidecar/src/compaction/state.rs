@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use metastore_messages::words;
+use metastore_settings::CompactionSettings;
 use thiserror::Error;
 
 use crate::admin::client::CoreError;
@@ -98,4 +100,19 @@ impl Skip {
             Self::Standby => standby,
         }
     }
+}
+
+pub fn policy_in_words(settings: &CompactionSettings) -> String {
+    if !settings.auto_compact {
+        return "off: history stays until a client compacts it".to_owned();
+    }
+    let revisions = match settings.keep_revisions.unsigned_abs() {
+        1 => "the newest revision".to_owned(),
+        number => format!("the newest {} revisions", words::count(number)),
+    };
+    let time = match settings.keep_duration {
+        Duration::ZERO => String::new(),
+        window => format!(" and the last {}", words::duration(window)),
+    };
+    format!("keep {revisions}{time}; run every {}", words::duration(settings.check_interval))
 }

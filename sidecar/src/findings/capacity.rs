@@ -1,14 +1,15 @@
 //! Findings about what runs out: quotas, rate limits, connections, memory and disk space.
 
-use metastore_messages::admin::{ObserveResponse, PrefixQuota};
+use metastore_messages::admin::{Memory, ObserveResponse, PrefixQuota};
 use metastore_messages::words::{bytes, count};
 
 use super::facts::Reporting;
 use super::{Facts, Finding, Kind, Severity};
+use crate::compaction::state::policy_in_words;
 use crate::disk;
 use crate::health::response::is_short;
 
-/// As the alert `MetastorePrefixQuotaAlmostFull`.
+/// For the store and for prefixes, as the alert `MetastorePrefixQuotaAlmostFull`.
 const WARN_PERMILLE: u64 = 800;
 /// A quota counts as full for a minute after a refusal.
 const REFUSAL_RECENT_MS: u64 = 60_000;
@@ -26,9 +27,11 @@ const DISK: &str =
 const DISK_OF_STANDBY: &str = "Expand the volume, before the standby pauses following.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    let mut found: Vec<_> = facts.reporting().iter().flat_map(of_member).collect();
+    let reporting = facts.reporting();
+    let mut found: Vec<_> = reporting.iter().flat_map(|member| of_member(facts, member)).collect();
     found.extend(low_disk(facts));
     if let Some(response) = facts.current() {
+        found.extend(store_quota(facts, response, &reporting));
         found.extend(prefix_quotas(&response.quotas));
         found.extend(refused_calls(response).map(|finding| finding.about(facts.own_name())));
         found.extend(low_memory(response.memory).map(|finding| finding.about(facts.own_name())));
@@ -36,7 +39,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     found
 }
 
-fn of_member(member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
+fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
     let reported = |kind, title, text: &String, advice| {
         (!text.is_empty()).then(|| Finding::new(kind, title, text, advice))
     };
@@ -45,11 +48,13 @@ fn of_member(member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
         reported(Kind::ConnectionsRefused, "Connections are refused", refusal, CONNECTIONS),
         reported(Kind::FilesDamaged, "Damaged files", &member.facts.damage, DAMAGE)
             .map(|finding| finding.at(Severity::Critical)),
+        // Core reports its own memory before it knows the members.
+        low_memory(member.facts.memory).filter(|_| !facts.is_own(member.member)),
     ];
     found.into_iter().flatten().map(|finding| finding.about(&member.name))
 }
 
-fn low_memory(memory: Option<metastore_messages::admin::Memory>) -> Option<Finding> {
+fn low_memory(memory: Option<Memory>) -> Option<Finding> {
     let memory =
         memory.filter(|it| it.limit_bytes > 0 && is_short(it.resident_bytes, it.limit_bytes))?;
     let evidence = format!(
@@ -78,6 +83,49 @@ fn refused_calls(response: &ObserveResponse) -> Option<Finding> {
         false => format!("rate limits refuse calls: {}", rules.join(", ")),
     };
     Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING))
+}
+
+/// The smallest quota counts, because its member raises the alarm for all.
+fn store_quota(
+    facts: &Facts<'_>,
+    response: &ObserveResponse,
+    reporting: &[Reporting<'_>],
+) -> Option<Finding> {
+    let disk = response.disk?;
+    let limit = |quota: i64| u64::try_from(quota).ok().filter(|quota| *quota > 0);
+    let quotas = reporting.iter().filter_map(|member| {
+        Some((limit(member.facts.settings?.quota_bytes), member.name.as_str()))
+    });
+    let own = (limit(disk.quota_bytes), facts.own_name());
+    let limited = quotas.clone().chain([own]).filter_map(|(quota, name)| Some((quota?, name)));
+    let (quota, name) = limited.min()?;
+    let (used, history) = (disk.logical_bytes.unsigned_abs(), disk.history_bytes.unsigned_abs());
+    let permille = Some(used.saturating_mul(1000) / quota).filter(|it| *it >= WARN_PERMILLE)?;
+    let evidence = format!(
+        "the store uses {} % of its quota: {} of {}, of which {} are history",
+        permille / 10,
+        bytes(used),
+        bytes(quota),
+        bytes(history)
+    );
+    let remedy = if response.standby.is_some() {
+        "A standby needs the quota of its source".to_owned()
+    } else if history > used / 2 {
+        format!(
+            "Most of it is history, and the retention is \"{}\". Compact now with etcdctl compact, \
+             and lower METASTORE_KEEP_REVISIONS, METASTORE_KEEP_DURATION or METASTORE_CHECK_INTERVAL",
+            policy_in_words(&facts.tunable.compaction)
+        )
+    } else {
+        "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()
+    };
+    let advice = format!(
+        "At 100 % core refuses writes. {remedy}; a larger METASTORE_QUOTA_BACKEND_BYTES needs no \
+         restart."
+    );
+    let finding = Finding::new(Kind::QuotaAlmostFull, "Store almost full", evidence, &advice);
+    let is_common = quotas.chain([own]).all(|(other, _)| other == Some(quota));
+    Some(if is_common { finding } else { finding.about(name) })
 }
 
 fn prefix_quotas(quotas: &[PrefixQuota]) -> impl Iterator<Item = Finding> {

@@ -1,7 +1,7 @@
 //! Applies all rules.
 
 use super::{Facts, Finding, Kind, Severity};
-use super::{backups, capacity, certificates, links, probes, settings, standby};
+use super::{backups, capacity, certificates, clocks, links, probes, settings, speed, standby};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
@@ -16,6 +16,8 @@ pub struct Diagnosis {
 pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
     let others = [
         links::findings(facts),
+        speed::findings(facts),
+        clocks::findings(facts),
         certificates::findings(facts),
         capacity::findings(facts),
         standby::findings(facts),

@@ -54,6 +54,14 @@ impl<'a> Facts<'a> {
         self.consensus().is_some_and(|consensus| consensus.member_id == member.id)
     }
 
+    pub(super) fn leads(&self, member: &ClusterMember) -> bool {
+        self.consensus().is_some_and(|consensus| consensus.leader_id == member.id)
+    }
+
+    pub(super) fn member(&self, id: u64) -> Option<&'a ClusterMember> {
+        self.consensus()?.members.iter().find(|member| member.id == id)
+    }
+
     /// All members, this one too. Empty while core does not respond.
     pub(super) fn members(&self) -> &'a [ClusterMember] {
         self.consensus().filter(|_| self.current().is_some()).map_or(&[], |it| &it.members)

@@ -1,14 +1,25 @@
-//! Findings about members that this one cannot reach.
+//! Findings about members that take no part in the cluster, and about broken links between members.
 
-use metastore_messages::admin::ClusterMember;
+use metastore_messages::admin::{ClusterMember, Link};
 use metastore_messages::words::milliseconds;
 
-use super::{Facts, Finding, Kind};
+use super::facts::Reporting;
+use super::pairs::{self, Pair};
+use super::{Facts, Finding, Kind, speed};
 use crate::health::response::{connection_failure, is_unreachable, name};
+
+/// A link is briefly down, and a log briefly stands still, at each restart and each election.
+const LASTING_MS: u64 = 10_000;
 
 const MEMBER_DOWN: &str = "Start the member, or repair the network to its peer port.";
 const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise check why the \
     pod is down: kubectl describe pod POD.";
+const LINK_DOWN: &str = "Check the peer port between these members: firewalls and network \
+    policies, DNS, both certificates, and the MTU if connections open and then time out.";
+const STALLED: &str = "Small packets arrive and large ones do not, so check the MTU between this \
+    member and the leader, and any proxy on the way.";
+const NEEDS_SNAPSHOT: &str = "Wait for the snapshot. The member's log shows its progress.";
+const UNREADY: &str = "Its clients must use other members. Its own page has the details.";
 const KEEP_OTHERS: &str = "Stop no other member meanwhile.";
 
 /// The voters, as this member sees them.
@@ -16,49 +27,165 @@ pub(super) struct Quorum {
     voters: usize,
     /// The names of those that it has no contact with.
     pub unreachable: Vec<String>,
+    /// These, and those that receive no entries.
+    absent: usize,
 }
 
 impl Quorum {
     pub(super) fn of(members: &[ClusterMember]) -> Self {
         let voters = members.iter().filter(|member| !member.is_learner);
-        let unreachable = voters.clone().filter(|voter| is_unreachable(voter)).map(name).collect();
-        Self { voters: voters.count(), unreachable }
+        let is_absent = |voter: &&ClusterMember| is_unreachable(voter) || is_stalled(voter);
+        Self {
+            unreachable: voters.clone().filter(|voter| is_unreachable(voter)).map(name).collect(),
+            absent: voters.clone().filter(is_absent).count(),
+            voters: voters.count(),
+        }
     }
 
-    /// How many more voters may fail; `None`: the reachable ones are no majority.
+    /// How many more voters may fail; `None`: the others are no majority.
     pub(super) fn spare(&self) -> Option<usize> {
-        (self.voters.saturating_sub(1) / 2).checked_sub(self.unreachable.len())
+        (self.voters.saturating_sub(1) / 2).checked_sub(self.absent)
     }
 
     /// Such as `2 of 3 members`.
     pub(super) fn in_words(&self) -> String {
-        format!("{} of {} members", self.voters - self.unreachable.len(), self.voters)
+        format!("{} of {} members", self.voters - self.absent, self.voters)
+    }
+
+    /// A finding about an absent voter, with what the next failure means.
+    fn finding(&self, kind: Kind, cause: &str, remedy: &str) -> Finding {
+        let (evidence, advice) = match self.spare() {
+            None => (cause.to_owned(), remedy.to_owned()),
+            Some(0) => (
+                format!("{cause}; the next failure stops the cluster"),
+                format!("{remedy} {KEEP_OTHERS}"),
+            ),
+            Some(spare) => (format!("{cause}; {spare} more may fail"), remedy.to_owned()),
+        };
+        Finding::new(kind, &self.in_words(), evidence, &advice)
     }
 }
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let (quorum, reporting) = (Quorum::of(facts.members()), facts.reporting());
+    let of_voter = |voter: &ClusterMember| {
+        let found = [
+            stalled(facts, &reporting, voter).map(|it| (Kind::MemberStalled, it)),
+            unreachable(facts, &reporting, voter).map(|it| (Kind::MemberUnreachable, it)),
+        ];
+        let finding = |(kind, (cause, remedy)): (Kind, (String, &str))| {
+            quorum.finding(kind, &cause, remedy).about(&name(voter))
+        };
+        found.map(|found| found.map(finding))
+    };
     let voters = facts.members().iter().filter(|member| !member.is_learner);
-    voters.filter_map(|voter| unreachable(facts, voter)).collect()
+    let unready = reporting.iter().filter_map(|member| unready(facts, member));
+    voters.flat_map(of_voter).flatten().chain(unready).chain(broken(facts, &reporting)).collect()
 }
 
-fn unreachable(facts: &Facts<'_>, voter: &ClusterMember) -> Option<Finding> {
+fn is_stalled(member: &ClusterMember) -> bool {
+    member.stalled_ms >= LASTING_MS
+}
+
+fn is_broken(link: &Link) -> bool {
+    !link.failure.is_empty() && link.unchanged_ms >= LASTING_MS
+}
+
+/// The links that lead to a member, each with the member that opens it.
+fn links_to<'r>(
+    reporting: &'r [Reporting<'_>],
+    to: &ClusterMember,
+) -> impl Iterator<Item = (&'r ClusterMember, &'r Link)> {
+    let id = to.id;
+    let link = move |from: &'r Reporting<'_>| {
+        Some((from.member, from.facts.links.iter().find(|link| link.to == id)?))
+    };
+    reporting.iter().filter_map(link)
+}
+
+/// The cause and its remedy.
+fn stalled(
+    facts: &Facts<'_>,
+    reporting: &[Reporting<'_>],
+    voter: &ClusterMember,
+) -> Option<(String, &'static str)> {
+    if !is_stalled(voter) {
+        return None;
+    }
+    let time = milliseconds(voter.stalled_ms);
+    let cause = format!("it responds, but has received no entries for {time}, and cannot serve");
+    let own = reporting.iter().find(|member| member.member.id == voter.id);
+    let is_cut = |(from, link): (&ClusterMember, &Link)| facts.leads(from) && is_broken(link);
+    let remedy = if own.is_some_and(|own| own.facts.disk_hangs || speed::is_slow(own)) {
+        "It does not keep up with the leader: check its disk and its CPU."
+    } else if !voter.waits_for.is_empty() && connection_failure(voter).is_none() {
+        NEEDS_SNAPSHOT
+    } else if links_to(reporting, voter).any(is_cut) {
+        LINK_DOWN
+    } else {
+        STALLED
+    };
+    Some((cause, remedy))
+}
+
+/// The cause and its remedy.
+fn unreachable(
+    facts: &Facts<'_>,
+    reporting: &[Reporting<'_>],
+    voter: &ClusterMember,
+) -> Option<(String, &'static str)> {
     if !is_unreachable(voter) {
         return None;
     }
-    let quorum = Quorum::of(facts.members());
     let cause = connection_failure(voter).map_or_else(
         || format!("it has been silent for {}", milliseconds(voter.contact_age_ms.unwrap_or(0))),
         |failure| format!("there is no connection to it ({failure})"),
     );
-    let remedy = if facts.tunable.is_in_pod { POD_DOWN } else { MEMBER_DOWN };
-    let (evidence, advice) = match quorum.spare() {
-        None => (cause, remedy.to_owned()),
-        Some(0) => (
-            format!("{cause}; the next failure stops the cluster"),
-            format!("{remedy} {KEEP_OTHERS}"),
-        ),
-        Some(spare) => (format!("{cause}; {spare} more may fail"), remedy.to_owned()),
+    // Right after a crash, the last reports of the others still have their links.
+    let links = || links_to(reporting, voter);
+    let has_lasted = links().any(|(from, link)| facts.is_own(from) && is_broken(link));
+    let is_recent = |from: &ClusterMember| from.facts_age_ms < LASTING_MS / 2;
+    let witness = links().find(|(from, link)| has_lasted && link.works && is_recent(from));
+    Some(match witness {
+        Some((from, _)) => (format!("{cause}, although {} reaches it", name(from)), LINK_DOWN),
+        None => (cause, if facts.tunable.is_in_pod { POD_DOWN } else { MEMBER_DOWN }),
+    })
+}
+
+/// Another member says that it serves no clients. The probes say that of this one.
+fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
+    let Reporting { member, name, facts: report } = other;
+    let is_explained = facts.is_own(member) || is_unreachable(member) || is_stalled(member);
+    (!report.unready.is_empty() && !is_explained).then(|| {
+        let evidence = format!("it does not serve clients: {}", report.unready);
+        Finding::new(Kind::NotReady, "A member is not ready", evidence, UNREADY).about(name)
+    })
+}
+
+/// The broken links of other members, whose ends this member reaches.
+fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
+    let own = reporting.iter().find(|member| facts.is_own(member.member));
+    // After a restart, the last reports of the others still lack their new links.
+    let is_steady = |id: u64| {
+        let is_up = |link: &Link| link.failure.is_empty() && link.unchanged_ms >= LASTING_MS;
+        let mut links = own.iter().flat_map(|own| &own.facts.links);
+        own.is_some_and(|own| own.member.id == id) || links.any(|link| link.to == id && is_up(link))
     };
-    let finding = Finding::new(Kind::MemberUnreachable, &quorum.in_words(), evidence, &advice);
-    Some(finding.about(&name(voter)))
+    let mut pairs = Vec::new();
+    for from in reporting.iter().filter(|it| !facts.is_own(it.member) && is_steady(it.member.id)) {
+        let links = from.facts.links.iter().filter(|link| is_broken(link) && is_steady(link.to));
+        pairs.extend(links.filter_map(|link| Pair::new(facts, from.member, link)));
+    }
+    let finding = |group: pairs::Group<'_>| {
+        let Pair { from, to, link } = group.pairs.first()?;
+        let evidence = format!(
+            "its connections with {} are broken: {from} has not reached {to} for {} ({})",
+            group.others(),
+            milliseconds(link.unchanged_ms),
+            link.failure
+        );
+        let advice = format!("{LINK_DOWN} Stop a member only if status --may-stop allows it.");
+        Some(Finding::new(Kind::LinkBroken, "Broken link", evidence, &advice).about(&group.member))
+    };
+    pairs::by_member(pairs).into_iter().filter_map(finding).collect()
 }

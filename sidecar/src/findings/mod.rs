@@ -11,17 +11,22 @@
 mod backups;
 pub mod capacity;
 pub mod certificates;
+mod clocks;
 mod diagnose;
 mod facts;
 mod finding;
 mod links;
+mod pairs;
 mod probes;
 mod settings;
+mod speed;
 pub mod standby;
 
 pub use diagnose::{Diagnosis, diagnose};
 pub use facts::Facts;
 pub use finding::{Finding, Kind, Severity};
 
+#[cfg(test)]
+mod cluster_tests;
 #[cfg(test)]
 mod tests;

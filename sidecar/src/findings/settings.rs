@@ -1,8 +1,22 @@
 //! Advice about the settings and the machine. It is no problem, and may stand for months.
 
-use metastore_messages::admin::ClusterMember;
+use metastore_messages::admin::{ClusterMember, CommonSettings};
+use metastore_messages::words::{bytes, count, milliseconds};
 
 use super::Facts;
+use super::facts::Reporting;
+
+type Shown = fn(&CommonSettings) -> String;
+
+/// The settings that should be equal. They are compared as they are shown, so the default quotas of
+/// volumes that differ by a few blocks are equal.
+const COMMON: [(&str, Shown); 5] = [
+    ("METASTORE_HEARTBEAT_INTERVAL", |it| milliseconds(it.heartbeat_interval_ms)),
+    ("METASTORE_ELECTION_TIMEOUT", |it| milliseconds(it.election_timeout_ms)),
+    ("METASTORE_QUOTA_BACKEND_BYTES", |it| it.quota_bytes.try_into().map_or("none".into(), bytes)),
+    ("METASTORE_MAX_REQUEST_BYTES", |it| bytes(it.max_request_bytes)),
+    ("METASTORE_MAX_TXN_OPS", |it| count(it.max_txn_ops)),
+];
 
 /// One sentence each. What concerns the whole cluster comes first.
 pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
@@ -14,6 +28,7 @@ pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     let of_core = facts.current().into_iter().flat_map(|response| &response.warnings);
     let of_programs = facts.settings.iter().chain(of_core.filter(|warning| !is_finding(warning)));
     let mut all: Vec<_> = even_voters(facts.members()).into_iter().collect();
+    all.extend(COMMON.iter().filter_map(|(name, shown)| difference(&reporting, name, *shown)));
     for sentence in of_programs.cloned().chain(facts.backup.advice()) {
         // Both programs may warn of the same setting.
         if !all.contains(&sentence) {
@@ -29,6 +44,15 @@ pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
 fn is_about_a_value(sentence: &str) -> bool {
     let subject = sentence.split_once(['=', ':']).map_or("", |(subject, _)| subject);
     ["METASTORE_", "ETCD_"].iter().any(|it| subject.starts_with(*it)) && !subject.contains(' ')
+}
+
+fn difference(members: &[Reporting<'_>], name: &str, shown: Shown) -> Option<String> {
+    let values = members.iter().filter_map(|it| Some((&it.name, shown(&it.facts.settings?))));
+    let (_, first) = values.clone().next()?;
+    values.clone().any(|(_, value)| value != first).then(|| {
+        let listed: Vec<_> = values.map(|(member, value)| format!("{member}: {value}")).collect();
+        format!("the members differ in {name} ({}): give all the same value", listed.join(", "))
+    })
 }
 
 fn even_voters(members: &[ClusterMember]) -> Option<String> {

@@ -4,7 +4,6 @@ use std::time::{Duration, SystemTime};
 
 use metastore_messages::admin::{self as pb, AlarmCause, AlarmKind, ObserveResponse};
 use metastore_messages::words;
-use metastore_settings::CompactionSettings;
 use tokio::time::Instant;
 
 use super::events;
@@ -65,7 +64,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         usage: response.and_then(|response| response.usage.clone()),
         work: response.map(work),
         memory: response.and_then(memory),
-        cluster: all(response, cluster),
+        cluster: all(response, |response| cluster(response, &facts.diagnosis.findings)),
         quorum: response.and_then(|response| response.consensus.as_ref()).and_then(quorum),
         requests: response.and_then(|response| response.requests.as_ref()).map(requests),
         quotas: all(response, |response| response.quotas.clone()),
@@ -255,7 +254,7 @@ fn compaction(facts: &Facts<'_>) -> Compaction {
     let until = |due: SystemTime| unix_ms(due).saturating_sub(unix_ms(facts.time));
     Compaction {
         enabled: settings.auto_compact,
-        policy: policy(settings),
+        policy: state::policy_in_words(settings),
         lag: state.lag,
         last_run: state.last.as_ref().map(|it| run(it, facts.time)),
         last_success: state.last_success.map(rfc3339),
@@ -273,21 +272,6 @@ fn run(run: &state::Run, time: SystemTime) -> Run {
         ended_ago_ms: ms(time.duration_since(run.ended).unwrap_or_default()),
         took_ms: ms(run.took),
     }
-}
-
-fn policy(settings: &CompactionSettings) -> String {
-    if !settings.auto_compact {
-        return "off: history stays until a client compacts it".to_owned();
-    }
-    let revisions = match unsigned(settings.keep_revisions) {
-        1 => "the newest revision".to_owned(),
-        number => format!("the newest {} revisions", words::count(number)),
-    };
-    let time = match settings.keep_duration {
-        Duration::ZERO => String::new(),
-        window => format!(" and the last {}", words::duration(window)),
-    };
-    format!("keep {revisions}{time}; run every {}", words::duration(settings.check_interval))
 }
 
 fn disk(facts: &Facts<'_>) -> Disk {
@@ -339,6 +323,7 @@ fn work(response: &ObserveResponse) -> Work {
         watchers: queues.watchers,
         lagging_watchers: queues.lagging_watchers,
         connections: queues.connections,
+        leases: queues.leases,
     }
 }
 

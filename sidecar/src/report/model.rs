@@ -50,7 +50,7 @@ pub struct Report {
     /// Rate limits; trial limits come last.
     #[serde(default)]
     pub limits: Vec<Limit>,
-    /// The busiest clients: by calls, by bytes, or by calls in flight.
+    /// The busiest clients: by calls, by bytes, by calls in flight, or by watchers.
     #[serde(default)]
     pub clients: Vec<Client>,
     /// The newest first.
@@ -192,6 +192,9 @@ pub struct ClusterMember {
     pub round_trip_us: Option<u64>,
     #[serde(default)]
     pub applied_index: Option<u64>,
+    /// Whether a finding about this member is a problem.
+    #[serde(default)]
+    pub has_problem: bool,
 }
 
 /// What clients have lately asked of this member.
@@ -411,6 +414,9 @@ pub struct Work {
     pub watchers: u64,
     pub lagging_watchers: u64,
     pub connections: u64,
+    /// `null` where core does not report it.
+    #[serde(default)]
+    pub leases: Option<u64>,
 }
 
 /// Memory of core, without what the kernel can take back.
@@ -448,6 +454,13 @@ pub struct Client {
     pub calls_waiting: u64,
     /// In the last minute.
     pub calls_refused: u64,
+    #[serde(default)]
+    pub watchers: u64,
+    #[serde(default)]
+    pub has_lagging_watchers: bool,
+    /// The prefix of one of its lists of the last ten seconds, as far as the page may name it.
+    #[serde(default)]
+    pub listed_prefix: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -387,6 +387,7 @@ fn work(work: &Work) -> Vec<Row> {
         row("watchers", count(work.watchers), lagging),
         row("connections", count(work.connections), ""),
     ];
+    rows.extend(work.leases.map(|leases| row("leases", count(leases), "")));
     for long in &work.long_operations {
         rows.push(row("operation", &long.name, format!("for {}", milliseconds(long.age_ms))));
     }

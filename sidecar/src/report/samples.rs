@@ -217,6 +217,9 @@ fn traffic(response: &mut ObserveResponse, [rule, client, method, stage]: [&str;
         calls_under_way: 30,
         calls_waiting: 12,
         calls_refused: 0,
+        watchers: 1_200,
+        has_lagging_watchers: true,
+        listed_prefix: method.to_owned(),
     }];
     response.slow_calls = vec![SlowCall {
         age_ms: 4_200,

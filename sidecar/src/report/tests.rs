@@ -303,7 +303,8 @@ fn tables_tell_what_clients_ask_for() {
         [
             format!("client:write=500/1000: 100 % used, {counts}"),
             format!("client:write=500/1000 (trial): 37 % used, {counts}"),
-            "10.0.0.7: 5,000 calls/s, 3.00 MiB/s, 30 in flight, 12 queued, 0 refused".to_owned(),
+            "10.0.0.7: 5,000 calls/s, 3.00 MiB/s, 30 in flight, 12 queued, 0 refused, 1,200 watchers \
+             (lagging), lists Put".to_owned(),
             "Put: 1.2 s, 3 s ago, from 10.0.0.7: sync 1.1 s, waited for sync, trace sync"
                 .to_owned(),
         ]

@@ -9,6 +9,7 @@ use super::model::{
     Client, ClusterMember, Event, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
 };
 use super::rows::Level;
+use crate::findings::Finding;
 use crate::health::response::NO_CONNECTION;
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
@@ -57,7 +58,7 @@ pub(super) fn limit(rule: &pb::RateRule) -> Limit {
     }
 }
 
-pub(super) fn cluster(response: &pb::ObserveResponse) -> Vec<ClusterMember> {
+pub(super) fn cluster(response: &pb::ObserveResponse, findings: &[Finding]) -> Vec<ClusterMember> {
     let Some(consensus) = &response.consensus else { return Vec::new() };
     let member = |member: &pb::ClusterMember| ClusterMember {
         name: member.name.clone(),
@@ -76,6 +77,9 @@ pub(super) fn cluster(response: &pb::ObserveResponse) -> Vec<ClusterMember> {
         sync_us: member.sync_us,
         round_trip_us: member.round_trip_us,
         applied_index: member.applied_index,
+        has_problem: findings
+            .iter()
+            .any(|finding| finding.is_problem() && finding.member.as_ref() == Some(&member.name)),
     };
     consensus.members.iter().map(member).collect()
 }
@@ -106,6 +110,9 @@ pub(super) fn client(client: &pb::Client) -> Client {
         calls_under_way: client.calls_under_way,
         calls_waiting: client.calls_waiting,
         calls_refused: client.calls_refused,
+        watchers: client.watchers,
+        has_lagging_watchers: client.has_lagging_watchers,
+        listed_prefix: known(&client.listed_prefix),
     }
 }
 
@@ -173,12 +180,22 @@ pub fn tables(report: &Report) -> Vec<Table> {
         Table {
             id: "clients",
             title: "Busiest clients",
-            caption: "The clients with the most calls, data, or calls in flight.",
-            heads: &["client", "calls/s", "data/s", "in flight", "queued", "refused"],
+            caption: "The clients with the most calls, data, calls in flight, or watchers.",
+            heads: &[
+                "client",
+                "calls/s",
+                "data/s",
+                "in flight",
+                "queued",
+                "refused",
+                "watchers",
+                "lists",
+            ],
             lines: report.clients.iter().map(client_in_words).collect(),
             note:
                 "Rates are measured over 10 s. Calls in flight include open streams. Refused calls \
-                   are those that got \"too many requests\" in the last minute."
+                   are those that got \"too many requests\" in the last minute. The prefix is that \
+                   of a recent list."
                     .to_owned(),
         },
         Table {
@@ -206,7 +223,8 @@ fn member_in_words(member: &ClusterMember) -> Line {
             None => format!("needs {missing}"),
         }),
         None if member.role == "not started" => None,
-        None => Some(if is_silent { "unreachable" } else { "ok" }.to_owned()),
+        None if is_silent => Some("unreachable".to_owned()),
+        None => Some(if member.has_problem { "see the findings" } else { "ok" }.to_owned()),
     };
     let facts = [
         ("", Some(if member.role == "voter" { "follower" } else { &member.role }.to_owned())),
@@ -221,7 +239,11 @@ fn member_in_words(member: &ClusterMember) -> Line {
     let phrase = told.collect::<Vec<_>>().join(", ");
     Line {
         name: if member.name.is_empty() { member.id.clone() } else { member.name.clone() },
-        level: if is_silent || member.waits_for.is_some() { Level::Warn } else { Level::Plain },
+        level: if is_silent || member.has_problem || member.waits_for.is_some() {
+            Level::Warn
+        } else {
+            Level::Plain
+        },
         phrase,
         bar: None,
         cells: facts.into_iter().map(|(_, fact)| fact.unwrap_or_else(|| "-".to_owned())).collect(),
@@ -248,14 +270,22 @@ fn client_in_words(client: &Client) -> Line {
     let (calls, data) = (count(client.calls_per_second), bytes(client.bytes_per_second));
     let counts = [client.calls_under_way, client.calls_waiting, client.calls_refused].map(count);
     let [under_way, waiting, refused] = &counts;
-    let phrase = format!(
+    let lagging = if client.has_lagging_watchers { " (lagging)" } else { "" };
+    let mut phrase = vec![format!(
         "{calls} calls/s, {data}/s, {under_way} in flight, {waiting} queued, {refused} refused"
-    );
+    )];
+    if client.watchers > 0 {
+        phrase.push(counted(client.watchers, "watcher", "watchers") + lagging);
+    }
+    phrase.extend(client.listed_prefix.iter().map(|prefix| format!("lists {prefix}")));
+    let watchers = count(client.watchers) + lagging;
+    let prefix = client.listed_prefix.clone().unwrap_or_else(|| "-".to_owned());
+    let has_trouble = client.calls_refused > 0 || client.has_lagging_watchers;
     Line {
         name: client.address.clone(),
-        level: if client.calls_refused > 0 { Level::Warn } else { Level::Plain },
-        cells: [calls, data].into_iter().chain(counts).collect(),
-        phrase,
+        level: if has_trouble { Level::Warn } else { Level::Plain },
+        cells: [calls, data].into_iter().chain(counts).chain([watchers, prefix]).collect(),
+        phrase: phrase.join(", "),
         bar: None,
     }
 }

@@ -31,6 +31,7 @@ pub fn observe(
         history: Some(history(status)),
         disk: Some(pb::Disk {
             logical_bytes: status.logical_bytes(),
+            history_bytes: status.history_bytes().0,
             physical_bytes: physical,
             quota_bytes: status.quota_bytes(),
             writable: status.state().is_writable,
@@ -47,6 +48,8 @@ pub fn observe(
             watchers: status.watchers.load(Ordering::Relaxed) as u64,
             lagging_watchers: status.lagging_watchers.load(Ordering::Relaxed) as u64,
             connections: status.connections.load(Ordering::Relaxed) as u64,
+            // `service.rs` adds it when the store is open.
+            leases: None,
         }),
         alarms: status.alarms().into_iter().map(alarm).collect(),
         operations: operations(status),

@@ -2,6 +2,7 @@
 //! and slow calls), and about each member of the cluster, as far as this member knows its state.
 
 use metastore_domain::cluster::member::{Member, without_user};
+use metastore_domain::usage::names::{prefixes, shown};
 use metastore_messages::admin as pb;
 use metastore_messages::peer::Progress;
 
@@ -26,12 +27,15 @@ pub(super) fn add_clients(context: &Context, report: &mut pb::ObserveResponse) {
     };
     let AdmissionControl { rates, busiest, .. } = &context.admission;
     report.rate_rules = rates.uses().into_iter().map(rule).collect();
-    report.clients = busiest.clients().iter().map(client).collect();
+    let depth = context.public_depth().unwrap_or(0);
+    report.clients = busiest.clients().iter().map(|used| client(used, depth)).collect();
     report.slow_calls =
         context.telemetry.slow.newest().iter().map(|call| slow_call(call)).collect();
 }
 
-fn client(client: &ClientUse) -> pb::Client {
+/// `depth`: the levels of prefixes that may be named.
+fn client(client: &ClientUse, depth: u32) -> pb::Client {
+    let key = client.listed.as_deref().unwrap_or_default();
     pb::Client {
         address: client.name.to_string(),
         calls_per_second: client.calls_per_second,
@@ -39,6 +43,13 @@ fn client(client: &ClientUse) -> pb::Client {
         calls_under_way: client.under_way,
         calls_waiting: client.waiting,
         calls_refused: client.refused,
+        watchers: client.watchers,
+        has_lagging_watchers: client.has_lagging_watchers,
+        listed_prefix: prefixes(key, b"")
+            .take(depth as usize)
+            .last()
+            .map(shown)
+            .unwrap_or_default(),
     }
 }
 

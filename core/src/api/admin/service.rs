@@ -105,6 +105,8 @@ impl Admin for AdminService {
         if let Some(context) = context {
             reports::add_clients(context, &mut report);
             report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
+            report.queues.get_or_insert_default().leases =
+                Some(context.replica.leases.count() as u64);
             report.quotas = quotas::report(&self.status);
             report.standby = context.standby_report();
             report.warnings.extend(wrong_peer_url(context));

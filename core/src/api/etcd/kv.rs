@@ -50,6 +50,7 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedRespo
     let need = Need::Range(Access::Read, &range);
     call.authorize(&need).await?;
     context.replica.status.counters.ranges.fetch_add(1, Ordering::Relaxed);
+    call.record.connection.client.note_list(&range);
     let one = if is_get(&query) { get(&call, &query)? } else { None };
     let response = match one {
         Some(response) => response,

@@ -53,6 +53,7 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     }
     let range = query.range.clone();
     call.authorize(&Need::Range(Access::Read, &range)).await?;
+    call.record.connection.client.note_list(&range);
     let replica = &call.worker.context.replica;
     replica.status.counters.ranges.fetch_add(1, Ordering::Relaxed);
     let header = header::before_read(&call.worker.context);

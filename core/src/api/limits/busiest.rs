@@ -2,6 +2,7 @@
 //! second.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ const RULE_SECONDS: u64 = 5;
 /// Refusals are counted over the last six periods of ten seconds, including the current one.
 const REFUSAL_PERIODS: usize = 6;
 const REFUSAL_PERIOD_SECONDS: u64 = 10;
+/// A watcher that only catches up after its start lags for less than this many seconds.
+const LAGGING_SECONDS: u64 = 3;
 /// Clients that the log names in one second.
 const LINES_MAX: usize = 10;
 
@@ -35,6 +38,11 @@ pub struct ClientUse {
     pub waiting: u64,
     /// In the last minute.
     pub refused: u64,
+    pub watchers: u64,
+    /// One of them has lagged at each of the last samples.
+    pub has_lagging_watchers: bool,
+    /// The first key of one of its lists of the last ten seconds.
+    pub listed: Option<Arc<[u8]>>,
 }
 
 /// The busiest clients of the newest sample, and the recent counts of all clients.
@@ -65,6 +73,10 @@ struct Known {
     refused_in_log: u64,
     /// The next line may be written in this second.
     next_line: u64,
+    /// The first and the last second of the time in which a watcher has lagged.
+    lagged: Option<(u64, u64)>,
+    /// The first key of a list, and its second.
+    listed: Option<(Arc<[u8]>, u64)>,
 }
 
 impl Busiest {
@@ -105,6 +117,15 @@ impl Past {
             *newest = known.refused;
         }
         (known.seen, known.refused) = (second, refused);
+        // The workers report once a second, so a single sample may miss a report.
+        known.lagged.take_if(|(_, last)| second - *last > 2);
+        if client.has_lagged.swap(false, Ordering::Relaxed) {
+            known.lagged = Some((known.lagged.map_or(second, |(first, _)| first), second));
+        }
+        known.listed.take_if(|(_, at)| second - *at >= SPAN as u64);
+        if let Some(key) = client.listed.lock().take() {
+            known.listed = Some((key.into(), second));
+        }
         let [refused_before, ..] = known.refused_before;
         ClientUse {
             name: client.name.clone(),
@@ -113,6 +134,11 @@ impl Past {
             under_way: used.under_way,
             waiting: client.waiting.load(Ordering::Relaxed) as u64,
             refused: refused.saturating_sub(refused_before),
+            watchers: client.watchers.load(Ordering::Relaxed),
+            has_lagging_watchers: known
+                .lagged
+                .is_some_and(|(first, last)| last - first >= LAGGING_SECONDS),
+            listed: known.listed.as_ref().map(|(key, _)| Arc::clone(key)),
         }
     }
 
@@ -142,18 +168,21 @@ impl Known {
             refused_before: [0; REFUSAL_PERIODS],
             refused_in_log: 0,
             next_line: 0,
+            lagged: None,
+            listed: None,
         }
     }
 }
 
-/// The top ten clients by calls, by bytes, and by calls that run, wait or were refused. Lists each
-/// client once.
+/// The top ten clients by calls, by bytes, by calls that run, wait or were refused, and by
+/// watchers. Lists each client once.
 fn busiest(mut all: Vec<ClientUse>) -> Vec<ClientUse> {
-    let measures: [fn(&ClientUse) -> u64; 3] = [
+    let measures: [fn(&ClientUse) -> u64; 4] = [
         |it| it.calls_per_second,
         |it| it.bytes_per_second,
         // Refusals come first, because the finding about them depends on this list.
         |it| (it.refused << 32) + it.under_way + it.waiting,
+        |it| (u64::from(it.has_lagging_watchers) << 32) + it.watchers,
     ];
     let mut found: Vec<ClientUse> = Vec::new();
     for measure in measures {
@@ -229,6 +258,9 @@ mod tests {
             under_way: 0,
             waiting: 0,
             refused: 0,
+            watchers: 0,
+            has_lagging_watchers: false,
+            listed: None,
         };
         let all = (0..30).map(|number| client(number, number.into(), 100 - u64::from(number)));
         let top = busiest(all.collect());

@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use metastore_domain::KeyRange;
+use metastore_domain::usage::names::shortened;
 use metastore_settings::Exempt;
 use parking_lot::Mutex;
 
@@ -34,6 +36,11 @@ pub struct Client {
     pub waiting: AtomicUsize,
     /// Calls that were refused with "too many requests".
     pub refused: AtomicU64,
+    pub watchers: AtomicU64,
+    /// A watcher has lagged since the last sample ([`super::Busiest`]).
+    pub has_lagged: AtomicBool,
+    /// The first key of its first list since that sample.
+    pub(super) listed: Mutex<Option<Box<[u8]>>>,
     /// The permits that this client holds, and how many of its calls wait for one
     /// ([`super::Permits`]).
     pub permits: AtomicUsize,
@@ -81,11 +88,23 @@ impl Client {
             gone_seconds: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
+            watchers: AtomicU64::new(0),
+            has_lagged: AtomicBool::new(false),
+            listed: Mutex::default(),
             permits: AtomicUsize::new(0),
             waiting_for_permit: ByLane::default(),
             memory: Arc::default(),
             connections: Mutex::default(),
             past: Usage::default(),
+        }
+    }
+
+    /// Records a read of this range, unless it is a single key. Never waits for another worker.
+    pub fn note_list(&self, range: &KeyRange) {
+        if range.as_single().is_none()
+            && let Some(mut listed) = self.listed.try_lock()
+        {
+            listed.get_or_insert_with(|| shortened(range.start()).into());
         }
     }
 

@@ -68,6 +68,7 @@ struct Gauges {
     is_leader: IntGauge,
     is_learner: IntGauge,
     leader_changes: IntCounter,
+    leases: IntGauge,
     leases_granted: IntCounter,
     leases_revoked: IntCounter,
     committed: IntGauge,
@@ -287,6 +288,7 @@ impl Gauges {
                 "etcd_server_leader_changes_seen_total",
                 "Changes of the leader that this member has seen.",
             )?,
+            leases: gauge("metastore_leases", "Leases that exist.")?,
             leases_granted: register
                 .counter("etcd_debugging_lease_granted_total", "Leases granted.")?,
             leases_revoked: register.counter(
@@ -354,6 +356,7 @@ impl Gauges {
         self.is_leader.set(i64::from(status.role() == Role::Leader));
         self.is_learner.set(i64::from(status.role() == Role::Learner));
         advance(&self.leader_changes, status.state().leader_changes);
+        self.leases.set(count(leases.count()));
         advance(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
         advance(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
         self.committed.set(int(status.commit_index()));

@@ -406,13 +406,19 @@ impl Context {
     /// The usage with only those names that a caller without a user may see; `None` unless
     /// it is measured periodically.
     pub(crate) fn public_usage(&self) -> Option<UsageReport> {
+        self.usage.public_report(self.public_depth()?)
+    }
+
+    /// The levels of prefixes that a caller without a user may see; `None` unless the usage is
+    /// measured periodically.
+    pub(crate) fn public_depth(&self) -> Option<u32> {
         let (status, settings) = (&self.replica.status, self.settings());
         if settings.usage.interval.is_zero() {
             return None;
         }
         // Auth may have been enabled while this member was down.
         let requires_users = status.auth().is_enabled() || !status.state().has_caught_up;
-        self.usage.public_report(settings.usage.public_depth(&settings.tls.client, requires_users))
+        Some(settings.usage.public_depth(&settings.tls.client, requires_users))
     }
 
     /// How long a request may wait for consensus: as in etcd, 5 s and two election timeouts.

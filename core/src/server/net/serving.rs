@@ -211,6 +211,7 @@ impl Thread {
         let worker = Arc::clone(&self.worker);
         tokio::spawn(async move { worker.watching.catch_up().await });
         tokio::spawn(notify_progress(Arc::clone(&self.worker), interval));
+        tokio::spawn(mark_lagging_clients(Arc::clone(&self.worker)));
         let serves_grpc = self.targets.is_empty();
         if serves_grpc {
             tokio::spawn(Arc::clone(&self.worker).probe_reads());
@@ -339,6 +340,13 @@ fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
         resets_stalled,
         last_unblocked: None.into(),
     })
+}
+
+async fn mark_lagging_clients(worker: Arc<Worker>) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        worker.watching.mark_lagging_clients();
+    }
 }
 
 async fn notify_progress(worker: Arc<Worker>, interval: Duration) {

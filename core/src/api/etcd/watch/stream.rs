@@ -294,7 +294,8 @@ impl StreamReader {
                 let is_go_client = call.metadata.headers.contains_key("client-api-version");
                 let new = || {
                     let memory = call.memory(Held::Responses).for_watch();
-                    Arc::new(Holder { actor: call.actor(), is_go_client, memory })
+                    let client = Arc::clone(&call.record.connection.client);
+                    Arc::new(Holder { actor: call.actor(), client, is_go_client, memory })
                 };
                 return Some((caller, Arc::clone(self.holder.get_or_insert_with(new))));
             }

@@ -18,7 +18,7 @@ use super::chunk::{Chunk, ChunkBuilder};
 use super::encode;
 use super::outbox::{self, Outbox};
 use crate::api::auth::audit::Actor;
-use crate::api::limits::{Share, Supply};
+use crate::api::limits::{Client, Share, Supply};
 use crate::api::wire::response::BATCH_BYTES_MAX;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
@@ -50,6 +50,7 @@ pub(super) struct Owner {
 #[derive(Debug)]
 pub(crate) struct Holder {
     pub actor: Actor,
+    pub client: Arc<Client>,
     /// etcd's Go client hides the reason why a running watcher was cancelled.
     pub is_go_client: bool,
     /// An empty share of the kind `Responses`, for long revisions.

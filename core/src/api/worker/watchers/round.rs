@@ -16,6 +16,7 @@ use super::chunk::Chunk;
 use super::encode;
 use super::outbox::{self, Outbox};
 use super::owner::{Moment, Owner};
+use crate::api::limits::Client;
 use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply};
 use crate::api::worker::context::Context;
 use crate::replica::read::watch_hub::{Delivery, WatchHub};
@@ -28,6 +29,7 @@ const SEPARATE_REVISIONS_MAX: usize = 128;
 #[derive(Debug)]
 pub(super) struct Stream {
     pub outbox: Arc<Outbox>,
+    pub client: Arc<Client>,
     pub watchers: usize,
     /// A watcher that was up to date lags because the outbox was full. While it can still get each
     /// revision in its own response, the stream's other watchers must not overtake it.

@@ -1,7 +1,7 @@
 //! The watchers of one worker, and the streams to which they belong.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -156,7 +156,14 @@ impl Watching {
         let mut inner = self.inner.lock();
         let Inner { hub, streams, pacing, .. } = &mut *inner;
         let id = hub.watch(outbox.id(), request.spec, request.start, request.caller);
-        let new = || Stream { outbox: Arc::clone(outbox), watchers: 0, has_overflowed: false };
+        let client = &request.holder.client;
+        client.watchers.fetch_add(1, Ordering::Relaxed);
+        let new = || Stream {
+            outbox: Arc::clone(outbox),
+            client: Arc::clone(client),
+            watchers: 0,
+            has_overflowed: false,
+        };
         streams.entry(outbox.id()).or_insert_with(new).watchers += 1;
         if request.start <= hub.revision() {
             pacing.resumed(outbox.id(), hub.is_scanning());
@@ -197,6 +204,14 @@ impl Watching {
             starts.iter().for_each(|(_, key)| visit(key));
             let Some((last, _)) = starts.last() else { return };
             after = *last;
+        }
+    }
+
+    /// Marks the clients that have a lagging watcher, for the list of the busiest clients.
+    pub fn mark_lagging_clients(&self) {
+        let inner = self.inner.lock();
+        for stream in inner.hub.lagging_streams().filter_map(|id| inner.streams.get(&id)) {
+            stream.client.has_lagged.store(true, Ordering::Relaxed);
         }
     }
 
@@ -328,6 +343,7 @@ impl Inner {
 
     fn remove(&mut self, id: WatcherId) -> Option<Owner> {
         let owner = self.owners.remove(&id)?;
+        owner.holder.client.watchers.fetch_sub(1, Ordering::Relaxed);
         self.gathering.remove(&id);
         owner.outbox.caught_up.notify_one();
         let stream = owner.outbox.id();

@@ -1,0 +1,55 @@
+//! Attributes links that are broken or slow to the members that they have in common.
+
+use std::collections::BTreeSet;
+
+use metastore_messages::admin::{ClusterMember, Link};
+
+use super::Facts;
+use crate::health::response::name;
+
+/// A link, with the names of its ends.
+pub(super) struct Pair<'a> {
+    pub from: String,
+    pub to: String,
+    pub link: &'a Link,
+}
+
+impl<'a> Pair<'a> {
+    /// `None` if the link leads to a member that this one does not know.
+    pub(super) fn new(facts: &Facts<'_>, from: &ClusterMember, link: &'a Link) -> Option<Self> {
+        Some(Self { from: name(from), to: name(facts.member(link.to)?), link })
+    }
+
+    fn has(&self, member: &str) -> bool {
+        self.from == member || self.to == member
+    }
+}
+
+/// Links that all begin or end at `member`.
+pub(super) struct Group<'a> {
+    pub member: String,
+    pub pairs: Vec<Pair<'a>>,
+}
+
+impl Group<'_> {
+    /// The names of the other ends.
+    pub(super) fn others(&self) -> String {
+        let ends = self.pairs.iter().flat_map(|pair| [pair.from.as_str(), pair.to.as_str()]);
+        let others: BTreeSet<_> = ends.filter(|end| *end != self.member).collect();
+        Vec::from_iter(others).join(", ")
+    }
+}
+
+/// Repeatedly takes the member with the most links. Of two ends with as many, that is the one that
+/// is called.
+pub(super) fn by_member(mut pairs: Vec<Pair<'_>>) -> Vec<Group<'_>> {
+    let mut groups = Vec::new();
+    loop {
+        let callers = pairs.iter().map(|pair| &pair.from);
+        let ends = callers.chain(pairs.iter().map(|pair| &pair.to));
+        let most = ends.max_by_key(|end| pairs.iter().filter(|pair| pair.has(end)).count());
+        let Some(member) = most.cloned() else { return groups };
+        let pairs = pairs.extract_if(.., |pair| pair.has(&member)).collect();
+        groups.push(Group { member, pairs });
+    }
+}

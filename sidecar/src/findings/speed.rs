@@ -1,0 +1,105 @@
+//! Findings about members that are slow. Core reports only figures that have lasted for 30 s.
+
+use metastore_messages::admin::Link;
+use metastore_messages::words::{microseconds, milliseconds};
+
+use super::facts::Reporting;
+use super::pairs::{self, Pair};
+use super::{Facts, Finding, Kind};
+
+/// Every write waits for a sync. A network volume takes a few milliseconds.
+const SYNC_SLOW_US: u64 = 100_000;
+/// Throttling also pauses a sync, but not for this long.
+const SYNC_SLOW_THROTTLED_US: u64 = 1_000_000;
+const THROTTLED_PERMILLE: u64 = 500;
+const TIMED_OUT_PERMILLE: u64 = 10;
+const LAG_LONG_MS: u64 = 5000;
+/// As in etcd's alert, and one and a half times the default heartbeat interval.
+const ROUND_TRIP_SLOW_US: u64 = 150_000;
+
+const CPU: &str = "Its clients wait, and all clients do while it leads. Raise its CPU limit or \
+    remove it. Until then, keep the leadership elsewhere: etcdctl move-leader.";
+const DISK: &str = "Its clients wait, and all writes do if the quorum needs it. Find what else uses \
+    its volume, or move the member to a faster one.";
+const NETWORK: &str = "Calls that need these members wait for the network. Look for packet loss or \
+    a saturated link, and keep the leadership at a near member: etcdctl move-leader.";
+const BEHIND: &str = "Its linearizable reads wait, and its serializable reads return old data. \
+    Check its disk, its CPU and its network, or write less.";
+const TIMEOUTS: &str = "If no finding above gives the cause, read the recent slow calls on that \
+    member's page, and look for packet loss between it and the leader.";
+
+pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let members = facts.reporting();
+    let of_member = |member: &Reporting<'_>| {
+        let found = [cpu(member), disk(facts, member), behind(member), timeouts(member)];
+        found.map(|finding| Some(finding?.about(&member.name)))
+    };
+    members.iter().flat_map(of_member).flatten().chain(network(facts, &members)).collect()
+}
+
+fn is_throttled(member: &Reporting<'_>) -> bool {
+    member.facts.throttled_permille >= THROTTLED_PERMILLE
+}
+
+fn cpu(member: &Reporting<'_>) -> Option<Finding> {
+    let percent = member.facts.throttled_permille / 10;
+    let evidence = format!("its CPU limit pauses it in {percent} % of the scheduler's periods");
+    is_throttled(member)
+        .then(|| Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU))
+}
+
+/// Whether the member lacks CPU, or its disk is slow.
+pub(super) fn is_slow(member: &Reporting<'_>) -> bool {
+    is_throttled(member) || member.facts.sync_us > SYNC_SLOW_US
+}
+
+fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
+    let limit_us = if is_throttled(member) { SYNC_SLOW_THROTTLED_US } else { SYNC_SLOW_US };
+    let sync_us = Some(member.facts.sync_us).filter(|sync_us| *sync_us > limit_us)?;
+    let others = facts.members().iter().filter(|other| other.id != member.member.id);
+    let fastest = others.filter_map(|other| other.sync_us).min().filter(|it| *it <= SYNC_SLOW_US);
+    let comparison = fastest.map(|it| format!("; another member's takes {}", microseconds(it)));
+    let evidence = format!(
+        "its disk takes {} for a sync{}",
+        microseconds(sync_us),
+        comparison.unwrap_or_default()
+    );
+    Some(Finding::new(Kind::SlowDisk, "Slow disk", evidence, DISK))
+}
+
+fn behind(member: &Reporting<'_>) -> Option<Finding> {
+    let lag_ms = Some(member.facts.lag_ms).filter(|lag_ms| *lag_ms >= LAG_LONG_MS)?;
+    let evidence = format!("it applies writes at least {} after the others", milliseconds(lag_ms));
+    Some(Finding::new(Kind::MemberBehind, "A member is behind", evidence, BEHIND))
+}
+
+fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
+    let permille = Some(member.facts.timed_out_permille).filter(|it| *it >= TIMED_OUT_PERMILLE)?;
+    let evidence = format!("{} % of its clients' calls time out", (permille / 10).min(100));
+    Some(Finding::new(Kind::CallsTimeOut, "Calls time out", evidence, TIMEOUTS))
+}
+
+/// A throttled member responds late to pings, whatever the network does.
+fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
+    let mut slow = Vec::new();
+    for from in members.iter().filter(|member| !is_throttled(member)) {
+        // A longer heartbeat interval says that the distance is intended.
+        let heartbeat_ms = from.facts.settings.map_or(0, |it| it.heartbeat_interval_ms);
+        let limit_us = ROUND_TRIP_SLOW_US.max(heartbeat_ms.saturating_mul(1500));
+        let is_slow = |link: &&Link| link.failure.is_empty() && link.round_trip_us > limit_us;
+        let links = from.facts.links.iter().filter(is_slow);
+        let is_paused = |id| members.iter().any(|to| to.member.id == id && is_throttled(to));
+        let links = links.filter(|link| !is_paused(link.to));
+        slow.extend(links.filter_map(|link| Pair::new(facts, from.member, link)));
+    }
+    let finding = |group: pairs::Group<'_>| {
+        let least_us = group.pairs.iter().map(|pair| pair.link.round_trip_us).min().unwrap_or(0);
+        let evidence = format!(
+            "a round trip between it and {} takes {}",
+            group.others(),
+            microseconds(least_us)
+        );
+        Finding::new(Kind::SlowNetwork, "Slow network", evidence, NETWORK).about(&group.member)
+    };
+    pairs::by_member(slow).into_iter().map(finding).collect()
+}

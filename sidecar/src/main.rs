@@ -15,7 +15,7 @@ fn main() -> ExitCode {
     match command {
         None => serve::execute(),
         Some(Command::Validate { explain, format }) => validate::execute(explain, format),
-        Some(Command::Status { watch, format }) => status::execute(watch, format),
+        Some(Command::Status(options)) => status::execute(options),
         Some(Command::Usage(arguments)) => usage::execute(arguments),
         Some(Command::Backup { full }) => backup::execute(full),
         Some(Command::Backups { json, format }) => backups::execute(json || format == Format::Json),

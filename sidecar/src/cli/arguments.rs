@@ -20,7 +20,7 @@ Examples:
   METASTORE_DATA_DIR=/var/lib/metastore metastore-sidecar
   metastore-sidecar --config-file /etc/etcd/etcd.yml
   metastore-sidecar validate --explain --name a --data-dir /var/lib/metastore
-  metastore-sidecar status --watch
+  metastore-sidecar status --check
   metastore-sidecar usage /registry/ --limit 50
 
 Exit codes:
@@ -54,15 +54,11 @@ pub enum Command {
         format: Format,
     },
     /// Print the status page of the running sidecar
-    #[command(after_help = "Exit code: 0 if core is healthy, 1 if not, 69 if no sidecar responds.")]
-    Status {
-        /// Print it again every 2 s
-        #[arg(short, long)]
-        watch: bool,
-        /// The output format
-        #[arg(long, value_enum, default_value_t)]
-        format: Format,
-    },
+    #[command(
+        after_help = "Exit code: 0 if core is healthy, 1 if not, 69 if no sidecar responds. \
+        With --check, 1 if any member has a problem. With --may-stop, 1 if the member must not stop."
+    )]
+    Status(Status),
     /// Show the key prefixes that occupy the most space
     #[command(
         after_help = "Exit code: 0, 64 with wrong settings, 65 if the data is damaged, 69 if \
@@ -101,6 +97,22 @@ pub enum Command {
     },
     /// Print the version, the commit and the version of the etcd API
     Version,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
+pub struct Status {
+    /// Print only the findings: what is wrong at any member, and what to do
+    #[arg(long)]
+    pub check: bool,
+    /// Print whether the cluster keeps its quorum if this member stops now
+    #[arg(long, conflicts_with_all = ["check", "watch"])]
+    pub may_stop: bool,
+    /// Print it again every 2 s
+    #[arg(short, long)]
+    pub watch: bool,
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    pub format: Format,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -216,7 +228,8 @@ mod tests {
     fn each_command_has_its_options() {
         use Format::{Json, Text};
         let validate = |explain, format| Some(Command::Validate { explain, format });
-        let status = |watch, format| Some(Command::Status { watch, format });
+        let status =
+            |watch, format| Some(Command::Status(Status { watch, format, ..Status::default() }));
         for (line, expected) in [
             ("", None),
             ("validate", validate(false, Text)),
@@ -257,6 +270,7 @@ mod tests {
         for (line, expected) in [
             ("wrong", "'wrong'"),
             ("status --explain", "'--explain'"),
+            ("status --may-stop --check", "'--check'"),
             ("validate now", "'now'"),
             ("status --format yaml", "'yaml'"),
             ("validate --format", "'--format <FORMAT>'"),

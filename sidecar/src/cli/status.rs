@@ -4,20 +4,24 @@
 //! environment it reads only METASTORE_SIDECAR_LISTEN and METASTORE_ENV_FILE, so that it also works
 //! with an error in another variable.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metastore_messages::http::{self, Response};
 use metastore_settings::{harmless, harmless_json};
+use serde::Serialize;
 
-use crate::cli::arguments::Format;
+use crate::cli::arguments::{Format, Status};
 use crate::cli::process::EXIT_UNAVAILABLE;
+use crate::findings::Finding;
 use crate::report::Report;
-use crate::report::text::{Colour, render};
+use crate::report::may_stop::MayStop;
+use crate::report::text::{Colour, render, render_findings, render_may_stop};
 
 /// The timeout of a request. The sidecar answers from memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,7 +29,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX: usize = 4 << 20;
 /// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(2);
+/// The sidecar renders its report at most once a second.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
+/// `--may-stop` waits this long for facts that are newer than the command.
+const FRESH_TIMEOUT: Duration = Duration::from_secs(20);
 
+const TOO_OLD: &str = "the running sidecar or its core is of a release that cannot answer this; \
+    use status without this option";
 const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +45,8 @@ enum Found {
     NoSidecar,
 }
 
-pub fn execute(watch: bool, format: Format) -> ExitCode {
-    match show(address(std::env::vars_os()), watch, format) {
+pub fn execute(options: Status) -> ExitCode {
+    match show(address(std::env::vars_os()), options) {
         Ok(Found::Healthy) => ExitCode::SUCCESS,
         Ok(Found::NoSidecar) => ExitCode::from(EXIT_UNAVAILABLE),
         // An error means that the output is closed.
@@ -55,12 +65,13 @@ fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketA
 }
 
 /// Shows the status once, or with `watch` until its output is closed.
-fn show(address: SocketAddr, watch: bool, format: Format) -> io::Result<Found> {
+fn show(address: SocketAddr, options: Status) -> io::Result<Found> {
+    let Status { watch, format, .. } = options;
     let mut out = io::stdout().lock();
     let is_terminal = out.is_terminal();
     let colour = colour(is_terminal, std::env::var_os("NO_COLOR"));
     loop {
-        let (found, text) = fetch_and_render(address, format, colour);
+        let (found, text) = fetch_and_render(address, options, colour);
         if watch && is_terminal && format == Format::Text {
             out.write_all(overwriting(&text).as_bytes())?;
         } else if found == Found::NoSidecar {
@@ -88,19 +99,63 @@ fn overwriting(text: &str) -> String {
     format!("\x1b[H{lines}\x1b[J")
 }
 
-fn fetch_and_render(address: SocketAddr, format: Format, colour: Colour) -> (Found, String) {
-    let (body, report) = match fetch_report(address) {
-        Ok(response) => response,
+fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Found, String) {
+    let rendered = match options {
+        Status { may_stop: true, format, .. } => may_stop(address, format, colour),
+        Status { check: true, format, .. } => check(address, format, colour),
+        Status { format, .. } => fetch_report(address).map(|(body, report)| match format {
+            Format::Text => (report.healthy, render(&report, colour)),
+            Format::Json => (report.healthy, format!("{}\n", harmless_json(&body))),
+        }),
+    };
+    match rendered {
+        Ok((true, text)) => (Found::Healthy, text),
+        Ok((false, text)) => (Found::Unhealthy, text),
         // The error may quote another program.
         Err(error) => {
-            return (Found::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)));
+            (Found::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)))
         }
-    };
-    let found = if report.healthy { Found::Healthy } else { Found::Unhealthy };
-    match format {
-        Format::Text => (found, render(&report, colour)),
-        Format::Json => (found, format!("{}\n", harmless_json(&body))),
     }
+}
+
+/// Whether there is no problem, and the findings.
+fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, String), String> {
+    let (_body, report) = fetch_report(address)?;
+    let findings = report.findings.as_ref().ok_or(TOO_OLD)?;
+    let text = match format {
+        Format::Text => render_findings(&report, colour),
+        Format::Json => json_line(&BTreeMap::from([("findings", findings)])),
+    };
+    Ok((!findings.iter().any(Finding::is_problem), text))
+}
+
+/// Whether the member may stop, and why. A permission relies only on facts that are newer than the
+/// command, because the operator may just have stopped another member.
+fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, String), String> {
+    let started = Instant::now();
+    loop {
+        let waited = started.elapsed();
+        let (_body, report) = fetch_report(address)?;
+        let mut answer = report.may_stop.clone().ok_or(TOO_OLD)?;
+        let age = Duration::from_millis(answer.age_ms).saturating_add(REPORT_AGE_MAX);
+        if answer.allowed && age > waited {
+            if waited < FRESH_TIMEOUT {
+                thread::sleep(REPORT_AGE_MAX);
+                continue;
+            }
+            let reason = "the sidecar has no recent facts; ask again".to_owned();
+            answer = MayStop { allowed: false, reason, warning: None, ..answer };
+        }
+        let text = match format {
+            Format::Text => render_may_stop(&report, &answer, colour),
+            Format::Json => json_line(&answer),
+        };
+        return Ok((answer.allowed, text));
+    }
+}
+
+fn json_line(value: &impl Serialize) -> String {
+    format!("{}\n", harmless_json(&serde_json::to_string(value).unwrap_or_default()))
 }
 
 fn fetch_report(address: SocketAddr) -> Result<(String, Report), String> {
@@ -132,7 +187,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::report::samples::hostile;
+    use crate::report::samples::{Sample, hostile};
 
     #[test]
     fn the_address_is_found_despite_configuration_errors() {
@@ -171,6 +226,26 @@ mod tests {
         }
     }
 
+    fn as_format(format: Format) -> Status {
+        Status { format, ..Status::default() }
+    }
+
+    #[test]
+    fn a_sidecar_of_an_earlier_release_neither_passes_a_check_nor_allows_a_stop() {
+        let mut report = serde_json::to_value(Sample::healthy().report()).unwrap();
+        let fields = report.as_object_mut().unwrap();
+        fields.retain(|name, _| !["findings", "advice", "may_stop"].contains(&name.as_str()));
+        for (check, may_stop, expected) in [
+            (false, false, Found::Healthy),
+            (true, false, Found::NoSidecar),
+            (false, true, Found::NoSidecar),
+        ] {
+            let address = server(format!("HTTP/1.0 200 OK\r\n\r\n{report}"));
+            let options = Status { check, may_stop, ..Status::default() };
+            assert_eq!(fetch_and_render(address, options, Colour::Off).0, expected);
+        }
+    }
+
     /// A server that sends one response.
     fn server(response: String) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -194,7 +269,7 @@ mod tests {
             assert!(error.contains("another program") && error.contains(expected), "{error}");
         }
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let (found, text) = fetch_and_render(free, Format::Text, Colour::Off);
+        let (found, text) = fetch_and_render(free, Status::default(), Colour::Off);
         assert_eq!(found, Found::NoSidecar);
         assert!(text.contains("no sidecar answers on 127.0.0.1:"), "{text}");
     }
@@ -204,14 +279,15 @@ mod tests {
         let report = serde_json::to_string(&hostile().report()).unwrap();
         let name = serde_json::from_str::<Report>(&report).unwrap().member.unwrap().name;
         let response = format!("HTTP/1.0 200 OK\r\n\r\n{report}");
-        let (found, json) = fetch_and_render(server(response.clone()), Format::Json, Colour::Off);
+        let (found, json) =
+            fetch_and_render(server(response.clone()), as_format(Format::Json), Colour::Off);
         let read: Report = serde_json::from_str(&json).unwrap();
         assert_eq!((found, read.member.unwrap().name), (Found::Unhealthy, name));
         let unreadable = "HTTP/1.0 200 \u{1b}[2J\u{9b}\r\n\r\n{\"\u{1b}".to_owned();
         for (response, format) in
             [(response.clone(), Format::Json), (response, Format::Text), (unreadable, Format::Text)]
         {
-            let (_, text) = fetch_and_render(server(response), format, Colour::Off);
+            let (_, text) = fetch_and_render(server(response), as_format(format), Colour::Off);
             for line in text.lines() {
                 assert_eq!(harmless(line), line);
             }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::events;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
+use super::may_stop::may_stop;
 use super::model::{
     Alarm, Backup, Check, Compaction, Core, Database, Disk, Event, Expiry, Heard, History, Hour,
     LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Standby,
@@ -76,6 +77,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         standby: response.and_then(|response| response.standby.as_ref()).map(standby),
         alarms: all(response, |response| alarms(facts, response)),
         findings: Some(facts.diagnosis.findings.clone()),
+        may_stop: may_stop(facts.observation, verdict, &facts.diagnosis.findings),
         advice: facts.diagnosis.advice.clone(),
         warnings: facts.diagnosis.warnings.clone(),
         events: facts.hour.events.newest_first().map(|it| event(facts, it)).collect(),

@@ -15,6 +15,7 @@ pub mod drawing;
 pub mod events;
 pub mod headline;
 pub mod history;
+pub mod may_stop;
 pub mod model;
 pub mod quotas;
 pub mod rows;

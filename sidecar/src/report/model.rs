@@ -8,6 +8,7 @@
 use metastore_messages::admin::{PrefixQuota, UsageReport};
 use serde::{Deserialize, Serialize};
 
+use super::may_stop::MayStop;
 use crate::findings::Finding;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -70,6 +71,9 @@ pub struct Report {
     /// earlier release.
     #[serde(default)]
     pub findings: Option<Vec<Finding>>,
+    /// `null` if core is of an earlier release.
+    #[serde(default)]
+    pub may_stop: Option<MayStop>,
     /// About the settings and the machine, one sentence each.
     #[serde(default)]
     pub advice: Vec<String>,

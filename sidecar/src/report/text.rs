@@ -6,6 +6,7 @@ use metastore_settings::harmless;
 
 use super::drawing::{Drawing, HEIGHT, WINDOW_NOTE, drawings};
 use super::headline::{Item, headline, items};
+use super::may_stop::MayStop;
 use super::model::{Alarm, Report};
 use super::quotas;
 use super::rows::{Level, Row, reading, sections, stale, status};
@@ -78,6 +79,25 @@ pub fn render(report: &Report, colour: Colour) -> String {
     }
     page.wrapped("  ", 2, Level::Plain, WINDOW_NOTE);
     page.checks(report);
+    page.text
+}
+
+/// Only the banner, with the findings.
+pub fn render_findings(report: &Report, colour: Colour) -> String {
+    let mut page = Page { text: String::new(), colour };
+    page.head(report);
+    page.text
+}
+
+pub fn render_may_stop(report: &Report, answer: &MayStop, colour: Colour) -> String {
+    let mut page = Page { text: String::new(), colour };
+    let name = report.member.as_ref().map_or("this member", |member| &member.name);
+    let (level, verb) =
+        if answer.allowed { (Level::Good, "may") } else { (Level::Bad, "must not") };
+    page.wrapped("", 0, level, &format!("{name} {verb} be stopped: {}", answer.reason));
+    if let Some(warning) = &answer.warning {
+        page.wrapped("", 0, Level::Warn, &format!("warning: {warning}"));
+    }
     page.text
 }
 

@@ -10,4 +10,5 @@ pub mod rollout;
 pub mod siblings;
 pub mod stall;
 pub mod start;
+pub mod stopping;
 pub mod sustained;

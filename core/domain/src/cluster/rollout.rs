@@ -5,35 +5,10 @@
 
 use std::time::Duration;
 
-/// Members ask each other for their state every 2 s.
-const FRESH: Duration = Duration::from_secs(5);
+use super::stopping::{Availability, FRESH, LEADERLESS_MAX, Voter, absent, are_quorum};
+
 /// The time that the sidecar has to read the StatefulSet.
 const UNKNOWN_MAX: Duration = Duration::from_secs(10);
-/// Longer than an election. After it there is no quorum to protect, and the new template may be the
-/// repair.
-const LEADERLESS_MAX: Duration = Duration::from_secs(10);
-
-/// What a member tells the others about its vote.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Availability {
-    Available,
-    /// It starts, stops, lags or has no leader.
-    #[default]
-    Unavailable,
-    /// It is deleted, and votes until the quorum can spare it.
-    Waiting,
-}
-
-/// Another voter.
-#[derive(Debug, Clone)]
-pub struct Voter {
-    pub name: String,
-    pub availability: Availability,
-    /// The age of that statement.
-    pub age: Duration,
-    /// Of two pods that wait, the one with the lower ordinal stays.
-    pub has_lower_ordinal: bool,
-}
 
 /// What a stopping member knows.
 #[derive(Debug, Clone, Default)]
@@ -72,30 +47,29 @@ pub fn decide(facts: &Facts) -> Decision {
         None | Some(false) => return Decision::Stop,
         Some(true) => {}
     }
-    let absent: Vec<_> = others.iter().filter(|it| !it.counts(elapsed)).collect();
-    let (left, voters) = (others.len() - absent.len(), others.len() + 1);
+    let absent = absent(others, |voter| is_available(voter, elapsed));
     // Two voters can never spare one, so it is enough that the other one is there.
-    let can_spare = 2 * left > voters || absent.is_empty();
+    let can_spare = are_quorum(others.len(), absent.len()) || absent.is_empty();
     match (can_spare, leaderless_for.is_zero()) {
         (true, true) => Decision::Stop,
         _ if elapsed >= limit => Decision::TimedOut,
         (_, false) => Decision::WaitForLeader,
-        (false, true) => Decision::WaitForVoters(absent.iter().map(|it| it.name.clone()).collect()),
+        (false, true) => {
+            Decision::WaitForVoters(absent.into_iter().map(|(name, _)| name).collect())
+        }
     }
 }
 
-impl Voter {
-    /// A member whose node died just before the rollout has said nothing since the hook began.
-    fn counts(&self, elapsed: Duration) -> bool {
-        let Some(said_at) = elapsed.checked_sub(self.age).filter(|_| self.age < FRESH) else {
-            return false;
-        };
-        match self.availability {
-            Availability::Available => true,
-            // By then it no longer counts on this member.
-            Availability::Waiting => self.has_lower_ordinal && said_at >= FRESH,
-            Availability::Unavailable => false,
-        }
+/// A member whose node died just before the rollout has said nothing since the hook began.
+fn is_available(voter: &Voter, elapsed: Duration) -> bool {
+    let Some(said_at) = elapsed.checked_sub(voter.age).filter(|_| voter.age < FRESH) else {
+        return false;
+    };
+    match voter.availability {
+        Availability::Available => true,
+        // By then it no longer counts on this member.
+        Availability::Waiting => voter.has_lower_ordinal && said_at >= FRESH,
+        Availability::Unavailable => false,
     }
 }
 
@@ -109,10 +83,12 @@ mod tests {
     /// The pod with the highest ordinal, 20 s after its deletion.
     fn beside(others: &[Availability]) -> Facts {
         let voter = |(at, availability): (usize, &Availability)| Voter {
+            id: at as u64,
             name: at.to_string(),
             availability: *availability,
             age: SECOND,
             has_lower_ordinal: true,
+            ..Voter::default()
         };
         Facts {
             elapsed: 20 * SECOND,
@@ -161,6 +137,18 @@ mod tests {
         assert_eq!(decide(&unread), Decision::WaitForStatefulSet);
         assert_eq!(decide(&Facts { leaderless_for: SECOND, ..needed() }), Decision::WaitForLeader);
         assert_eq!(decide(&Facts { elapsed: 60 * SECOND, ..needed() }), Decision::TimedOut);
+    }
+
+    #[test]
+    fn a_voter_that_is_stalled_or_unlinked_delays_the_stop_until_the_limit() {
+        let mut stalled = beside(&[Available, Available]);
+        stalled.others[1].is_stalled = true;
+        let mut unlinked = beside(&[Available, Available]);
+        unlinked.others[0].unlinked = vec![1];
+        for facts in [stalled, unlinked] {
+            assert_eq!(decide(&facts), waits_for(&["1"]));
+            assert_eq!(decide(&Facts { elapsed: facts.limit, ..facts }), Decision::TimedOut);
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod pod;
 mod reports;
 mod requests;
 mod service;
+mod stopping;
 mod take_over;
 mod undo;
 mod usage;

@@ -8,23 +8,21 @@
 use std::time::Duration;
 
 use metastore_domain::cluster::member::Member;
-use metastore_domain::cluster::rollout::{Availability, Decision, Facts, Voter, decide};
+use metastore_domain::cluster::rollout::{Decision, Facts, decide};
 use metastore_domain::cluster::siblings::Replicas;
 use metastore_messages::admin as pb;
 use metastore_messages::peer::MembersRequest;
 use metastore_messages::peer::members_request::Kind;
-use metastore_settings::{PodSettings, harmless};
+use metastore_settings::harmless;
 use tonic::Status;
 
+use super::stopping::{between, is_voter, other_voters};
 use crate::api::auth::audit::Actor;
 use crate::api::leader::members;
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::{Drain, MemberStatus, Phase, Role};
-
-/// A voter that lacks more entries would stall writes while it catches up.
-const LAG_MAX: u64 = 5000;
 
 /// `context` is `None` before the store is open.
 pub(super) fn drain(
@@ -47,19 +45,14 @@ pub(super) fn drain(
     if context.reaches_leader() {
         drain.leader_at = now_ms;
     }
-    let members = status.members();
-    let (own, others): (Vec<_>, Vec<_>) = members
-        .iter()
-        .filter(|it| !it.is_learner)
-        .partition(|it| it.id == context.identity.member_id);
     let decision = decide(&Facts {
         elapsed: between(drain.began_at, now_ms),
         limit: Duration::from_secs(request.wait_seconds),
         is_outdated: scale.is_outdated,
         is_scaled_away: matches!(scale.replicas, Some(Replicas::Known(it)) if it <= pod.ordinal),
-        is_voter: !own.is_empty(),
+        is_voter: is_voter(context),
         leaderless_for: between(drain.leader_at, now_ms),
-        others: others.into_iter().map(|it| voter(context, pod, it, now_ms)).collect(),
+        others: other_voters(context, now_ms),
     });
     let waits_for = waits_for(&decision);
     if drain.decision.as_ref() != Some(&decision) {
@@ -67,23 +60,6 @@ pub(super) fn drain(
     }
     status.scale.update(|scale| scale.drain = Some(Drain { decision: Some(decision), ..drain }));
     pb::DrainResponse { waits_for }
-}
-
-fn between(earlier_ms: i64, later_ms: i64) -> Duration {
-    Duration::from_millis(later_ms.saturating_sub(earlier_ms).max(0).unsigned_abs())
-}
-
-fn voter(context: &Context, pod: &PodSettings, member: &Member, now_ms: i64) -> Voter {
-    let peer = context.peers.get(member.id).filter(|it| it.is_linked());
-    let (availability, said_at) = peer.map(|it| it.availability()).unwrap_or_default();
-    let progress = context.replica.status.progress();
-    let lags = progress.iter().any(|it| it.id == member.id && (it.is_behind || it.lag > LAG_MAX));
-    Voter {
-        name: member.name.clone(),
-        availability: if lags { Availability::Unavailable } else { availability },
-        age: between(said_at, now_ms),
-        has_lower_ordinal: pod.ordinal_at(&member.peer_urls).is_some_and(|it| it < pod.ordinal),
-    }
 }
 
 fn waits_for(decision: &Decision) -> String {

@@ -16,6 +16,7 @@ use super::observe::{Process, observe};
 use super::pod::{self, drain};
 use super::reports::{self, members, wrong_peer_url};
 use super::requests::Requests;
+use super::stopping;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
@@ -117,6 +118,7 @@ impl Admin for AdminService {
             report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
             if let Some(consensus) = &mut report.consensus {
                 consensus.members = members(context);
+                consensus.stop_check = Some(stopping::check(context, now_ms));
                 let first = (!self.status.state().has_caught_up).then(|| NO_READ_YET.to_owned());
                 consensus.read_failure = context.read_failure().or(first).unwrap_or_default();
                 consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();

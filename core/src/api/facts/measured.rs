@@ -1,6 +1,6 @@
 //! What this member has measured of itself during the last minute.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use metastore_domain::cluster::stall::Stall;
@@ -16,6 +16,8 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(250);
 pub(crate) struct Measured {
     /// The calls that have timed out since the last sample.
     pub(super) timed_out: AtomicU64,
+    /// The last sample at which this member reached a leader, on the monotonic clock.
+    pub(super) leader_seen_ms: AtomicI64,
     pub(super) levels: Mutex<Levels>,
 }
 
@@ -44,6 +46,10 @@ impl Measured {
         if is_given_up && took >= TIMEOUT_MIN && is_quick(rpc) {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn leader_seen_ms(&self) -> i64 {
+        self.leader_seen_ms.load(Ordering::Relaxed)
     }
 
     /// For how long this member has lacked entries and received none.

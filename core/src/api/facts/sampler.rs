@@ -20,6 +20,8 @@ const APPLIED_SAMPLES_MAX: usize = 3600;
 /// Never returns.
 pub async fn sample(context: Arc<Context>) {
     let mut sampler = Sampler::default();
+    // A long start is no time without a leader.
+    context.measured.leader_seen_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
     loop {
         sleep(INTERVAL).await;
         sampler.sample(&context, clock::monotonic_ms());
@@ -48,6 +50,9 @@ impl Sampler {
         let lag_ms = self.lag_ms(status.applied_index(), applied, now_ms);
         let log_end = LogEnd { boot: context.replica.proposer.boot, index: status.log_end().1 };
         context.peers.sample_links(now_ms);
+        if context.reaches_leader() {
+            context.measured.leader_seen_ms.store(now_ms, Ordering::Relaxed);
+        }
 
         let mut levels = context.measured.levels.lock();
         levels.sync_us.add(now_ms, sync_us, syncs);

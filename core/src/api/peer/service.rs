@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use http::uri::Authority;
 use metastore_domain::cluster::links::Process;
-use metastore_domain::cluster::rollout::Availability;
+use metastore_domain::cluster::stopping::Availability;
 use metastore_domain::machine::level::LEVEL;
 use metastore_messages::peer as pb;
 use parking_lot::Mutex;
@@ -398,6 +398,7 @@ impl Peers for PeerService {
         }
         let mut response = self.shared.introduction.lock().clone();
         response.level = LEVEL;
+        response.has_facts = true;
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
             let replica = &context.replica;
             (response.member_id, response.boot) =

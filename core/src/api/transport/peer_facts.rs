@@ -25,6 +25,7 @@ pub(crate) struct PeerFacts {
     boot: u64,
     /// The newest report of that process, and when it arrived. An older release sends none.
     pub reported: Option<(MemberFacts, i64)>,
+    pub will_report: bool,
     pub applied_index: u64,
     pub stall: Stall,
     /// How far its clock is at least ahead of this member's; negative: behind.
@@ -47,6 +48,7 @@ impl PeerFacts {
         if let Some(facts) = facts.filter(|facts| facts.encoded_len() <= FACTS_BYTES_MAX) {
             self.reported = Some((facts.clone(), now_ms));
         }
+        self.will_report = introduction.has_facts;
         self.applied_index = introduction.applied_index;
         self.stall.record(LogEnd { boot, index: introduction.last_index }, applied, now_ms);
     }

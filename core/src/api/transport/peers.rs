@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use metastore_domain::cluster::disks::Report;
 use metastore_domain::cluster::links::{Claim, FormerUrls, MemberList, Process, View};
 use metastore_domain::cluster::member::is_among;
-use metastore_domain::cluster::rollout::Availability;
+use metastore_domain::cluster::stopping::Availability;
 use metastore_domain::machine::level::LEVEL_FIRST;
 use metastore_messages::admin::Link;
 use metastore_messages::peer::peers_client::PeersClient;

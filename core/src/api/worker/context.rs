@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use metastore_domain::cluster::links::{Process, View};
 use metastore_domain::cluster::member::Member;
-use metastore_domain::cluster::rollout::Availability;
+use metastore_domain::cluster::stopping::Availability;
 use metastore_domain::rejection::AuthError;
 use metastore_messages::admin::{Standby, UsageReport};
 use metastore_messages::rpcs::Kind;

@@ -57,6 +57,8 @@ pub(super) struct Report {
     /// Including learners.
     pub members: usize,
     pub voters: Vec<Voter>,
+    /// The other voters that do not advance, or that lack a link to the rest.
+    pub impaired: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,7 +142,8 @@ pub(super) fn next(set: &Set) -> RolloutStep {
         }
         false => (set.unavailable(set.min_ready), "the quorum does not need it"),
     };
-    let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready));
+    let is_impaired = |other: &Pod| pod.report.iter().any(|it| it.impaired.contains(&other.name));
+    let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready && !is_impaired(other)));
     wait.map_or_else(|| RolloutStep::Replace { pod: pod.name.clone(), why }, RolloutStep::Wait)
 }
 

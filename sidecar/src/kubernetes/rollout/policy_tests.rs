@@ -35,6 +35,7 @@ fn set(words: &str) -> Set {
             leads: (kind == 'l').then_some(2),
             members: voters.len(),
             voters: voters.clone(),
+            impaired: Vec::new(),
         };
         let pod = Pod {
             name: name.clone(),
@@ -98,6 +99,15 @@ fn followers_go_one_at_a_time_and_the_leader_last() {
         ("F L B", "available 2"),
         ("F L F!", "complete"),
     ]);
+}
+
+#[test]
+fn a_voter_that_is_stalled_or_unlinked_does_not_count_although_it_is_ready() {
+    for (words, expected) in [("F F l", "quorum 2"), ("F F l F F", "replace 2")] {
+        let mut set = set(words);
+        set.pods[2].report.as_mut().unwrap().impaired = vec!["0".to_owned()];
+        assert_eq!(shown(&set), expected, "{words}");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
 use super::policy::{Report, Voter};
+use crate::report::may_stop::MayStop;
 
 /// The sidecar answers from memory.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,6 +26,7 @@ struct Json {
     member: Option<Member>,
     cluster: Vec<Member>,
     quorum: Option<Quorum>,
+    may_stop: Option<MayStop>,
 }
 
 #[derive(Deserialize)]
@@ -64,7 +66,8 @@ pub(super) async fn fetch(pod: &str, address: SocketAddr) -> Option<Report> {
 
 /// `None` also for the report of another pod, which may have the address by now.
 fn parse(pod: &str, text: &str) -> Option<Report> {
-    let Json { probes, heard, core, member, cluster, quorum } = serde_json::from_str(text).ok()?;
+    let Json { probes, heard, core, member, cluster, quorum, may_stop } =
+        serde_json::from_str(text).ok()?;
     let member = member.unwrap_or_default();
     if !heard.is_current || !member.name.is_empty() && member.name != pod {
         return None;
@@ -84,5 +87,6 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
         leads: (member.role == "leader").then_some(member.term),
         members: cluster.len(),
         voters: voters.map(voter).collect(),
+        impaired: may_stop.unwrap_or_default().impaired,
     })
 }

@@ -1,0 +1,201 @@
+//! Whether the other voters are a quorum without this member. Operators ask that before a stop, and
+//! a rollout decides by the same voters (`rollout.rs`).
+
+use std::time::Duration;
+
+/// Members ask each other for their state every 2 s.
+pub(super) const FRESH: Duration = Duration::from_secs(5);
+/// Longer than an election. After it there is no quorum to protect, and a restart may be the
+/// repair.
+pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(10);
+/// A voter that lacks entries and receives none for this time does not advance.
+pub const STALLED: Duration = Duration::from_secs(5);
+
+/// What a member tells the others about its vote.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Availability {
+    Available,
+    /// It starts, stops, lags or has no leader.
+    #[default]
+    Unavailable,
+    /// It is deleted, and votes until the quorum can spare it.
+    Waiting,
+}
+
+/// Another voter. One of an older release is never stalled, and has no broken links.
+#[derive(Debug, Clone, Default)]
+pub struct Voter {
+    pub id: u64,
+    pub name: String,
+    pub availability: Availability,
+    /// The age of that statement.
+    pub age: Duration,
+    /// It receives no entries, or its disk hangs.
+    pub is_stalled: bool,
+    /// The members to which its connection does not work.
+    pub unlinked: Vec<u64>,
+    /// Of two pods that wait, the one with the lower ordinal stays.
+    pub has_lower_ordinal: bool,
+}
+
+/// Why a voter does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Absence {
+    Unavailable,
+    Stalled,
+    /// A connection between it and a voter that counts does not work.
+    Unlinked,
+}
+
+/// The voters that do not count. Those that do are available, advance, and all reach each other, so
+/// any of them can lead the rest.
+pub(super) fn absent(
+    others: &[Voter],
+    is_available: impl Fn(&Voter) -> bool,
+) -> Vec<(String, Absence)> {
+    let (mut counted, mut absent) = (Vec::new(), Vec::new());
+    for voter in others {
+        match (is_available(voter), voter.is_stalled) {
+            (true, false) => counted.push(voter),
+            (true, true) => absent.push((voter.name.clone(), Absence::Stalled)),
+            (false, _) => absent.push((voter.name.clone(), Absence::Unavailable)),
+        }
+    }
+    while let Some(voter) = least_linked(&counted) {
+        counted.retain(|other| other.id != voter.id);
+        absent.push((voter.name.clone(), Absence::Unlinked));
+    }
+    absent
+}
+
+/// The voter with the most broken links among `voters`; `None` if all links work.
+fn least_linked<'v>(voters: &[&'v Voter]) -> Option<&'v Voter> {
+    let broken = |voter: &Voter| {
+        let is_broken = |other: &&&Voter| {
+            voter.unlinked.contains(&other.id) || other.unlinked.contains(&voter.id)
+        };
+        voters.iter().filter(is_broken).count()
+    };
+    voters.iter().copied().filter(|voter| broken(voter) > 0).max_by_key(|voter| broken(voter))
+}
+
+/// Whether the voters that count are a majority, if `absent` of `others` do not.
+pub(super) fn are_quorum(others: usize, absent: usize) -> bool {
+    2 * (others - absent) > others + 1
+}
+
+/// What a member knows when it is asked whether it may stop.
+#[derive(Debug, Clone, Default)]
+pub struct Facts {
+    pub is_voter: bool,
+    pub leaderless_for: Duration,
+    /// For how long it has lacked entries that the others have committed without it.
+    pub stalled_for: Duration,
+    pub others: Vec<Voter>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The other voters are a quorum.
+    Spare,
+    NoVoter,
+    /// One or two voters can never spare one. All of them are present.
+    TooFewVoters,
+    /// The member has had no leader for longer than an election, or receives no entries.
+    OutsideQuorum,
+    /// The member may be needed: an election is under way.
+    Electing,
+    Needed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Check {
+    pub outcome: Outcome,
+    pub absent: Vec<(String, Absence)>,
+    /// The age of the oldest statement on which the outcome relies.
+    pub age: Duration,
+}
+
+pub fn check(facts: &Facts) -> Check {
+    let Facts { is_voter, leaderless_for, stalled_for, ref others } = *facts;
+    let is_available =
+        |voter: &Voter| voter.availability == Availability::Available && voter.age < FRESH;
+    let absent = absent(others, is_available);
+    let outcome = if !is_voter {
+        Outcome::NoVoter
+    } else if leaderless_for.max(stalled_for) >= LEADERLESS_MAX {
+        Outcome::OutsideQuorum
+    } else if others.is_empty() {
+        Outcome::TooFewVoters
+    } else if !leaderless_for.is_zero() {
+        Outcome::Electing
+    } else if are_quorum(others.len(), absent.len()) {
+        Outcome::Spare
+    } else if absent.is_empty() {
+        Outcome::TooFewVoters
+    } else {
+        Outcome::Needed
+    };
+    let relies_on_others = matches!(outcome, Outcome::Spare | Outcome::TooFewVoters);
+    let counted = others.iter().filter(|voter| relies_on_others && is_available(voter));
+    Check { outcome, absent, age: counted.map(|voter| voter.age).max().unwrap_or_default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A voter beside `others` sound ones, whose ids and names count from 0.
+    fn beside(others: u64) -> Facts {
+        let voter = |id: u64| Voter {
+            id,
+            name: id.to_string(),
+            availability: Availability::Available,
+            age: SECOND,
+            ..Voter::default()
+        };
+        Facts { is_voter: true, others: (0..others).map(voter).collect(), ..Facts::default() }
+    }
+
+    #[test]
+    fn a_member_may_stop_unless_that_costs_a_quorum_that_the_cluster_has() {
+        type Change = fn(&mut Facts);
+        let down: Change = |facts| facts.others[0].availability = Availability::Unavailable;
+        let rows: [(u64, Change, Outcome); 15] = [
+            (0, |_| {}, Outcome::TooFewVoters),
+            (1, |_| {}, Outcome::TooFewVoters),
+            (1, down, Outcome::Needed),
+            (2, |_| {}, Outcome::Spare),
+            (2, down, Outcome::Needed),
+            (3, down, Outcome::Needed),
+            (4, down, Outcome::Spare),
+            (2, |facts| facts.others[0].age = FRESH, Outcome::Needed),
+            (2, |facts| facts.others[0].availability = Availability::Waiting, Outcome::Needed),
+            (2, |facts| facts.others[1].is_stalled = true, Outcome::Needed),
+            (2, |facts| facts.others[0].unlinked = vec![1], Outcome::Needed),
+            (2, |facts| facts.others[0].unlinked = vec![77], Outcome::Spare),
+            (2, |facts| facts.leaderless_for = SECOND, Outcome::Electing),
+            (2, |facts| facts.leaderless_for = LEADERLESS_MAX, Outcome::OutsideQuorum),
+            (2, |facts| facts.stalled_for = LEADERLESS_MAX, Outcome::OutsideQuorum),
+        ];
+        for (others, change, expected) in rows {
+            let mut facts = beside(others);
+            change(&mut facts);
+            assert_eq!(check(&facts).outcome, expected, "{facts:?}");
+            assert_eq!(check(&Facts { is_voter: false, ..facts }).outcome, Outcome::NoVoter);
+        }
+        assert_eq!(check(&beside(2)).age, SECOND);
+    }
+
+    #[test]
+    fn the_voter_with_the_most_broken_links_does_not_count() {
+        let mut facts = beside(4);
+        facts.others[0].unlinked = vec![1, 2];
+        let Check { outcome, absent, .. } = check(&facts);
+        assert_eq!((outcome, absent), (Outcome::Spare, vec![("0".to_owned(), Absence::Unlinked)]));
+        facts.others[3].unlinked = vec![2];
+        assert_eq!(check(&facts).outcome, Outcome::Needed);
+    }
+}

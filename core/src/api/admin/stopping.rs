@@ -1,0 +1,86 @@
+//! Gathers what the rules for a stop need (`metastore_domain::cluster::stopping`).
+
+use std::time::Duration;
+
+use metastore_domain::cluster::member::Member;
+use metastore_domain::cluster::stopping::{self, Absence, Availability, Outcome, STALLED, Voter};
+use metastore_messages::admin as pb;
+use metastore_messages::words::id;
+
+use crate::api::worker::context::Context;
+
+/// A voter that lacks more entries would stall writes while it catches up.
+const LAG_MAX: u64 = 5000;
+
+pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
+    let leaderless_for = match context.reaches_leader() {
+        true => Duration::ZERO,
+        false => between(context.measured.leader_seen_ms(), now_ms).max(Duration::from_millis(1)),
+    };
+    let stopping::Check { outcome, absent, age } = stopping::check(&stopping::Facts {
+        is_voter: is_voter(context),
+        leaderless_for,
+        stalled_for: Duration::from_millis(context.measured.stalled_ms(now_ms)),
+        others: other_voters(context, now_ms),
+    });
+    let outcome = match outcome {
+        Outcome::Spare => pb::StopOutcome::Spare,
+        Outcome::NoVoter => pb::StopOutcome::NoVoter,
+        Outcome::TooFewVoters => pb::StopOutcome::TooFewVoters,
+        Outcome::OutsideQuorum => pb::StopOutcome::OutsideQuorum,
+        Outcome::Electing => pb::StopOutcome::Electing,
+        Outcome::Needed => pb::StopOutcome::Needed,
+    };
+    let voter = |(name, absence)| {
+        let absence = match absence {
+            Absence::Unavailable => pb::Absence::Unavailable,
+            Absence::Stalled => pb::Absence::Stalled,
+            Absence::Unlinked => pb::Absence::Unlinked,
+        };
+        pb::AbsentVoter { name, absence: absence.into() }
+    };
+    let absent = absent.into_iter().map(voter).collect();
+    pb::StopCheck { outcome: outcome.into(), absent, age_ms: age.as_millis() as u64 }
+}
+
+pub(super) fn is_voter(context: &Context) -> bool {
+    context.voter_ids().contains(&context.identity.member_id)
+}
+
+pub(super) fn other_voters(context: &Context, now_ms: i64) -> Vec<Voter> {
+    let members = context.replica.status.members();
+    let others = members.iter().filter(|it| !it.is_learner && it.id != context.identity.member_id);
+    others.map(|member| voter(context, member, now_ms)).collect()
+}
+
+pub(super) fn between(earlier_ms: i64, later_ms: i64) -> Duration {
+    Duration::from_millis(later_ms.saturating_sub(earlier_ms).max(0).unsigned_abs())
+}
+
+fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
+    // A member that has never started has only an id.
+    let name = if member.name.is_empty() { id(member.id) } else { member.name.clone() };
+    let mut voter = Voter { id: member.id, name, ..Voter::default() };
+    let Some(peer) = context.peers.get(member.id).filter(|peer| peer.is_linked()) else {
+        return voter;
+    };
+    let (availability, said_at) = peer.availability();
+    let progress = context.replica.status.progress();
+    let lags = progress.iter().any(|it| it.id == member.id && (it.is_behind || it.lag > LAG_MAX));
+    voter.availability = if lags { Availability::Unavailable } else { availability };
+    voter.age = between(said_at, now_ms);
+    voter.has_lower_ordinal = context.settings().pod.as_ref().is_some_and(|pod| {
+        pod.ordinal_at(&member.peer_urls).is_some_and(|ordinal| ordinal < pod.ordinal)
+    });
+    let known = peer.facts.lock();
+    if let Some((facts, _)) = &known.reported {
+        let stalled_for = Duration::from_millis(known.stall.duration_ms(now_ms));
+        voter.is_stalled = stalled_for >= STALLED || facts.disk_hangs;
+        voter.unlinked =
+            facts.links.iter().filter(|link| !link.works).map(|link| link.to).collect();
+    } else if known.will_report {
+        // Its first report follows the handshake, and its links are not known until then.
+        voter.availability = Availability::Unavailable;
+    }
+    voter
+}

@@ -1,0 +1,149 @@
+//! Whether this member may be stopped, in words. Core decides that while it responds. Pure.
+
+use metastore_messages::admin::{Absence, AbsentVoter, StopCheck, StopOutcome};
+use serde::{Deserialize, Serialize};
+
+use crate::findings::{Finding, Kind};
+use crate::health::{Observation, Verdict};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MayStop {
+    pub allowed: bool,
+    pub reason: String,
+    /// What an allowed stop would cost.
+    pub warning: Option<String>,
+    /// The available voters that do not count, because they do not advance or lack a link.
+    pub impaired: Vec<String>,
+    /// The age of the oldest fact on which the answer relies.
+    pub age_ms: u64,
+}
+
+/// `None` if core is of a release that cannot tell.
+pub(super) fn may_stop(
+    observation: &Observation,
+    verdict: &Verdict,
+    findings: &[Finding],
+) -> Option<MayStop> {
+    let plain =
+        |allowed, reason: &str| MayStop { allowed, reason: reason.into(), ..MayStop::default() };
+    if observation.is_core_absent() {
+        return Some(plain(true, "its core is not running"));
+    }
+    let Some(response) = observation.response().filter(|_| verdict.is_observed()) else {
+        let reason = "its core does not respond to the sidecar, but may still vote; look at the \
+                      status of another member";
+        return Some(plain(false, reason));
+    };
+    let age_ms = verdict.age.map_or(0, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+    let consensus = response.consensus.as_ref()?;
+    if consensus.members.is_empty() {
+        return Some(MayStop { age_ms, ..plain(true, "it is starting, and does not vote yet") });
+    }
+    let check = consensus.stop_check.as_ref()?;
+    let is_impaired = |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable;
+    let impaired = check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect();
+    let (allowed, reason, warning) = in_words(check, slow_others(findings, &consensus.name))?;
+    let age_ms = age_ms.saturating_add(check.age_ms);
+    Some(MayStop { allowed, reason, warning, impaired, age_ms })
+}
+
+fn in_words(check: &StopCheck, slow: Option<String>) -> Option<(bool, String, Option<String>)> {
+    let (allowed, reason, warning) = match check.outcome() {
+        StopOutcome::Unspecified => return None,
+        StopOutcome::Spare => {
+            let warning = slow.map(|names| format!("writes may then wait for {names}"));
+            (true, "the other voters are a quorum", warning)
+        }
+        StopOutcome::NoVoter => (true, "it is not a voter", None),
+        StopOutcome::TooFewVoters => {
+            let warning = "a cluster of one or two voters serves no writes while one is stopped";
+            (true, "all voters are present", Some(warning.to_owned()))
+        }
+        StopOutcome::OutsideQuorum => {
+            let warning = "it has no leader or receives no entries; find the cause first";
+            (true, "it is not part of a quorum", Some(warning.to_owned()))
+        }
+        StopOutcome::Electing => (false, "it has no leader at the moment; ask again", None),
+        StopOutcome::Needed => {
+            let absent: Vec<_> = check.absent.iter().map(absence).collect();
+            return Some((
+                false,
+                format!("the quorum needs it, because {}", absent.join(", and ")),
+                None,
+            ));
+        }
+    };
+    Some((allowed, reason.to_owned(), warning))
+}
+
+fn absence(voter: &AbsentVoter) -> String {
+    let state = match voter.absence() {
+        Absence::Unspecified | Absence::Unavailable => {
+            "is unreachable, starting, stopping or behind"
+        }
+        Absence::Stalled => "stores no new entries",
+        Absence::Unlinked => "is not connected to all remaining voters",
+    };
+    format!("{} {state}", voter.name)
+}
+
+/// The names of the other members that are slow.
+fn slow_others(findings: &[Finding], own: &str) -> Option<String> {
+    let is_slow = |finding: &&Finding| {
+        matches!(finding.kind, Kind::SlowDisk | Kind::CpuThrottled | Kind::SlowNetwork)
+    };
+    let names = findings.iter().filter(is_slow).filter_map(|finding| finding.member.as_deref());
+    let names: std::collections::BTreeSet<_> = names.filter(|name| *name != own).collect();
+    (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use metastore_messages::admin::MemberFacts;
+
+    use super::*;
+    use crate::admin::client::CoreError;
+    use crate::report::samples::{Sample, members};
+
+    fn sample(outcome: StopOutcome, absence: Option<Absence>) -> Sample {
+        Sample::with(|response| {
+            members(response, 3, 0);
+            let voter = |it: Absence| AbsentVoter { name: "m2".to_owned(), absence: it.into() };
+            let absent = absence.map(voter).into_iter().collect();
+            let consensus = response.consensus.as_mut().unwrap();
+            consensus.stop_check = Some(StopCheck { outcome: outcome.into(), absent, age_ms: 700 });
+            consensus.members[1].facts =
+                Some(MemberFacts { sync_us: 900_000, ..Default::default() });
+        })
+    }
+
+    #[test]
+    fn each_outcome_has_its_answer() {
+        for (outcome, allowed, warning) in [
+            (StopOutcome::Spare, true, Some("writes may then wait for m1")),
+            (StopOutcome::NoVoter, true, None),
+            (StopOutcome::TooFewVoters, true, Some("a cluster of one or two")),
+            (StopOutcome::OutsideQuorum, true, Some("it has no leader")),
+            (StopOutcome::Electing, false, None),
+        ] {
+            let answer = sample(outcome, None).report().may_stop.unwrap();
+            assert_eq!((answer.allowed, answer.warning.is_some()), (allowed, warning.is_some()));
+            assert!(answer.warning.unwrap_or_default().starts_with(warning.unwrap_or_default()));
+            assert_eq!(answer.age_ms, 700);
+        }
+        let answer = sample(StopOutcome::Needed, Some(Absence::Stalled)).report().may_stop.unwrap();
+        assert_eq!(answer.reason, "the quorum needs it, because m2 stores no new entries");
+        assert_eq!((answer.allowed, answer.impaired), (false, vec!["m2".to_owned()]));
+    }
+
+    #[test]
+    fn a_silent_core_may_still_vote_and_an_absent_one_does_not() {
+        let mut silent = sample(StopOutcome::Spare, None).silent(5);
+        assert!(!silent.report().may_stop.unwrap().allowed);
+        let now = silent.start + silent.age;
+        silent.observation.record_failure(now, now, CoreError::Absent);
+        assert!(silent.report().may_stop.unwrap().allowed);
+        assert_eq!(Sample::with(|older| members(older, 3, 0)).report().may_stop, None);
+    }
+}

@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use metastore_core::api::admin::FROM_COMMAND;
 use metastore_domain::Fault;
+use metastore_messages::FROM_COMMAND;
 use metastore_messages::admin::admin_client::AdminClient;
 use metastore_messages::admin::{ObserveRequest, ObserveResponse};
 use metastore_messages::cause::{nothing_listens, root};
@@ -72,7 +72,7 @@ pub(crate) fn observe(
     command: &'static str,
 ) -> Result<ObserveResponse, NoResponse> {
     call(socket, deadline, async |mut client| {
-        let mut request = Request::new(ObserveRequest {});
+        let mut request = Request::new(ObserveRequest::default());
         request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static(command));
         client.observe(request).await
     })

@@ -24,6 +24,7 @@ use super::signals::{Hangups, Signals};
 use super::standby::unwritten;
 use super::start::steps::{Start, take_with_retry};
 use super::{admin, limits, threads};
+use crate::api::admin::compact_without_sidecar;
 use crate::api::admin::observe::Process;
 use crate::api::auth::Secrets;
 use crate::api::worker::context::Hooks;
@@ -107,7 +108,7 @@ async fn serve(
         Err(fault) => return failed(fault),
     };
     let admin_worker = running.workers.admin.clone();
-    tokio::spawn(admin.service.clone().compact_without_sidecar(admin_worker.clone()));
+    tokio::spawn(compact_without_sidecar(admin_worker.clone()));
     admin.connect(admin_worker.clone());
     let introduction =
         bootstrap::introduction(settings, &FirstMembers::of(settings), &directory.incarnation()?);

@@ -28,6 +28,9 @@ pub mod words;
 /// The release of etcd whose API is served.
 pub const ETCD_VERSION: &str = "3.7.1";
 
+/// The metadata with which a command such as `probe` tells core that it is no sidecar.
+pub const FROM_COMMAND: &str = "metastore-command";
+
 pub use generated::{
     admin, authpb, etcdserverpb, health, mvccpb, peer, replicated, source, stored, v3electionpb,
     v3lockpb,

@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use metastore_messages::admin::{History, TimeMark};
+use metastore_messages::admin::{History, Retention, TimeMark};
 
 use crate::CompactionSettings;
 
@@ -32,6 +32,34 @@ pub const FIRST_RUN: Duration = Duration::from_secs(30);
 pub fn urgent(settings: &CompactionSettings) -> CompactionSettings {
     let keep_duration = settings.keep_duration.min(URGENT_WINDOW);
     CompactionSettings { keep_revisions: 0, keep_duration, ..settings.clone() }
+}
+
+/// The settings as members report them to each other.
+pub fn retention(settings: &CompactionSettings) -> Retention {
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    Retention {
+        auto_compact: settings.auto_compact,
+        keep_revisions: settings.keep_revisions,
+        keep_duration_ms: ms(settings.keep_duration),
+        check_interval_ms: ms(settings.check_interval),
+    }
+}
+
+/// The policy that keeps whatever either member keeps; `None` if compaction is off at either.
+pub fn longer(own: &CompactionSettings, other: &Retention) -> Option<CompactionSettings> {
+    (own.auto_compact && other.auto_compact).then(|| CompactionSettings {
+        keep_revisions: own.keep_revisions.max(other.keep_revisions),
+        keep_duration: own.keep_duration.max(Duration::from_millis(other.keep_duration_ms)),
+        check_interval: own.check_interval.max(Duration::from_millis(other.check_interval_ms)),
+        ..own.clone()
+    })
+}
+
+/// The number of revisions that are still readable although a run would have removed them `ago`.
+pub fn overdue(history: &History, settings: &CompactionSettings, ago: Duration) -> Option<u64> {
+    let then_ms = moment(ago, history.now_ms);
+    let then = History { revision: newest_then(&history.marks, then_ms)?, ..history.clone() };
+    Some(removed(history, target(&then, settings, then_ms)?))
 }
 
 /// The revision to compact to: it stays readable, older ones do not. `None` if there is nothing to

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use metastore_messages::FROM_COMMAND;
 use metastore_messages::admin::admin_client::AdminClient;
 use metastore_messages::admin::{
     CompactRequest, ConfigureRequest, ConfigureResponse, MetricsRequest, ObserveRequest,
@@ -26,6 +27,7 @@ use tokio::io::{AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 use tower::service_fn;
@@ -56,7 +58,10 @@ const PIPE: usize = 64 << 10;
 /// The calls that the sidecar makes.
 pub trait CoreClient: Send + Sync + 'static {
     /// Core's present state.
-    fn observe(&self) -> impl Future<Output = Result<ObserveResponse, CoreError>> + Send;
+    fn observe(
+        &self,
+        request: ObserveRequest,
+    ) -> impl Future<Output = Result<ObserveResponse, CoreError>> + Send;
     /// Makes history before this revision unreadable. Returns the compacted revision afterwards.
     fn compact(&self, revision: i64) -> impl Future<Output = Result<i64, CoreError>> + Send;
     /// Asks core to apply these settings. The response says whether it did.
@@ -122,6 +127,14 @@ impl SocketCore {
         self.channel.clone()
     }
 
+    /// Core's present state, for a caller that core must not take for its sidecar.
+    pub async fn look(&self) -> Result<ObserveResponse, CoreError> {
+        let mut request = tonic::Request::new(ObserveRequest::default());
+        request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static("look"));
+        let mut client = self.client.clone().max_decoding_message_size(OBSERVATION_MAX);
+        within(OBSERVE_DEADLINE, client.observe(request)).await
+    }
+
     pub async fn scale(&self, request: ScaleRequest) -> Result<ScaleResponse, CoreError> {
         within(OBSERVE_DEADLINE, self.client.clone().scale(request)).await
     }
@@ -152,9 +165,9 @@ async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
 }
 
 impl CoreClient for SocketCore {
-    async fn observe(&self) -> Result<ObserveResponse, CoreError> {
+    async fn observe(&self, request: ObserveRequest) -> Result<ObserveResponse, CoreError> {
         let mut client = self.client.clone().max_decoding_message_size(OBSERVATION_MAX);
-        within(OBSERVE_DEADLINE, client.observe(ObserveRequest {})).await
+        within(OBSERVE_DEADLINE, client.observe(request)).await
     }
 
     async fn compact(&self, revision: i64) -> Result<i64, CoreError> {

@@ -131,7 +131,7 @@ async fn every_call_arrives() {
     let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Healthy, &socket);
     let client = SocketCore::new(socket);
-    assert_eq!(client.observe().await, Ok(serving()));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Ok(serving()));
     assert_eq!(client.compact(4000).await, Ok(4000));
     assert_eq!(client.metrics().await, Ok("a 1\n".to_owned()));
     let settings = vec![Setting { name: "A".to_owned(), text: "1".to_owned() }];
@@ -146,10 +146,10 @@ async fn every_call_arrives() {
 async fn a_socket_may_be_missing_at_start() {
     let (_directory, socket) = socket_in_temp_dir();
     let client = SocketCore::new(socket.clone());
-    assert_eq!(client.observe().await, Err(CoreError::Absent));
-    assert_eq!(client.observe().await, Err(CoreError::Absent));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Err(CoreError::Absent));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Err(CoreError::Absent));
     let task = serve(Core::Healthy, &socket);
-    assert_eq!(client.observe().await, Ok(serving()));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Ok(serving()));
     task.abort();
 }
 
@@ -158,11 +158,11 @@ async fn the_end_of_a_connection_is_reported_without_a_call() {
     let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Healthy, &socket);
     let client = SocketCore::new(socket);
-    assert_eq!(client.observe().await, Ok(serving()));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Ok(serving()));
     assert!(timeout(Duration::from_millis(50), client.disconnected()).await.is_err());
     task.abort();
     timeout(Duration::from_secs(10), client.disconnected()).await.unwrap();
-    assert_eq!(client.observe().await, Err(CoreError::Absent));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Err(CoreError::Absent));
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn a_text_of_core_has_a_bound_and_forges_no_line() {
     let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::TooLong, &socket);
     let client = SocketCore::new(socket);
-    let refused = client.observe().await.unwrap_err();
+    let refused = client.observe(ObserveRequest::default()).await.unwrap_err();
     assert!(matches!(refused, CoreError::Refused { code: Code::OutOfRange, .. }), "{refused}");
     let Err(CoreError::Refused { message, .. }) = client.metrics().await else { panic!() };
     assert!(message.starts_with("\\u{1b}[2J\\nmore\\u{1b}"), "{message}");
@@ -182,7 +182,7 @@ async fn a_text_of_core_has_a_bound_and_forges_no_line() {
 async fn the_largest_observation_arrives() {
     let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Old, &socket);
-    assert_eq!(SocketCore::new(socket).observe().await, Ok(old()));
+    assert_eq!(SocketCore::new(socket).observe(ObserveRequest::default()).await, Ok(old()));
     task.abort();
 }
 
@@ -191,7 +191,7 @@ async fn a_socket_file_without_a_process_means_absent() {
     let (_directory, socket) = socket_in_temp_dir();
     drop(UnixListener::bind(&socket).unwrap());
     let client = SocketCore::new(socket);
-    assert_eq!(client.observe().await, Err(CoreError::Absent));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Err(CoreError::Absent));
 }
 
 #[tokio::test]
@@ -199,7 +199,7 @@ async fn a_file_that_is_no_socket_is_no_panic() {
     let (_directory, socket) = socket_in_temp_dir();
     std::fs::write(&socket, "").unwrap();
     let client = SocketCore::new(socket);
-    assert!(client.observe().await.is_err());
+    assert!(client.observe(ObserveRequest::default()).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -207,7 +207,10 @@ async fn a_core_that_hangs_is_silent_at_the_deadline() {
     let (_directory, socket) = socket_in_temp_dir();
     let task = serve(Core::Hanging, &socket);
     let client = SocketCore::new(socket);
-    assert_eq!(client.observe().await, Err(CoreError::Silent(OBSERVE_DEADLINE)));
+    assert_eq!(
+        client.observe(ObserveRequest::default()).await,
+        Err(CoreError::Silent(OBSERVE_DEADLINE))
+    );
     task.abort();
 }
 
@@ -217,7 +220,10 @@ async fn a_core_that_is_stopped_is_silent_at_the_deadline() {
     let (_directory, socket) = socket_in_temp_dir();
     let _listener = UnixListener::bind(&socket).unwrap();
     let client = SocketCore::new(socket);
-    assert_eq!(client.observe().await, Err(CoreError::Silent(OBSERVE_DEADLINE)));
+    assert_eq!(
+        client.observe(ObserveRequest::default()).await,
+        Err(CoreError::Silent(OBSERVE_DEADLINE))
+    );
     assert_eq!(client.metrics().await, Err(CoreError::Silent(METRICS_DEADLINE)));
 }
 
@@ -226,14 +232,14 @@ async fn a_restarted_core_is_found_again() {
     let (_directory, socket) = socket_in_temp_dir();
     let client = SocketCore::new(socket.clone());
     let stop = serve_apart(socket.clone());
-    assert_eq!(client.observe().await, Ok(serving()));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Ok(serving()));
     stop();
-    assert!(client.observe().await.is_err());
-    assert_eq!(client.observe().await, Err(CoreError::Absent));
+    assert!(client.observe(ObserveRequest::default()).await.is_err());
+    assert_eq!(client.observe(ObserveRequest::default()).await, Err(CoreError::Absent));
 
     std::fs::remove_file(&socket).unwrap();
     let stop = serve_apart(socket);
-    assert_eq!(client.observe().await, Ok(serving()));
+    assert_eq!(client.observe(ObserveRequest::default()).await, Ok(serving()));
     stop();
 }
 

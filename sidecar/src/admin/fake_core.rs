@@ -5,8 +5,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use metastore_messages::admin::{
-    ConfigureResponse, Consensus, Disk, History, Liveness, ObserveResponse, Phase, Process, Role,
-    Setting, TimeMark,
+    ConfigureResponse, Consensus, Disk, History, Liveness, ObserveRequest, ObserveResponse, Phase,
+    Process, Role, Setting, TimeMark,
 };
 use tokio::sync::{Notify, mpsc};
 
@@ -81,7 +81,7 @@ async fn next<T>(script: &Script<T>) -> Result<T, CoreError> {
 }
 
 impl CoreClient for Arc<FakeCore> {
-    async fn observe(&self) -> Result<ObserveResponse, CoreError> {
+    async fn observe(&self, _request: ObserveRequest) -> Result<ObserveResponse, CoreError> {
         next(&self.observations).await
     }
 

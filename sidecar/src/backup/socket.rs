@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use super::member::{Checkpoint, Log, Member};
 use super::policy::Own;
-use crate::admin::client::{CoreClient, CoreError, SocketCore, within};
+use crate::admin::client::{CoreError, SocketCore, within};
 
 /// Core reads the log between two iterations of its consensus loop.
 const READ_DEADLINE: Duration = Duration::from_secs(10);
@@ -77,7 +77,7 @@ impl SocketMember {
     }
 
     pub fn observe(&self) -> Result<ObserveResponse> {
-        self.runtime.block_on(self.core.observe()).map_err(failed)
+        self.runtime.block_on(self.core.look()).map_err(failed)
     }
 
     pub fn keep_log(&self, request: KeepLogRequest) -> Result<KeepLogResponse> {

@@ -3,6 +3,7 @@
 
 pub mod metrics;
 pub mod scheduler;
+pub mod stand_in;
 pub mod state;
 
 pub use metrics::CompactionMetrics;

@@ -1,11 +1,11 @@
-//! When history is compacted: 30 s after the start and then each interval, by the leader's sidecar
-//! only.
+//! When history is compacted: 30 s after the start and then each interval, by the leader's
+//! sidecar. While the leader has none, the other sidecars do it ([`stand_in`]).
 //!
 //! A run that is due while core is not ready for it counts as skipped and stays due: it starts as
 //! soon as the reason has ended. A member that becomes leader, or a sidecar that restarts often,
 //! therefore does not wait for a whole interval. [`policy`] decides which revisions stay.
 //!
-//! While core is short of disk space, a run is due whenever there is something to compact.
+//! While the leader is short of disk space, a run is due whenever there is something to compact.
 
 use std::future::pending;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tonic::Code;
 use tracing::{debug, info, warn};
 
 use super::metrics::CompactionMetrics;
+use super::stand_in;
 use super::state::{CompactionState, Outcome, Run, Skip};
 use crate::admin::client::{CoreClient, CoreError};
 use crate::health::evaluate;
@@ -144,7 +145,7 @@ impl<C: CoreClient> Scheduler<C> {
         if response.is_some_and(|it| it.standby.is_some()) {
             return Err(Skip::Standby);
         }
-        if verdict.role != Role::Leader {
+        if verdict.role != Role::Leader && !stands_in(response, settings) {
             return Err(Skip::NotLeader);
         }
         if let Some(skip) = response.and_then(busy) {
@@ -160,8 +161,13 @@ impl<C: CoreClient> Scheduler<C> {
         let history = response.history.as_ref().filter(|_| response.standby.is_none())?;
         let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
         let needs_space = response.disk.is_some_and(|disk| disk.wants_room);
-        let urgent = needs_space.then(|| policy::urgent(settings));
-        policy::target(history, urgent.as_ref().unwrap_or(settings), now_ms)
+        // One follower's full disk must not cost the history of all.
+        let retention = match stand_in::retention(response, settings) {
+            Some(longer) => longer,
+            None if needs_space => policy::urgent(settings),
+            None => settings.clone(),
+        };
+        policy::target(history, &retention, now_ms)
     }
 
     /// Whether core is short of disk space and there is history to compact. False after a failed
@@ -172,7 +178,10 @@ impl<C: CoreClient> Scheduler<C> {
         let needs_space =
             response.and_then(|response| response.disk).is_some_and(|disk| disk.wants_room);
         let target = response.and_then(|response| self.target(response, &schedule.settings));
-        schedule.failures == 0 && needs_space && target.is_some()
+        schedule.failures == 0
+            && needs_space
+            && target.is_some()
+            && !stands_in(response, &schedule.settings)
     }
 
     async fn compact(&self, plan: Plan) -> Outcome {
@@ -200,11 +209,13 @@ impl<C: CoreClient> Scheduler<C> {
     /// Publishes the schedule.
     fn show(&self, schedule: &Schedule) {
         let lag = self.lag(&schedule.settings);
+        let stands_in = stands_in(self.observed.borrow().response(), &schedule.settings);
         let due = schedule.settings.auto_compact.then(|| wall_time(schedule.due, (self.clock)()));
         self.publish.send_modify(|state| {
             state.enabled = schedule.settings.auto_compact;
             state.next_due = due;
             state.lag = lag;
+            state.stands_in = stands_in;
             self.metrics.show(state);
         });
     }
@@ -232,6 +243,10 @@ impl Schedule {
             None => sleep_until(self.due).await,
         }
     }
+}
+
+fn stands_in(response: Option<&ObserveResponse>, settings: &CompactionSettings) -> bool {
+    response.is_some_and(|response| stand_in::retention(response, settings).is_some())
 }
 
 /// Adds up to 10 % of jitter, so that the sidecars of many stores do not compact at the same time.

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use metastore_messages::admin::LongOperation;
+use metastore_messages::admin::{ClusterMember, LongOperation, MemberFacts, Retention, Sidecar};
 use tokio::sync::mpsc::Receiver;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -368,4 +368,48 @@ async fn a_skipped_urgent_run_does_not_wake_the_scheduler_before_the_next_is_due
     let skipped = Some(Skipped { reason: "not_leader", counted_until: now });
     Schedule { settings: settings(), due: now + INTERVAL, failures: 0, skipped }.wait().await;
     assert_eq!(now.elapsed(), INTERVAL);
+}
+
+/// A follower whose own disk is short of space, and what its leader has reported.
+fn following(sidecar: Option<Sidecar>, facts_age_ms: u64) -> ObserveResponse {
+    let mut response = serving_as(Role::Follower);
+    response.disk.as_mut().unwrap().wants_room = true;
+    let consensus = response.consensus.as_mut().unwrap();
+    consensus.leader_id = 8;
+    let facts = sidecar.map(|sidecar| MemberFacts { sidecar: Some(sidecar), ..Default::default() });
+    consensus.members = vec![ClusterMember { id: 8, facts, facts_age_ms, ..Default::default() }];
+    response
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_compacts_only_for_a_leader_without_a_sidecar_and_keeps_what_either_keeps() {
+    let own = policy::retention(&settings());
+    let lost =
+        |retention| Sidecar { silent_ms: 30_000, retention: Some(retention), ..Default::default() };
+    for (leader, age_ms, expected) in [
+        (Some(lost(own)), 0, Some(4000)),
+        (Some(lost(Retention { keep_revisions: 10, ..own })), 0, Some(4000)),
+        (Some(lost(Retention { keep_revisions: 1500, ..own })), 0, Some(3500)),
+        (Some(lost(Retention { keep_duration_ms: 50_000, ..own })), 0, Some(3000)),
+        (Some(lost(Retention { auto_compact: false, ..own })), 0, None),
+        (Some(Sidecar { silent_ms: 29_000, ..lost(own) }), 0, None),
+        (Some(Sidecar { core_compacts: true, ..lost(own) }), 0, None),
+        (Some(lost(own)), 10_001, None),
+        (None, 0, None),
+    ] {
+        let bench = Bench::new();
+        let mut calls = bench.core.will_compact([Ok(0), Ok(0)]);
+        for _ in 0..2 {
+            bench.observe(following(leader.clone(), age_ms));
+            wait(FIRST_MOST).await;
+        }
+        assert_eq!(calls.try_recv().ok(), expected, "{leader:?}");
+        assert!(calls.try_recv().is_err(), "its own disk makes no run urgent");
+        assert_eq!(bench.state.borrow().stands_in, expected.is_some());
+    }
+    let off = Bench::with(CompactionSettings { auto_compact: false, ..settings() });
+    let mut calls = off.core.will_compact([Ok(0)]);
+    off.observe(following(Some(lost(own)), 0));
+    wait(INTERVAL_MOST).await;
+    assert!(calls.try_recv().is_err());
 }

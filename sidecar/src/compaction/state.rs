@@ -22,6 +22,8 @@ pub struct CompactionState {
     pub next_due: Option<SystemTime>,
     /// Revisions that a run would remove now; `None` before core has answered.
     pub lag: Option<u64>,
+    /// This sidecar compacts, because the leader has none.
+    pub stands_in: bool,
 }
 
 /// A finished run.

@@ -25,12 +25,6 @@ pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check 
         .aged(state.measured_at.map(|at| now.duration_since(at)))
 }
 
-/// A warning while less than `METASTORE_DISK_WARN_FREE` is free and core has not raised NOSPACE.
-pub fn warning(state: &DiskState) -> Option<String> {
-    let free = state.free_in_words().filter(|_| state.level == Level::Warn)?;
-    Some(format!("disk space is low: {free}"))
-}
-
 fn reading(state: &DiskState, settings: &DiskSettings) -> Option<Reading> {
     let (space, unit) = state.scarcer()?;
     let threshold = match unit {
@@ -71,7 +65,7 @@ mod tests {
             let check = check(&state, &Tunable::default().disk, Instant::now());
             assert_eq!(check.failure(), failure, "{state:?}");
             assert_eq!(check.probes, [Probe::Health]);
-            assert_eq!(warning(&state).as_deref(), warned);
+            assert_eq!(state.warning().as_deref(), warned);
         }
         let unknown = check(&DiskState::default(), &Tunable::default().disk, Instant::now());
         assert_eq!(unknown.status, Status::Unknown);

@@ -33,6 +33,12 @@ impl DiskState {
         known.min_by_key(|(space, _)| std::cmp::Reverse(space.used_percent()))
     }
 
+    /// Set while less than `METASTORE_DISK_WARN_FREE` is free and core has not raised NOSPACE.
+    pub fn warning(&self) -> Option<String> {
+        let free = self.free_in_words().filter(|_| self.level == Level::Warn)?;
+        Some(format!("disk space is low: {free}"))
+    }
+
     /// Such as `150 MiB of 1.00 GiB are free`.
     pub fn free_in_words(&self) -> Option<String> {
         let (Space { total, free }, unit) = self.scarcer()?;

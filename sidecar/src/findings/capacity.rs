@@ -5,8 +5,8 @@ use metastore_messages::words::{bytes, count};
 
 use super::facts::Reporting;
 use super::{Facts, Finding, Kind, Severity};
+use crate::compaction::stand_in;
 use crate::compaction::state::policy_in_words;
-use crate::disk;
 use crate::health::response::is_short;
 
 /// For the store and for prefixes, as the alert `MetastorePrefixQuotaAlmostFull`.
@@ -29,7 +29,8 @@ const DISK_OF_STANDBY: &str = "Expand the volume, before the standby pauses foll
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let reporting = facts.reporting();
     let mut found: Vec<_> = reporting.iter().flat_map(|member| of_member(facts, member)).collect();
-    found.extend(low_disk(facts));
+    let warning = facts.disk.warning();
+    found.extend(warning.map(|warning| low_disk(facts, &warning).about(facts.own_name())));
     if let Some(response) = facts.current() {
         found.extend(store_quota(facts, response, &reporting));
         found.extend(prefix_quotas(&response.quotas));
@@ -43,13 +44,16 @@ fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = 
     let reported = |kind, title, text: &String, advice| {
         (!text.is_empty()).then(|| Finding::new(kind, title, text, advice))
     };
+    // The sidecar knows its own member's memory and disk before core knows the members.
+    let is_other = !facts.is_own(member.member);
+    let sidecar = member.facts.sidecar.as_ref().filter(|it| is_other && !stand_in::is_silent(it));
     let refusal = &member.facts.refuses_connections;
     let found = [
         reported(Kind::ConnectionsRefused, "Connections are refused", refusal, CONNECTIONS),
         reported(Kind::FilesDamaged, "Damaged files", &member.facts.damage, DAMAGE)
             .map(|finding| finding.at(Severity::Critical)),
-        // Core reports its own memory before it knows the members.
-        low_memory(member.facts.memory).filter(|_| !facts.is_own(member.member)),
+        low_memory(member.facts.memory).filter(|_| is_other),
+        sidecar.filter(|it| !it.low_disk.is_empty()).map(|it| low_disk(facts, &it.low_disk)),
     ];
     found.into_iter().flatten().map(|finding| finding.about(&member.name))
 }
@@ -65,11 +69,10 @@ fn low_memory(memory: Option<Memory>) -> Option<Finding> {
     Some(Finding::new(Kind::MemoryLow, "Low memory", evidence, MEMORY))
 }
 
-fn low_disk(facts: &Facts<'_>) -> Option<Finding> {
+fn low_disk(facts: &Facts<'_>, warning: &str) -> Finding {
     let is_standby = facts.current().is_some_and(|response| response.standby.is_some());
     let advice = if is_standby { DISK_OF_STANDBY } else { DISK };
-    let evidence = disk::check::warning(facts.disk)?;
-    Some(Finding::new(Kind::DiskLow, "Low disk space", evidence, advice).about(facts.own_name()))
+    Finding::new(Kind::DiskLow, "Low disk space", warning, advice)
 }
 
 /// A client has exceeded a rate limit, or its share of the queue, in the last minute.

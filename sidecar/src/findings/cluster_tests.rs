@@ -1,6 +1,7 @@
 //! The rules that use the reports of other members.
 
-use metastore_messages::admin::{ClusterMember, CommonSettings, Link, Memory};
+use metastore_messages::admin::{ClusterMember, CommonSettings, Link, Memory, Sidecar, TimeMark};
+use metastore_settings::compaction::retention;
 
 use super::tests::{cluster, findings, lines, reported};
 use crate::report::headline::headline;
@@ -287,4 +288,50 @@ fn the_quota_of_the_store_is_a_problem_at_80_percent_and_history_names_the_reten
     let smaller = CommonSettings { quota_bytes: 1_400_000_000, ..settings() };
     let found = lines(&linked(|all| reported(&mut all[2]).settings = Some(smaller)));
     assert!(found[0].starts_with("quota_almost_full m2: the store uses 92 %"), "{found:?}");
+}
+
+fn set_sidecar(member: &mut ClusterMember, silent_ms: u64, is_expected: bool, low_disk: &str) {
+    let low_disk = low_disk.to_owned();
+    reported(member).sidecar =
+        Some(Sidecar { silent_ms, is_expected, low_disk, ..Sidecar::default() });
+}
+
+#[test]
+fn a_lost_sidecar_is_a_problem_and_a_member_without_one_is_not() {
+    assert_lines(&[
+        (|all| set_sidecar(&mut all[1], 29_000, true, ""), &[]),
+        (
+            |all| set_sidecar(&mut all[1], 0, true, "little is free"),
+            &["disk_low m1: little is free"],
+        ),
+        (
+            |all| set_sidecar(&mut all[1], 45_000, true, "little is free"),
+            &["sidecar_lost m1: its core has heard nothing from its sidecar for 45 s"],
+        ),
+        (|all| set_sidecar(&mut all[1], 45_000, false, ""), &[]),
+    ]);
+    let advice = linked(|all| set_sidecar(&mut all[1], 45_000, false, "")).report().advice;
+    assert_eq!(advice, ["no sidecar runs beside m1: start one, unless that is intended"]);
+}
+
+#[test]
+fn compaction_is_overdue_after_two_missed_runs_unless_the_leader_has_it_off() {
+    const MINUTE_MS: i64 = 60_000;
+    let after = |minutes: i64, auto_compact| {
+        let mut sample = linked(|_| {});
+        let mut response = sample.observation.response().unwrap().clone();
+        let history = response.history.as_mut().unwrap();
+        history.revision = 900_000;
+        history.marks = vec![TimeMark { unix_ms: 0, revision: 302_000 }];
+        history.now_ms = minutes * MINUTE_MS;
+        let mut retention = retention(&sample.tunable.compaction);
+        retention.auto_compact = auto_compact;
+        reported(&mut response.consensus.as_mut().unwrap().members[0]).sidecar =
+            Some(Sidecar { retention: Some(retention), ..Sidecar::default() });
+        sample.observation.record_response(response, sample.start + sample.age);
+        lines(&sample)
+    };
+    assert_eq!([after(130, true), after(999, false)], [[""; 0]; 2]);
+    let expected = "compaction_overdue 200,000 revisions should have been compacted 2 h 1 min ago";
+    assert_eq!(after(131, true), [expected]);
 }

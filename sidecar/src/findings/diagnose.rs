@@ -1,7 +1,9 @@
 //! Applies all rules.
 
 use super::{Facts, Finding, Kind, Severity};
-use super::{backups, capacity, certificates, clocks, links, probes, settings, speed, standby};
+use super::{
+    backups, capacity, certificates, clocks, links, probes, settings, sidecars, speed, standby,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
@@ -17,6 +19,7 @@ pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
     let others = [
         links::findings(facts),
         speed::findings(facts),
+        sidecars::findings(facts),
         clocks::findings(facts),
         certificates::findings(facts),
         capacity::findings(facts),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use metastore_messages::admin::{ClusterMember, Consensus, MemberFacts, ObserveResponse};
 
 use crate::backup::BackupState;
+use crate::compaction::CompactionState;
 use crate::disk::DiskState;
 use crate::health::response::name;
 use crate::health::{Observation, Verdict};
@@ -19,6 +20,7 @@ pub struct Facts<'a> {
     pub verdict: &'a Verdict,
     pub tunable: &'a Tunable,
     pub disk: &'a DiskState,
+    pub compaction: &'a CompactionState,
     pub backup: &'a BackupState,
     /// The sidecar's warnings about the settings, one sentence each.
     pub settings: &'a [String],

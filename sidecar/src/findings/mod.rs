@@ -19,6 +19,7 @@ mod links;
 mod pairs;
 mod probes;
 mod settings;
+mod sidecars;
 mod speed;
 pub mod standby;
 

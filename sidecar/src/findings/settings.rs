@@ -3,8 +3,8 @@
 use metastore_messages::admin::{ClusterMember, CommonSettings};
 use metastore_messages::words::{bytes, count, milliseconds};
 
-use super::Facts;
 use super::facts::Reporting;
+use super::{Facts, sidecars};
 
 type Shown = fn(&CommonSettings) -> String;
 
@@ -29,6 +29,7 @@ pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     let of_programs = facts.settings.iter().chain(of_core.filter(|warning| !is_finding(warning)));
     let mut all: Vec<_> = even_voters(facts.members()).into_iter().collect();
     all.extend(COMMON.iter().filter_map(|(name, shown)| difference(&reporting, name, *shown)));
+    all.extend(sidecars::advice(&reporting));
     for sentence in of_programs.cloned().chain(facts.backup.advice()) {
         // Both programs may warn of the same setting.
         if !all.contains(&sentence) {

@@ -6,8 +6,8 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
-use metastore_messages::admin::{ObserveResponse, Phase, Process};
-use metastore_settings::harmless;
+use metastore_messages::admin::{ObserveRequest, ObserveResponse, Phase, Process};
+use metastore_settings::{compaction, harmless};
 use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -17,6 +17,7 @@ use super::observation::{Observation, Silence};
 use super::response::{phase, phase_in_words};
 use super::trend::Thresholds;
 use crate::admin::client::{CoreClient, CoreError};
+use crate::disk::state::DiskState;
 use crate::tunable::Tunable;
 
 /// The pause between two calls while core starts or is absent.
@@ -29,6 +30,7 @@ pub struct Observer<C> {
     pub core: C,
     pub interval: Duration,
     pub tunable: watch::Receiver<Tunable>,
+    pub disk: watch::Receiver<DiskState>,
     pub publish: watch::Sender<Observation>,
 }
 
@@ -59,8 +61,17 @@ impl<C: CoreClient> Observer<C> {
         if is_short { SHORT_PAUSE.min(self.interval) } else { self.interval }
     }
 
+    /// What core tells the other members about this sidecar.
+    fn request(&self) -> ObserveRequest {
+        ObserveRequest {
+            interval_ms: u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX),
+            retention: Some(compaction::retention(&self.tunable.borrow().compaction)),
+            low_disk: self.disk.borrow().warning().unwrap_or_default(),
+        }
+    }
+
     async fn observe_once(&self, sent: Instant) {
-        let result = self.core.observe().await;
+        let result = self.core.observe(self.request()).await;
         let at = Instant::now();
         let thresholds = Thresholds::from(&self.tunable.borrow().health);
         self.publish.send_modify(|observation| match result {
@@ -156,7 +167,13 @@ mod tests {
         publish: watch::Sender<Observation>,
     ) -> Observer<Arc<FakeCore>> {
         let tunable = watch::channel(Tunable::default()).1;
-        Observer { core, interval: SECOND, tunable, publish }
+        Observer {
+            core,
+            interval: SECOND,
+            tunable,
+            disk: watch::channel(DiskState::default()).1,
+            publish,
+        }
     }
 
     #[tokio::test(start_paused = true)]

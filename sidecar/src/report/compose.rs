@@ -262,6 +262,7 @@ fn compaction(facts: &Facts<'_>) -> Compaction {
         last_success: state.last_success.map(rfc3339),
         next_due: state.next_due.map(rfc3339),
         next_due_in_ms: state.next_due.map(until),
+        stands_in: state.stands_in,
     }
 }
 

@@ -332,6 +332,9 @@ pub struct Compaction {
     pub next_due: Option<String>,
     /// Negative for a time in the past.
     pub next_due_in_ms: Option<i64>,
+    /// This sidecar compacts, because the leader has none.
+    #[serde(default)]
+    pub stands_in: bool,
 }
 
 /// A finished run of compaction.

@@ -255,10 +255,14 @@ fn compaction(compaction: &Compaction, follows: bool) -> Vec<Row> {
         }
     });
     if let Some(left) = compaction.next_due_in_ms {
+        let note =
+            if compaction.stands_in { "here, because the leader has no sidecar" } else { "" };
         rows.push(match u64::try_from(left) {
-            _ if follows => row("next run", "at the leader", "its sidecar compacts for all"),
-            Ok(left) => row("next run", format!("in {}", milliseconds(left)), ""),
-            Err(_) => row("next run", "overdue", ""),
+            _ if follows && !compaction.stands_in => {
+                row("next run", "at the leader", "its sidecar compacts for all")
+            }
+            Ok(left) => row("next run", format!("in {}", milliseconds(left)), note),
+            Err(_) => row("next run", "overdue", note),
         });
     }
     rows

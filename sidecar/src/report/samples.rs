@@ -79,6 +79,7 @@ impl Sample {
             last_success: Some(ago(600)),
             next_due: Some(Self::time() + Duration::from_secs(3000)),
             lag: Some(0),
+            stands_in: false,
         };
         sample
     }

@@ -54,6 +54,7 @@ impl AppState {
             verdict,
             tunable: &self.tunable.borrow(),
             disk: &self.disk.borrow(),
+            compaction: &self.compaction.borrow(),
             backup: &self.backup.borrow(),
             settings: &self.of_settings(),
             kubernetes: &kubernetes,

@@ -6,7 +6,7 @@ use std::path::Path;
 use metastore_messages::socket_path;
 use metastore_settings::{Finding, Settings};
 
-use crate::admin::client::{CoreClient, CoreError, SocketCore};
+use crate::admin::client::{CoreError, SocketCore};
 
 /// The state of core, as its admin socket shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub async fn ask(socket: &Path) -> CoreState {
     if let Err(error) = socket_path::connect(socket).await {
         return without_connection(&error);
     }
-    match SocketCore::new(socket.to_owned()).observe().await {
+    match SocketCore::new(socket.to_owned()).look().await {
         Ok(response) => CoreState::Responding(response.warnings),
         Err(CoreError::Absent) => CoreState::Absent,
         Err(error) => CoreState::Silent(error.to_string()),

@@ -113,7 +113,7 @@ async fn admin(core: &Core) -> AdminClient<Channel> {
 async fn core_reports_its_warnings_and_what_its_disk_can_do() {
     let core =
         Core::start_with(&[("METASTORE_ELECTION_TIMEOUT", "600"), ("ETCD_WAL_DIR", "x")]).await;
-    let printed = admin(&core).await.observe(ObserveRequest {}).await.unwrap().into_inner();
+    let printed = admin(&core).await.observe(ObserveRequest::default()).await.unwrap().into_inner();
     let warns = |name: &str| printed.warnings.iter().any(|it| it.starts_with(name));
     assert!(warns("METASTORE_ELECTION_TIMEOUT") && warns("ETCD_WAL_DIR"), "{:?}", printed.warnings);
     assert!(printed.disk.unwrap().probed_sync_us > 0);

@@ -59,7 +59,7 @@ pub(crate) async fn ask(core: &Core) -> String {
 pub(crate) async fn observe(core: &Core) -> ObserveResponse {
     let socket = format!("unix://{}", core.data().join("admin.sock").display());
     let channel = Endpoint::from_shared(socket).unwrap().connect().await.unwrap();
-    AdminClient::new(channel).observe(ObserveRequest {}).await.unwrap().into_inner()
+    AdminClient::new(channel).observe(ObserveRequest::default()).await.unwrap().into_inner()
 }
 
 async fn members(client: &Client, out: &mut String) {

@@ -18,6 +18,6 @@ mod undo;
 mod usage;
 
 pub use backups::BackupsService;
-pub use compaction::FROM_COMMAND;
+pub use compaction::compact_without_sidecar;
 pub use reports::wrong_peer_url;
 pub use service::AdminService;

@@ -5,13 +5,12 @@ use std::sync::{Arc, OnceLock};
 use metastore_domain::Command;
 use metastore_domain::auth::ROOT;
 use metastore_domain::command::{AuthChange, PasswordHash};
-use metastore_messages::admin as pb;
+use metastore_messages::{FROM_COMMAND, admin as pb};
 use metastore_settings::{Effective, Finding};
 use pb::admin_server::Admin;
 use tonic::{Request, Response, Status};
 
 use super::alarm::Alarms;
-use super::compaction::{self, FROM_COMMAND, Sidecar};
 use super::observe::{Process, observe};
 use super::pod::{self, drain};
 use super::reports::{self, members, wrong_peer_url};
@@ -39,13 +38,12 @@ pub struct AdminService {
     worker: Arc<OnceLock<Arc<Worker>>>,
     requests: Arc<Requests>,
     alarms: Arc<Alarms>,
-    sidecar: Arc<Sidecar>,
 }
 
 impl AdminService {
     pub fn new(status: Arc<MemberStatus>, name: String) -> Self {
-        let (process, worker, requests, alarms, sidecar) = Default::default();
-        Self { status, name, process, worker, requests, alarms, sidecar }
+        let (process, worker, requests, alarms) = Default::default();
+        Self { status, name, process, worker, requests, alarms }
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
@@ -57,11 +55,6 @@ impl AdminService {
     /// Connects the service with the store, once that is open.
     pub fn connect(&self, worker: Arc<Worker>) {
         drop(self.worker.set(worker));
-    }
-
-    /// Compacts history while no sidecar does. Never returns.
-    pub async fn compact_without_sidecar(self, worker: Arc<Worker>) {
-        compaction::run(worker, &self.sidecar).await;
     }
 
     pub(super) fn worker(&self) -> Result<&Arc<Worker>, Status> {
@@ -94,7 +87,7 @@ impl Admin for AdminService {
         request: Request<pb::ObserveRequest>,
     ) -> Result<Response<pb::ObserveResponse>, Status> {
         if !request.metadata().contains_key(FROM_COMMAND) {
-            self.sidecar.note_call();
+            self.status.sidecar.note_call(request.into_inner());
         }
         let now_ms = clock::monotonic_ms();
         self.status.set_admin_call(now_ms);
@@ -161,7 +154,7 @@ impl Admin for AdminService {
         request: Request<pb::ConfigureRequest>,
     ) -> Result<Response<pb::ConfigureResponse>, Status> {
         let worker = self.worker()?;
-        self.sidecar.note_settings();
+        self.status.sidecar.note_settings();
         let pb::ConfigureRequest { settings, sidecar_version } = request.into_inner();
         let lines = settings.into_iter().map(|it| (it.name, it.text));
         let mut response = pb::ConfigureResponse::default();

@@ -1,6 +1,7 @@
 //! Composes this member's report. Nothing here waits for the disk or for consensus.
 
 use metastore_messages::admin as pb;
+use metastore_settings::compaction;
 
 use crate::api::transport::peer_facts::shortened;
 use crate::api::worker::context::Context;
@@ -25,6 +26,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         disk_hangs: status.disk_hangs(),
         damage: status.damage_warning().unwrap_or_default(),
         refuses_connections: context.readiness.refusal_warning().unwrap_or_default().to_owned(),
+        sidecar: Some(sidecar(context)),
         ..pb::MemberFacts::default()
     };
     let levels = context.measured.levels.lock();
@@ -51,6 +53,23 @@ fn unready(context: &Context) -> Option<String> {
         .or_else(|| status.withholds_data().map(|why| why.to_string()))
         .or_else(|| context.read_failure())
         .or_else(|| context.readiness.accept_failure())
+}
+
+fn sidecar(context: &Context) -> pb::Sidecar {
+    let (known, settings) = (&context.replica.status.sidecar, context.settings());
+    let own = &settings.sidecar.compaction;
+    let core_compacts = own.auto_compact && own.has_retention && !known.has_sent_settings();
+    let last_call = known.last_call();
+    let is_expected = last_call.is_some() || settings.pod.is_some();
+    let pb::ObserveRequest { retention, low_disk, .. } = last_call.unwrap_or_default();
+    let of_sidecar = retention.filter(|_| known.is_present() || !core_compacts);
+    pb::Sidecar {
+        silent_ms: known.silence().as_millis() as u64,
+        is_expected,
+        core_compacts,
+        retention: Some(of_sidecar.unwrap_or_else(|| compaction::retention(own))),
+        low_disk: shortened(&low_disk),
+    }
 }
 
 fn common_settings(context: &Context) -> pb::CommonSettings {

@@ -49,6 +49,7 @@ impl Sampler {
         let (timed_out, calls) = self.calls(context);
         let lag_ms = self.lag_ms(status.applied_index(), applied, now_ms);
         let log_end = LogEnd { boot: context.replica.proposer.boot, index: status.log_end().1 };
+        status.sidecar.count_second();
         context.peers.sample_links(now_ms);
         if context.reaches_leader() {
             context.measured.leader_seen_ms.store(now_ms, Ordering::Relaxed);

@@ -29,6 +29,7 @@ pub(super) mod reservations;
 mod revisions;
 pub(super) mod scale;
 mod sent_snapshots;
+mod sidecar;
 mod state;
 mod stored_log;
 

@@ -21,6 +21,7 @@ use crate::replica::status::quotas::PrefixQuotas;
 use crate::replica::status::reservations::SpaceReservations;
 use crate::replica::status::scale::Scale;
 use crate::replica::status::sent_snapshots::SentSnapshots;
+use crate::replica::status::sidecar::Sidecar;
 use crate::replica::status::stored_log::StoredLog;
 
 /// What the threads of this member share: its [`MemberState`], and counters. Two counters need not
@@ -43,6 +44,7 @@ pub struct MemberStatus {
     pub sent_snapshots: SentSnapshots,
     pub stored_log: StoredLog,
     pub scale: Scale,
+    pub sidecar: Sidecar,
     pub watch_streams: AtomicUsize,
     pub watchers: AtomicUsize,
     pub lagging_watchers: AtomicUsize,

@@ -83,8 +83,8 @@ fn spawn(
         tunable,
         observed: observed.clone(),
     };
-    parts.observe(settings.sidecar.observe_interval, publish);
     let disk = parts.watch_disk(&settings.member.data_dir);
+    parts.observe(settings.sidecar.observe_interval, disk.clone(), publish);
     let hour = parts.sample(&disk, &backups.state);
     let core_metrics = parts.fetch_metrics();
     let compaction = parts.compact();
@@ -156,11 +156,16 @@ struct Parts {
 }
 
 impl Parts {
-    fn observe(&mut self, interval: Duration, publish: watch::Sender<Observation>) {
+    fn observe(
+        &mut self,
+        interval: Duration,
+        disk: watch::Receiver<DiskState>,
+        publish: watch::Sender<Observation>,
+    ) {
         let (socket, tunable) = (self.socket.clone(), self.tunable.clone());
         spawn_supervised(&mut self.tasks, "observer", move || {
             let (core, tunable) = (SocketCore::new(socket.clone()), tunable.clone());
-            Observer { core, interval, tunable, publish: publish.clone() }.run()
+            Observer { core, interval, tunable, disk: disk.clone(), publish: publish.clone() }.run()
         });
     }
 

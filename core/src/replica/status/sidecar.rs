@@ -1,0 +1,78 @@
+//! What core knows of its sidecar.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use metastore_messages::admin::ObserveRequest;
+use parking_lot::Mutex;
+
+/// A sidecar that is silent for this time no longer keeps core from compacting.
+const GONE_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub struct Sidecar {
+    last_call: Mutex<Option<ObserveRequest>>,
+    /// Since that call, or since the store was opened. A pause of core does not count.
+    silent_seconds: AtomicU64,
+    has_sent_settings: AtomicBool,
+}
+
+impl Sidecar {
+    pub fn note_call(&self, request: ObserveRequest) {
+        *self.last_call.lock() = Some(request);
+        self.silent_seconds.store(0, Ordering::Relaxed);
+    }
+
+    pub fn note_settings(&self) {
+        self.has_sent_settings.store(true, Ordering::Relaxed);
+    }
+
+    /// To be called each second.
+    pub fn count_second(&self) {
+        self.silent_seconds.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// `None`: no sidecar has called since the start.
+    pub fn last_call(&self) -> Option<ObserveRequest> {
+        self.last_call.lock().clone()
+    }
+
+    /// For how long its next call has been overdue.
+    pub fn silence(&self) -> Duration {
+        let interval_ms = self.last_call.lock().as_ref().map_or(0, |call| call.interval_ms);
+        let silence = Duration::from_secs(self.silent_seconds.load(Ordering::Relaxed));
+        silence.saturating_sub(Duration::from_millis(interval_ms))
+    }
+
+    /// Such a sidecar counts until core ends. It sends only core's part of the settings, so core
+    /// could keep less history than the rest asks for.
+    pub fn has_sent_settings(&self) -> bool {
+        self.has_sent_settings.load(Ordering::Relaxed)
+    }
+
+    pub fn is_present(&self) -> bool {
+        let has_called = self.last_call.lock().is_some();
+        self.has_sent_settings() || has_called && self.silence() < GONE_AFTER
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_sidecar_is_gone_unless_it_has_sent_settings() {
+        let sidecar = Sidecar::default();
+        let wait = |seconds| (0..seconds).for_each(|_| sidecar.count_second());
+        assert!(!sidecar.is_present());
+        wait(100);
+        sidecar.note_call(ObserveRequest { interval_ms: 5000, ..ObserveRequest::default() });
+        wait(35);
+        assert!(sidecar.is_present() && sidecar.silence().as_secs() == 30);
+        wait(30);
+        assert!(!sidecar.is_present());
+        sidecar.note_settings();
+        wait(6000);
+        assert!(sidecar.is_present());
+    }
+}

@@ -1,0 +1,33 @@
+//! When a follower's sidecar compacts in place of the leader's, and what it then keeps. Pure.
+
+use metastore_messages::admin::{ObserveResponse, Sidecar};
+use metastore_settings::{CompactionSettings, compaction as policy};
+
+/// A sidecar that restarts is back sooner.
+const SILENCE_MAX_MS: u64 = 30_000;
+/// The leader reports every 2 s.
+const REPORT_AGE_MAX_MS: u64 = 10_000;
+
+/// Whether a member's core hears nothing from a sidecar.
+pub fn is_silent(sidecar: &Sidecar) -> bool {
+    sidecar.silent_ms >= SILENCE_MAX_MS
+}
+
+/// What the leader's core has recently reported about its sidecar. A leader of an older release
+/// reports nothing.
+pub fn of_leader(response: &ObserveResponse) -> Option<&Sidecar> {
+    let consensus = response.consensus.as_ref()?;
+    let leader = consensus.members.iter().find(|member| member.id == consensus.leader_id)?;
+    leader.facts.as_ref().filter(|_| leader.facts_age_ms <= REPORT_AGE_MAX_MS)?.sidecar.as_ref()
+}
+
+/// The retention with which this sidecar compacts for another member that leads; `None`: it does
+/// not.
+pub(super) fn retention(
+    response: &ObserveResponse,
+    own: &CompactionSettings,
+) -> Option<CompactionSettings> {
+    response.consensus.as_ref().filter(|consensus| consensus.leader_id != consensus.member_id)?;
+    let leader = of_leader(response).filter(|leader| is_silent(leader) && !leader.core_compacts)?;
+    policy::longer(own, leader.retention.as_ref()?)
+}

@@ -1,0 +1,64 @@
+//! Findings about lost sidecars, and about the compaction that depends on them.
+
+use std::time::Duration;
+
+use metastore_messages::words::{counted, duration, milliseconds};
+use metastore_settings::compaction as policy;
+
+use super::facts::Reporting;
+use super::{Facts, Finding, Kind};
+use crate::compaction::{Outcome, stand_in};
+
+/// A run may wait for this long after a restart or an election.
+const RUN_DELAY_MAX: Duration = Duration::from_secs(60);
+
+const LOST: &str = "It has no probes, page or backups, and nothing warns of its disk. Read the end \
+    of the sidecar's log, and start it. If the member is to run without one, restart its core.";
+const LOST_IN_POD: &str = "The pod is not ready, and nothing warns of its disk. Read the sidecar's \
+    log: kubectl logs POD -c sidecar --previous.";
+const OVERDUE: &str = "History grows until core refuses writes. Read the last run on the leader's \
+    page. To compact now, run: etcdctl compact REVISION.";
+
+pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let advice = if facts.tunable.is_in_pod { LOST_IN_POD } else { LOST };
+    let lost = |member: &Reporting<'_>| {
+        let sidecar = member.facts.sidecar.as_ref().filter(|_| !facts.is_own(member.member))?;
+        let evidence = format!(
+            "its core has heard nothing from its sidecar for {}",
+            milliseconds(sidecar.silent_ms)
+        );
+        let finding = Finding::new(Kind::SidecarLost, "A sidecar is lost", evidence, advice);
+        (sidecar.is_expected && stand_in::is_silent(sidecar)).then(|| finding.about(&member.name))
+    };
+    facts.reporting().iter().filter_map(lost).chain(overdue(facts)).collect()
+}
+
+/// The members that have never had a sidecar since their start.
+pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
+    let has_none = |member: &&Reporting<'_>| {
+        member.facts.sidecar.iter().any(|it| !it.is_expected && stand_in::is_silent(it))
+    };
+    let names: Vec<_> =
+        members.iter().filter(has_none).map(|member| member.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!("no sidecar runs beside {}: start one, unless that is intended", names.join(", "))
+    })
+}
+
+/// History that should have been removed two runs ago is still there.
+fn overdue(facts: &Facts<'_>) -> Option<Finding> {
+    let response = facts.current().filter(|response| response.standby.is_none())?;
+    let of_leader = stand_in::of_leader(response)?.retention.as_ref()?;
+    let retention = policy::longer(&facts.tunable.compaction, of_leader)?;
+    let delay = retention.check_interval.saturating_mul(2).saturating_add(RUN_DELAY_MAX);
+    let revisions = policy::overdue(response.history.as_ref()?, &retention, delay)?;
+    let failure = facts.compaction.last.as_ref().map(|run| &run.outcome);
+    let failure = failure.filter(|outcome| matches!(outcome, Outcome::Failed(_)));
+    let evidence = format!(
+        "{} should have been compacted {} ago{}",
+        counted(revisions, "revision", "revisions"),
+        duration(delay),
+        failure.map(|outcome| format!("; the last run here {outcome}")).unwrap_or_default()
+    );
+    Some(Finding::new(Kind::CompactionOverdue, "Compaction is overdue", evidence, OVERDUE))
+}

@@ -55,6 +55,8 @@ VARYING = {
     r"\b[0-9a-f]{12,16}\b": "ID",
     r" +\d{4}-\d\d-\d\d[T ][\d:.]+(Z| UTC)": " TIME",
     r"\b([\d.]+ ?(µs|ms|s|min)\b ?)+(?=ago|$)": "DURATION ",
+    # A member that has not synced or answered a ping yet lacks these figures.
+    r"(?<=, )(sync|round trip) [\d.]+ (µs|ms|s), ": "",
     r"(?<=, )\d+\.\d+\.\d+(?=,)": "VERSION",
     # A backup contains RocksDB's files, whose sizes depend on ids, times and the member's past.
     r"[\d.]+ KiB": "SIZE",

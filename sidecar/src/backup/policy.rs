@@ -25,7 +25,8 @@ const RANK_MAX: usize = 4;
 /// The age of unstored entries is known to this fraction of the log interval.
 const SAMPLES: u32 = 32;
 const RETRY_MIN: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+/// So the finding about a failed backup ends within a minute of its cause.
+const RETRY_MAX: Duration = Duration::from_secs(45);
 
 /// What the rules need to know of this member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -239,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn retries_slow_down_to_five_minutes_or_the_interval() {
+    fn retries_slow_down_to_45_seconds_or_the_interval() {
         let seconds = |failures| retry_after(failures, Duration::from_secs(3600)).as_secs();
-        assert_eq!([1, 2, 3, 9, u32::MAX].map(seconds), [2, 4, 8, 300, 300]);
-        assert_eq!(retry_after(9, INTERVAL), INTERVAL);
+        assert_eq!([1, 2, 3, 9, u32::MAX].map(seconds), [2, 4, 8, 45, 45]);
+        assert_eq!(retry_after(9, Duration::from_secs(20)).as_secs(), 20);
     }
 }

@@ -15,6 +15,14 @@ pub struct Diagnosis {
     pub warnings: Vec<String>,
 }
 
+impl Diagnosis {
+    /// The kind and the member of each problem, as the labels of the metric.
+    pub fn problems(&self) -> Vec<[String; 2]> {
+        let problems = self.findings.iter().filter(|finding| finding.is_problem());
+        problems.map(|it| [it.kind.to_string(), it.member.clone().unwrap_or_default()]).collect()
+    }
+}
+
 pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
     let others = [
         links::findings(facts),

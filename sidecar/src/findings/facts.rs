@@ -56,8 +56,9 @@ impl<'a> Facts<'a> {
         self.consensus().is_some_and(|consensus| consensus.member_id == member.id)
     }
 
-    pub(super) fn leads(&self, member: &ClusterMember) -> bool {
-        self.consensus().is_some_and(|consensus| consensus.leader_id == member.id)
+    /// Whether the member leads, or this one knows no leader.
+    pub(super) fn may_lead(&self, member: &ClusterMember) -> bool {
+        self.consensus().is_some_and(|consensus| [0, member.id].contains(&consensus.leader_id))
     }
 
     pub(super) fn member(&self, id: u64) -> Option<&'a ClusterMember> {

@@ -10,6 +10,8 @@ use crate::health::response::{connection_failure, is_unreachable, name};
 
 /// A link is briefly down, and a log briefly stands still, at each restart and each election.
 const LASTING_MS: u64 = 10_000;
+/// A connection that a wrong MTU has blocked is replaced within this time.
+const RECONNECT_MS: u64 = 2000;
 
 const MEMBER_DOWN: &str = "Start the member, or repair the network to its peer port.";
 const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise check why the \
@@ -115,7 +117,9 @@ fn stalled(
     let time = milliseconds(voter.stalled_ms);
     let cause = format!("it responds, but has received no entries for {time}, and cannot serve");
     let own = reporting.iter().find(|member| member.member.id == voter.id);
-    let is_cut = |(from, link): (&ClusterMember, &Link)| facts.leads(from) && is_broken(link);
+    let is_cut = |(from, link): (&ClusterMember, &Link)| {
+        facts.may_lead(from) && !link.failure.is_empty() && link.unchanged_ms >= RECONNECT_MS
+    };
     let remedy = if own.is_some_and(|own| own.facts.disk_hangs || speed::is_slow(own)) {
         "It does not keep up with the leader: check its disk and its CPU."
     } else if !voter.waits_for.is_empty() && connection_failure(voter).is_none() {

@@ -56,6 +56,8 @@ pub(super) fn is_slow(member: &Reporting<'_>) -> bool {
 fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
     let limit_us = if is_throttled(member) { SYNC_SLOW_THROTTLED_US } else { SYNC_SLOW_US };
     let sync_us = Some(member.facts.sync_us).filter(|sync_us| *sync_us > limit_us)?;
+    // At first the sustained figure includes faster syncs from before.
+    let sync_us = sync_us.max(member.member.sync_us.unwrap_or(0));
     let others = facts.members().iter().filter(|other| other.id != member.member.id);
     let fastest = others.filter_map(|other| other.sync_us).min().filter(|it| *it <= SYNC_SLOW_US);
     let comparison = fastest.map(|it| format!("; another member's takes {}", microseconds(it)));

@@ -269,14 +269,14 @@ fn the_metric_has_a_series_for_each_problem() {
     sample.backup.failures.insert(BackupStep::Retention, "403".to_owned());
     let state = sample.state();
     let verdict = state.verdict(sample.start + sample.age);
-    let series = |findings: &[Finding]| -> Vec<String> {
-        let text = state.metrics.text(&verdict, findings, 0);
+    let series = |problems: &[[String; 2]]| -> Vec<String> {
+        let text = state.metrics.text(&verdict, problems, 0);
         text.lines()
             .filter(|line| line.starts_with("metastore_finding"))
             .map(str::to_owned)
             .collect()
     };
     let expected = r#"metastore_finding{kind="member_unreachable",member="m2"} 1"#;
-    assert_eq!(series(&findings(&sample)), [expected]);
+    assert_eq!(series(&state.diagnosis(&verdict).problems()), [expected]);
     assert_eq!(series(&[]), [""; 0]);
 }

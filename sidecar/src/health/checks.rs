@@ -18,7 +18,8 @@ const ROWS: [Row; 17] = [
     Row {
         name: "answering",
         meaning: "core responds to the sidecar",
-        advice: "Core has stopped responding to the sidecar: restart core.",
+        advice: "Core has stopped responding to the sidecar. Check whether a CPU limit starves it; \
+                 the other members report that. Otherwise restart core.",
     },
     Row {
         name: "ticking",

@@ -17,7 +17,6 @@ use super::observation::{Observation, Silence};
 use super::response::{phase, phase_in_words};
 use super::trend::Thresholds;
 use crate::admin::client::{CoreClient, CoreError};
-use crate::disk::state::DiskState;
 use crate::tunable::Tunable;
 
 /// The pause between two calls while core starts or is absent.
@@ -30,7 +29,8 @@ pub struct Observer<C> {
     pub core: C,
     pub interval: Duration,
     pub tunable: watch::Receiver<Tunable>,
-    pub disk: watch::Receiver<DiskState>,
+    /// Returns the sidecar's warning about free space.
+    pub low_disk: Box<dyn Fn() -> Option<String> + Send + Sync>,
     pub publish: watch::Sender<Observation>,
 }
 
@@ -66,7 +66,7 @@ impl<C: CoreClient> Observer<C> {
         ObserveRequest {
             interval_ms: u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX),
             retention: Some(compaction::retention(&self.tunable.borrow().compaction)),
-            low_disk: self.disk.borrow().warning().unwrap_or_default(),
+            low_disk: (self.low_disk)().unwrap_or_default(),
         }
     }
 
@@ -167,13 +167,7 @@ mod tests {
         publish: watch::Sender<Observation>,
     ) -> Observer<Arc<FakeCore>> {
         let tunable = watch::channel(Tunable::default()).1;
-        Observer {
-            core,
-            interval: SECOND,
-            tunable,
-            disk: watch::channel(DiskState::default()).1,
-            publish,
-        }
+        Observer { core, interval: SECOND, tunable, low_disk: Box::new(|| None), publish }
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,7 +10,6 @@ use prometheus::{Gauge, GaugeVec, IntCounter, IntGauge, Opts, Registry, TextEnco
 use super::dropped_lines;
 use super::families::{VALID, gauge, gauge_vec, opts};
 use super::probes::ProbeCounts;
-use crate::findings::Finding;
 use crate::health::verdict::{Probe, Status, Verdict};
 
 const UNIQUE: &str = "names are constants, and no two are the same";
@@ -70,18 +69,17 @@ impl Metrics {
         }
     }
 
-    /// The text of all families, for this verdict, these findings, and this number of warnings
-    /// about the settings.
-    pub fn text(&self, verdict: &Verdict, findings: &[Finding], warnings: usize) -> String {
+    /// The text of all families, for this verdict, the kinds and members of these problems, and
+    /// this number of warnings about the settings.
+    pub fn text(&self, verdict: &Verdict, problems: &[[String; 2]], warnings: usize) -> String {
         self.warnings.set(warnings as f64);
         let dropped = self.dropped_lines.lock().unwrap_or_else(PoisonError::into_inner);
         dropped.inc_by(dropped_lines::total().saturating_sub(dropped.get()));
         self.core_up.set(verdict.is_observed().into());
         self.observation_age.set(verdict.age.map_or(-1.0, |age| age.as_secs_f64()));
         self.findings.reset();
-        for finding in findings.iter().filter(|finding| finding.is_problem()) {
-            let member = finding.member.as_deref().unwrap_or_default();
-            self.findings.with_label_values(&[&finding.kind.to_string(), member]).set(1.0);
+        for labels in problems {
+            self.findings.with_label_values(labels).set(1.0);
         }
         // A check that has become unknown loses its last value.
         self.checks.reset();

@@ -28,7 +28,9 @@ pub(super) fn may_stop(
     let plain =
         |allowed, reason: &str| MayStop { allowed, reason: reason.into(), ..MayStop::default() };
     if observation.is_core_absent() {
-        return Some(plain(true, "its core is not running"));
+        let doubt = "this sidecar has never reached core, so check that both use the same socket";
+        let warning = observation.response().is_none().then(|| doubt.to_owned());
+        return Some(MayStop { warning, ..plain(true, "its core is not running") });
     }
     let Some(response) = observation.response().filter(|_| verdict.is_observed()) else {
         let reason = "its core does not respond to the sidecar, but may still vote; look at the \

@@ -1,10 +1,9 @@
 //! The facts from which sidecars make their findings (`proto/metastore/admin/v1/facts.proto`).
 //!
-//! `sampler.rs` measures this member once a second, and `own.rs` composes its report. The other
-//! members fetch that report with their pings, and keep it (`api/transport/peer_facts.rs`). Core
-//! only measures: the thresholds are in the sidecar.
+//! `sampler.rs` measures this member once a second, into `api/telemetry/measured.rs`, and `own.rs`
+//! composes its report. The other members fetch that report with their pings, and keep it
+//! (`api/transport/peer_facts.rs`). Core only measures: the thresholds are in the sidecar.
 
-pub(super) mod measured;
 mod own;
 mod sampler;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use metastore_domain::cluster::stall::LogEnd;
 use tokio::time::sleep;
 
-use super::measured::is_quick;
+use crate::api::telemetry::measured::is_quick;
 use crate::api::worker::context::Context;
 use crate::cgroup::Throttling;
 use crate::clock;

@@ -2,6 +2,7 @@
 
 pub(super) mod abuse;
 pub mod durations;
+pub(super) mod measured;
 pub mod memory_metrics;
 pub mod metrics;
 pub(super) mod peer_metrics;

@@ -165,7 +165,9 @@ impl Parts {
         let (socket, tunable) = (self.socket.clone(), self.tunable.clone());
         spawn_supervised(&mut self.tasks, "observer", move || {
             let (core, tunable) = (SocketCore::new(socket.clone()), tunable.clone());
-            Observer { core, interval, tunable, disk: disk.clone(), publish: publish.clone() }.run()
+            let disk = disk.clone();
+            let low_disk = Box::new(move || disk.borrow().warning());
+            Observer { core, interval, tunable, low_disk, publish: publish.clone() }.run()
         });
     }
 

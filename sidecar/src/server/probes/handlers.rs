@@ -107,7 +107,7 @@ async fn version(State(state): State<AppState>) -> Response {
 async fn metrics(State(state): State<AppState>, headers: HeaderMap) -> Response {
     let warnings = state.of_settings().len();
     let verdict = state.verdict(Instant::now());
-    let own = state.metrics.text(&verdict, &state.diagnosis(&verdict).findings, warnings);
+    let own = state.metrics.text(&verdict, &state.diagnosis(&verdict).problems(), warnings);
     let mut accepted = headers.get_all(ACCEPT_ENCODING).iter();
     let accepts_gzip = accepted.any(|line| web::accepts_gzip(line.as_bytes()));
     let core = state.core_metrics.borrow().clone();

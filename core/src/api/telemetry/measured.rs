@@ -15,15 +15,15 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct Measured {
     /// The calls that have timed out since the last sample.
-    pub(super) timed_out: AtomicU64,
+    pub(crate) timed_out: AtomicU64,
     /// The last sample at which this member reached a leader, on the monotonic clock.
-    pub(super) leader_seen_ms: AtomicI64,
-    pub(super) levels: Mutex<Levels>,
+    pub(crate) leader_seen_ms: AtomicI64,
+    pub(crate) levels: Mutex<Levels>,
 }
 
 /// The fields are those of `MemberFacts`.
 #[derive(Debug, Default)]
-pub(super) struct Levels {
+pub(crate) struct Levels {
     pub sync_us: Sustained,
     pub throttled_permille: Sustained,
     pub timed_out_permille: Sustained,
@@ -32,7 +32,7 @@ pub(super) struct Levels {
 }
 
 /// Whether calls of this RPC should be quick. A lock or a defragmentation may take minutes.
-pub(super) fn is_quick(rpc: &Rpc) -> bool {
+pub(crate) fn is_quick(rpc: &Rpc) -> bool {
     ["etcdserverpb.KV", "etcdserverpb.Lease"].contains(&rpc.service)
         && rpc.kind == Kind::Unary
         && rpc.class != Class::Free

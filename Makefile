@@ -170,7 +170,7 @@ test-upgrade: build $(all_before) ## Upgrade three members under load from each 
 	export $(call binaries,optimised/debug); \
 	for core in $(all_before); do \
 	  echo "step: upgrade from $$core"; \
-	  METASTORE_TESTS_BEFORE="$$core" cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade::; \
+	  METASTORE_TESTS_BEFORE="$$core" cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade:: older_release; \
 	done
 
 test-migration: build ## Kill core ROUNDS (30) times while it migrates old data, and cut its power as often (needs root).

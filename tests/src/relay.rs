@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::member::free_port;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,6 +21,8 @@ use tokio::time::{Instant, sleep_until};
 const PIECES_MAX: usize = 4096;
 /// A member names its URL within the first bytes of a connection.
 const HANDSHAKE_BYTES: usize = 4096;
+/// TCP's least retransmission timeout, which doubles with each loss.
+const RETRANSMISSION: Duration = Duration::from_millis(200);
 
 /// The network of one member.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +40,11 @@ pub struct Network {
     pub is_cut: bool,
     /// What the member sends arrives as other bytes.
     pub is_garbled: bool,
+    /// A larger piece to or from the member never arrives, nor does anything behind it, as with a
+    /// wrong MTU.
+    pub piece_bytes_max: usize,
+    /// This share of the pieces to or from the member is lost, and sent again as TCP would.
+    pub lost_percent: u32,
     /// A connection on which the member sends files ends after this number of bytes.
     pub file_bytes_max: usize,
     /// The same for all such connections together, since the beginning ([`Relays::file_bytes`]).
@@ -50,6 +59,8 @@ impl Network {
         is_ingress_blocked: false,
         is_cut: false,
         is_garbled: false,
+        piece_bytes_max: usize::MAX,
+        lost_percent: 0,
         file_bytes_max: usize::MAX,
         file_bytes_in_all: usize::MAX,
     };
@@ -197,6 +208,7 @@ impl Connection {
         };
         let write = async move {
             let (mut handshake, mut sent) = (Vec::new(), 0);
+            let mut losses = StdRng::seed_from_u64(to_member.into());
             while let Some((since, mut piece)) = pieces.recv().await {
                 sent += piece.len();
                 if !to_member && self.is_too_long(sent, piece.len()) {
@@ -205,7 +217,7 @@ impl Connection {
                 if to_member {
                     self.listen(&mut handshake, &piece);
                 }
-                let delay = self.until_open(to_member).await;
+                let delay = self.until_open(to_member, piece.len()).await + self.loss(&mut losses);
                 if !delay.is_zero() {
                     sleep_until(since + delay).await;
                 }
@@ -243,21 +255,35 @@ impl Connection {
         }
     }
 
-    /// Waits until something passes in this direction, and returns the delay.
-    async fn until_open(&self, to_member: bool) -> Duration {
+    /// The networks of the caller and of the member that is called.
+    fn ends(&self, all: &[Network]) -> [Network; 2] {
+        [self.caller.get().map_or(Network::WHOLE, |caller| all[*caller]), all[self.member]]
+    }
+
+    /// How long the retransmissions of a piece take.
+    fn loss(&self, losses: &mut StdRng) -> Duration {
+        let [caller, member] = self.ends(&self.networks.borrow());
+        let percent = caller.lost_percent.max(member.lost_percent);
+        let attempts = (0..6).take_while(|_| losses.random_ratio(percent, 100));
+        attempts.map(|attempt| RETRANSMISSION * (1 << attempt)).sum()
+    }
+
+    /// Waits until a piece of this size passes in this direction, and returns the delay.
+    async fn until_open(&self, to_member: bool, bytes: usize) -> Duration {
         let mut networks = self.networks.clone();
-        match networks.wait_for(|all| self.delay(all, to_member).is_some()).await {
-            Ok(all) => self.delay(&all, to_member).unwrap_or_default(),
+        match networks.wait_for(|all| self.delay(all, to_member, bytes).is_some()).await {
+            Ok(all) => self.delay(&all, to_member, bytes).unwrap_or_default(),
             // The test is over.
             Err(_closed) => Duration::ZERO,
         }
     }
 
-    fn delay(&self, all: &[Network], to_member: bool) -> Option<Duration> {
-        let member = all[self.member];
-        let caller = self.caller.get().map_or(Network::WHOLE, |caller| all[*caller]);
+    fn delay(&self, all: &[Network], to_member: bool, bytes: usize) -> Option<Duration> {
+        let [caller, member] = self.ends(all);
         let (from, to) = if to_member { (caller, member) } else { (member, caller) };
-        let is_blocked = caller.is_egress_blocked || member.is_ingress_blocked;
+        let is_blocked = caller.is_egress_blocked
+            || member.is_ingress_blocked
+            || bytes > caller.piece_bytes_max.min(member.piece_bytes_max);
         (!is_blocked).then_some(from.outgoing? + to.incoming?)
     }
 }

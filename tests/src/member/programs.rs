@@ -315,6 +315,20 @@ impl Sidecar {
         self.process.output()
     }
 
+    /// The exit code of `status` with this option, and its output with single spaces between words.
+    pub async fn status(&self, option: &str) -> (i32, String) {
+        let sandbox = Sandbox::new();
+        let variables = [("METASTORE_SIDECAR_LISTEN".to_owned(), self.address())];
+        let mut process = Process::start_with(
+            &sidecar_binary(),
+            &["status", option],
+            &sandbox.output,
+            &variables,
+        );
+        let code = process.ended().await.code().expect("the command exits");
+        (code, process.output().split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
     /// The status and body of a path.
     pub async fn probe(&self, path: &str) -> http::Response {
         http::get(&self.address(), path).await.expect("the sidecar answers")

@@ -15,6 +15,7 @@ mod faults;
 mod first_start;
 mod harness;
 mod ids;
+mod incidents;
 mod log;
 mod long_delete;
 mod network;

@@ -10,6 +10,7 @@
 mod advice;
 mod cluster;
 mod crowd;
+mod findings;
 mod running;
 
 use std::time::Duration;

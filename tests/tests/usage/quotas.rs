@@ -237,11 +237,11 @@ async fn the_page_shows_each_quota_and_warns_at_80_percent() {
     let warns = async || Some(page("/?format=html").await).filter(|it| it.contains("4 of 5"));
     let html = eventually("the page shows the quota", LIMIT, warns).await;
     assert!(html.contains(r"/&lt;b&gt;\xff/") && !html.contains("/<b>"), "{html}");
-    let warning = r"prefixes use 80 % of their quota or more: /<b>\xff/;";
+    let warning = r"prefixes use 80 % of their quota or more: /<b>\xff/";
     let is_warned = async || {
         let report = http::get(&sidecar.address(), "/report.json").await.unwrap().json();
         let warnings = report["warnings"].as_array()?;
-        warnings.iter().any(|it| it.as_str().unwrap().starts_with(warning)).then(|| report.clone())
+        warnings.iter().any(|it| it == warning).then(|| report.clone())
     };
     let report = eventually("the report warns", LIMIT, is_warned).await;
     let quota = &report["quotas"][0];

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use metastore_messages::admin::{History, Retention, TimeMark};
 
-use crate::CompactionSettings;
+use crate::{CompactionSettings, Settings, ValueSource};
 
 /// The oldest readable revision of a store that was never compacted.
 const FIRST: i64 = 1;
@@ -42,6 +42,24 @@ pub fn retention(settings: &CompactionSettings) -> Retention {
         keep_revisions: settings.keep_revisions,
         keep_duration_ms: ms(settings.keep_duration),
         check_interval_ms: ms(settings.check_interval),
+    }
+}
+
+/// The retention of a member whose core has these settings, and whose sidecar last sent `sent`.
+/// Core may have reloaded its settings since then, so it keeps what either keeps. Core's defaults
+/// do not count, because only the sidecar may have been given the settings.
+pub fn of_member(core: &Settings, sent: Option<Retention>) -> Retention {
+    let own = &core.sidecar.compaction;
+    let Some(sent) = sent else { return retention(own) };
+    let is_set = own.has_retention
+        || core.effective.iter().any(|setting| {
+            ["METASTORE_KEEP_REVISIONS", "METASTORE_KEEP_DURATION"].contains(&setting.variable.name)
+                && setting.source != ValueSource::Default
+        });
+    match longer(own, &sent) {
+        None => Retention { auto_compact: false, ..sent },
+        Some(longer) if is_set => retention(&longer),
+        Some(_) => sent,
     }
 }
 

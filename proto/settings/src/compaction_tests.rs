@@ -218,3 +218,21 @@ fn the_whole_window_stays_when_marks_are_missing() {
         }
     }
 }
+
+#[test]
+fn a_member_keeps_what_its_sidecar_kept_and_what_was_set_for_its_core() {
+    let sent = Retention { auto_compact: true, keep_revisions: 100, ..Retention::default() };
+    for (variable, sent, expected) in [
+        (None, None, Some(100_000)),
+        (None, Some(sent), Some(100)),
+        (None, Some(Retention { auto_compact: false, ..sent }), None),
+        (Some(("METASTORE_AUTO_COMPACT", "false")), Some(sent), None),
+        (Some(("METASTORE_KEEP_REVISIONS", "500")), Some(sent), Some(500)),
+        (Some(("METASTORE_KEEP_REVISIONS", "5")), Some(sent), Some(100)),
+    ] {
+        let variables = variable.map(|(name, value)| (name.into(), value.into()));
+        let core = crate::review(variables, crate::read_file).settings;
+        let found = of_member(&core, sent);
+        assert_eq!(found.auto_compact.then_some(found.keep_revisions), expected, "{variable:?}");
+    }
+}

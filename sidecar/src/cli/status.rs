@@ -33,6 +33,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 /// `--may-stop` waits this long for facts that are newer than the command.
 const FRESH_TIMEOUT: Duration = Duration::from_secs(20);
+/// After a restart, the other members learn of its new links within this time.
+const SETTLE: Duration = Duration::from_secs(6);
 
 const TOO_OLD: &str = "the running sidecar or its core is of a release that cannot answer this; \
     use status without this option";
@@ -130,7 +132,8 @@ fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, S
 }
 
 /// Whether the member may stop, and why. A permission relies only on facts that are newer than the
-/// command, because the operator may just have stopped another member.
+/// command, because the operator may just have stopped another member. A refusal must last,
+/// because the operator may just have started one.
 fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, String), String> {
     let started = Instant::now();
     loop {
@@ -138,11 +141,12 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool
         let (_body, report) = fetch_report(address)?;
         let mut answer = report.may_stop.clone().ok_or(TOO_OLD)?;
         let age = Duration::from_millis(answer.age_ms).saturating_add(REPORT_AGE_MAX);
-        if answer.allowed && age > waited {
-            if waited < FRESH_TIMEOUT {
-                thread::sleep(REPORT_AGE_MAX);
-                continue;
-            }
+        let is_stale = answer.allowed && age > waited;
+        if is_stale && waited < FRESH_TIMEOUT || !answer.allowed && waited < SETTLE {
+            thread::sleep(REPORT_AGE_MAX);
+            continue;
+        }
+        if is_stale {
             let reason = "the sidecar has no recent facts; ask again".to_owned();
             answer = MayStop { allowed: false, reason, warning: None, ..answer };
         }

@@ -128,6 +128,22 @@ fn a_slow_network_is_attributed_to_the_member_that_all_slow_links_share() {
 }
 
 #[test]
+fn the_leader_is_not_blamed_for_its_link_with_one_follower() {
+    fn slow_link(all: &mut [ClusterMember]) {
+        link(all, 0, 2).round_trip_us = 2_900_000;
+        link(all, 2, 0).round_trip_us = 2_900_000;
+    }
+    assert_lines(&[(slow_link, &["slow_network m2: a round trip between it and m0 takes 2.9 s"])]);
+    let found = lines(&linked(|all| {
+        slow_link(all);
+        cut(all, 2, 0);
+        all[2].stalled_ms = 20_000;
+    }));
+    let heads: Vec<_> = found.iter().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(heads, ["link_broken m2", "member_stalled m2"]);
+}
+
+#[test]
 fn a_throttled_member_names_the_cause_while_its_core_does_not_respond() {
     let throttled = || linked(|all| reported(&mut all[0]).throttled_permille = 1000);
     let kinds = |seconds| -> Vec<_> {

@@ -14,6 +14,9 @@ use crate::tunable::Tunable;
 /// A report counts for this time. A member that lacks CPU or loses packets misses many pings, and
 /// its last report then has the cause.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
+/// Every write waits for a sync. A network volume takes a few milliseconds.
+pub(super) const SYNC_SLOW_US: u64 = 100_000;
+const THROTTLED_PERMILLE: u64 = 500;
 
 pub struct Facts<'a> {
     pub observation: &'a Observation,
@@ -35,6 +38,17 @@ pub(super) struct Reporting<'a> {
     pub name: String,
     pub member: &'a ClusterMember,
     pub facts: &'a MemberFacts,
+}
+
+impl Reporting<'_> {
+    pub(super) fn is_throttled(&self) -> bool {
+        self.facts.throttled_permille >= THROTTLED_PERMILLE
+    }
+
+    /// Whether the member lacks CPU, or its disk is slow.
+    pub(super) fn is_slow(&self) -> bool {
+        self.is_throttled() || self.facts.sync_us > SYNC_SLOW_US
+    }
 }
 
 impl<'a> Facts<'a> {

@@ -5,7 +5,7 @@ use metastore_messages::words::milliseconds;
 
 use super::facts::Reporting;
 use super::pairs::{self, Pair};
-use super::{Facts, Finding, Kind, speed};
+use super::{Facts, Finding, Kind};
 use crate::health::response::{connection_failure, is_unreachable, name};
 
 /// A link is briefly down, and a log briefly stands still, at each restart and each election.
@@ -13,13 +13,14 @@ const LASTING_MS: u64 = 10_000;
 /// A connection that a wrong MTU has blocked is replaced within this time.
 const RECONNECT_MS: u64 = 2000;
 
-const MEMBER_DOWN: &str = "Start the member, or repair the network to its peer port.";
+const MEMBER_DOWN: &str = "Start the member if it is down. If it runs, check whether it hangs, and the \
+    network to its peer port, including the MTU.";
 const POD_DOWN: &str = "During a rollout or a drain this ends by itself. Otherwise check why the \
-    pod is down: kubectl describe pod POD.";
+    pod is down: kubectl describe pod POD. If it runs, check the network to it, including the MTU.";
 const LINK_DOWN: &str = "Check the peer port between these members: firewalls and network \
     policies, DNS, both certificates, and the MTU if connections open and then time out.";
-const STALLED: &str = "Small packets arrive and large ones do not, so check the MTU between this \
-    member and the leader, and any proxy on the way.";
+const STALLED: &str = "Small packets arrive and large ones do not, so check the MTU between it \
+    and the leader, and any proxy on the way.";
 const NEEDS_SNAPSHOT: &str = "Wait for the snapshot. The member's log shows its progress.";
 const UNREADY: &str = "Its clients must use other members. Its own page has the details.";
 const KEEP_OTHERS: &str = "Stop no other member meanwhile.";
@@ -85,7 +86,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     voters.flat_map(of_voter).flatten().chain(unready).chain(broken(facts, &reporting)).collect()
 }
 
-fn is_stalled(member: &ClusterMember) -> bool {
+pub(super) fn is_stalled(member: &ClusterMember) -> bool {
     member.stalled_ms >= LASTING_MS
 }
 
@@ -120,7 +121,7 @@ fn stalled(
     let is_cut = |(from, link): (&ClusterMember, &Link)| {
         facts.may_lead(from) && !link.failure.is_empty() && link.unchanged_ms >= RECONNECT_MS
     };
-    let remedy = if own.is_some_and(|own| own.facts.disk_hangs || speed::is_slow(own)) {
+    let remedy = if own.is_some_and(|own| own.facts.disk_hangs || own.is_slow()) {
         "It does not keep up with the leader: check its disk and its CPU."
     } else if !voter.waits_for.is_empty() && connection_failure(voter).is_none() {
         NEEDS_SNAPSHOT
@@ -191,5 +192,5 @@ fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
         let advice = format!("{LINK_DOWN} Stop a member only if status --may-stop allows it.");
         Some(Finding::new(Kind::LinkBroken, "Broken link", evidence, &advice).about(&group.member))
     };
-    pairs::by_member(pairs).into_iter().filter_map(finding).collect()
+    pairs::by_member(facts, pairs).into_iter().filter_map(finding).collect()
 }

@@ -40,14 +40,19 @@ impl Group<'_> {
     }
 }
 
-/// Repeatedly takes the member with the most links. Of two ends with as many, that is the one that
-/// is called.
-pub(super) fn by_member(mut pairs: Vec<Pair<'_>>) -> Vec<Group<'_>> {
+/// Repeatedly takes the member with the most links. Of two ends with as many, that is one that
+/// receives no entries, else one that does not lead, and else the one that is called.
+pub(super) fn by_member<'a>(facts: &Facts<'_>, mut pairs: Vec<Pair<'a>>) -> Vec<Group<'a>> {
+    let suspicion = |end: &str| {
+        let member = facts.members().iter().find(|member| name(member) == end)?;
+        Some((member.stalled_ms > 0, !facts.may_lead(member)))
+    };
     let mut groups = Vec::new();
     loop {
         let callers = pairs.iter().map(|pair| &pair.from);
         let ends = callers.chain(pairs.iter().map(|pair| &pair.to));
-        let most = ends.max_by_key(|end| pairs.iter().filter(|pair| pair.has(end)).count());
+        let most = ends
+            .max_by_key(|end| (pairs.iter().filter(|pair| pair.has(end)).count(), suspicion(end)));
         let Some(member) = most.cloned() else { return groups };
         let pairs = pairs.extract_if(.., |pair| pair.has(&member)).collect();
         groups.push(Group { member, pairs });

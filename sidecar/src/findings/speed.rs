@@ -3,15 +3,13 @@
 use metastore_messages::admin::Link;
 use metastore_messages::words::{microseconds, milliseconds};
 
-use super::facts::Reporting;
+use super::facts::{Reporting, SYNC_SLOW_US};
+use super::links::is_stalled;
 use super::pairs::{self, Pair};
 use super::{Facts, Finding, Kind};
 
-/// Every write waits for a sync. A network volume takes a few milliseconds.
-const SYNC_SLOW_US: u64 = 100_000;
 /// Throttling also pauses a sync, but not for this long.
 const SYNC_SLOW_THROTTLED_US: u64 = 1_000_000;
-const THROTTLED_PERMILLE: u64 = 500;
 const TIMED_OUT_PERMILLE: u64 = 10;
 const LAG_LONG_MS: u64 = 5000;
 /// As in etcd's alert, and one and a half times the default heartbeat interval.
@@ -37,24 +35,16 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     members.iter().flat_map(of_member).flatten().chain(network(facts, &members)).collect()
 }
 
-fn is_throttled(member: &Reporting<'_>) -> bool {
-    member.facts.throttled_permille >= THROTTLED_PERMILLE
-}
-
 fn cpu(member: &Reporting<'_>) -> Option<Finding> {
     let percent = member.facts.throttled_permille / 10;
     let evidence = format!("its CPU limit pauses it in {percent} % of the scheduler's periods");
-    is_throttled(member)
+    member
+        .is_throttled()
         .then(|| Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU))
 }
 
-/// Whether the member lacks CPU, or its disk is slow.
-pub(super) fn is_slow(member: &Reporting<'_>) -> bool {
-    is_throttled(member) || member.facts.sync_us > SYNC_SLOW_US
-}
-
 fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
-    let limit_us = if is_throttled(member) { SYNC_SLOW_THROTTLED_US } else { SYNC_SLOW_US };
+    let limit_us = if member.is_throttled() { SYNC_SLOW_THROTTLED_US } else { SYNC_SLOW_US };
     let sync_us = Some(member.facts.sync_us).filter(|sync_us| *sync_us > limit_us)?;
     // At first the sustained figure includes faster syncs from before.
     let sync_us = sync_us.max(member.member.sync_us.unwrap_or(0));
@@ -81,16 +71,19 @@ fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::CallsTimeOut, "Calls time out", evidence, TIMEOUTS))
 }
 
-/// A throttled member responds late to pings, whatever the network does.
+/// A member that is throttled or stalled has late pings, and a finding of its own.
 fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
+    let is_paused = |id| {
+        facts.member(id).is_some_and(is_stalled)
+            || members.iter().any(|member| member.member.id == id && member.is_throttled())
+    };
     let mut slow = Vec::new();
-    for from in members.iter().filter(|member| !is_throttled(member)) {
+    for from in members.iter().filter(|from| !is_paused(from.member.id)) {
         // A longer heartbeat interval says that the distance is intended.
         let heartbeat_ms = from.facts.settings.map_or(0, |it| it.heartbeat_interval_ms);
         let limit_us = ROUND_TRIP_SLOW_US.max(heartbeat_ms.saturating_mul(1500));
         let is_slow = |link: &&Link| link.failure.is_empty() && link.round_trip_us > limit_us;
         let links = from.facts.links.iter().filter(is_slow);
-        let is_paused = |id| members.iter().any(|to| to.member.id == id && is_throttled(to));
         let links = links.filter(|link| !is_paused(link.to));
         slow.extend(links.filter_map(|link| Pair::new(facts, from.member, link)));
     }
@@ -103,5 +96,5 @@ fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
         );
         Finding::new(Kind::SlowNetwork, "Slow network", evidence, NETWORK).about(&group.member)
     };
-    pairs::by_member(slow).into_iter().map(finding).collect()
+    pairs::by_member(facts, slow).into_iter().map(finding).collect()
 }

@@ -14,6 +14,7 @@ pub struct MayStop {
     /// What an allowed stop would cost.
     pub warning: Option<String>,
     /// The available voters that do not count, because they do not advance or lack a link.
+    /// A rollout uses this list, so it has no members of an older release.
     pub impaired: Vec<String>,
     /// The age of the oldest fact on which the answer relies.
     pub age_ms: u64,
@@ -43,9 +44,15 @@ pub(super) fn may_stop(
         return Some(MayStop { age_ms, ..plain(true, "it is starting, and does not vote yet") });
     }
     let check = consensus.stop_check.as_ref()?;
-    let is_impaired = |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable;
+    let reports = |name| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
+    let is_impaired = |voter: &&AbsentVoter| {
+        voter.absence() != Absence::Unavailable && reports(voter.name.clone())
+    };
     let impaired = check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect();
     let (allowed, reason, warning) = in_words(check, slow_others(findings, &consensus.name))?;
+    let has_expired = findings.iter().any(|finding| finding.kind == Kind::CertificateExpired);
+    let expired = "a certificate has expired, so the member may not reconnect; renew it first";
+    let warning = warning.or_else(|| (allowed && has_expired).then(|| expired.to_owned()));
     let age_ms = age_ms.saturating_add(check.age_ms);
     Some(MayStop { allowed, reason, warning, impaired, age_ms })
 }
@@ -81,9 +88,7 @@ fn in_words(check: &StopCheck, slow: Option<String>) -> Option<(bool, String, Op
 
 fn absence(voter: &AbsentVoter) -> String {
     let state = match voter.absence() {
-        Absence::Unspecified | Absence::Unavailable => {
-            "is unreachable, starting, stopping or behind"
-        }
+        Absence::Unspecified | Absence::Unavailable => "is unreachable, not ready or behind",
         Absence::Stalled => "stores no new entries",
         Absence::Unlinked => "is not connected to all remaining voters",
     };
@@ -115,6 +120,7 @@ mod tests {
             let absent = absence.map(voter).into_iter().collect();
             let consensus = response.consensus.as_mut().unwrap();
             consensus.stop_check = Some(StopCheck { outcome: outcome.into(), absent, age_ms: 700 });
+            consensus.members[2].facts = Some(MemberFacts::default());
             consensus.members[1].facts =
                 Some(MemberFacts { sync_us: 900_000, ..Default::default() });
         })

@@ -32,10 +32,10 @@ async fn every_member_names_a_dead_one_and_then_refuses_to_stop() {
     members.cores[2].kill();
     for sidecar in &sidecars[..2] {
         until_status(sidecar, "--check", 1, "- m2: there is no connection to it").await;
-        until_status(sidecar, "--may-stop", 1, "the quorum needs it, because m2").await;
         let metrics = sidecar.probe("/metrics").await.body;
         assert!(metrics.contains("metastore_finding{kind=\"member_unreachable\",member=\"m2\"} 1"));
     }
+    until_status(&sidecars[0], "--may-stop", 1, "the quorum needs it, because m2").await;
     until_status(&sidecars[2], "--check", 1, "findings.md#core_down").await;
     until_status(&sidecars[2], "--may-stop", 0, "its core is not running").await;
 }

@@ -47,7 +47,13 @@ pub fn decide(facts: &Facts) -> Decision {
         None | Some(false) => return Decision::Stop,
         Some(true) => {}
     }
-    let absent = absent(others, |voter| is_available(voter, elapsed));
+    // An upgrade must not wait for a test that the older release did not have to pass.
+    let tested = |voter: &Voter| match voter.is_older {
+        true => Voter { is_stalled: false, unlinked: Vec::new(), ..voter.clone() },
+        false => voter.clone(),
+    };
+    let others: Vec<_> = others.iter().map(tested).collect();
+    let absent = absent(&others, |voter| is_available(voter, elapsed));
     // Two voters can never spare one, so it is enough that the other one is there.
     let can_spare = are_quorum(others.len(), absent.len()) || absent.is_empty();
     match (can_spare, leaderless_for.is_zero()) {
@@ -146,6 +152,9 @@ mod tests {
         let mut unlinked = beside(&[Available, Available]);
         unlinked.others[0].unlinked = vec![1];
         for facts in [stalled, unlinked] {
+            let mut older = facts.clone();
+            older.others.iter_mut().for_each(|voter| voter.is_older = true);
+            assert_eq!(decide(&older), Decision::Stop);
             assert_eq!(decide(&facts), waits_for(&["1"]));
             assert_eq!(decide(&Facts { elapsed: facts.limit, ..facts }), Decision::TimedOut);
         }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// Members ask each other for their state every 2 s.
-pub(super) const FRESH: Duration = Duration::from_secs(5);
+pub const FRESH: Duration = Duration::from_secs(5);
 /// Longer than an election. After it there is no quorum to protect, and a restart may be the
 /// repair.
 pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(10);
@@ -22,18 +22,26 @@ pub enum Availability {
     Waiting,
 }
 
-/// Another voter. One of an older release is never stalled, and has no broken links.
+/// Another voter.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Voter {
     pub id: u64,
     pub name: String,
     pub availability: Availability,
-    /// The age of that statement.
+    /// The age of that statement; at least [`FRESH`] without a connection to the voter.
     pub age: Duration,
     /// It receives no entries, or its disk hangs.
     pub is_stalled: bool,
     /// The members to which its connection does not work.
     pub unlinked: Vec<u64>,
+    /// The age of the oldest response that shows that one of its other links works.
+    pub links_age: Duration,
+    /// The members that it knows to be available, to advance, and to be linked with it.
+    pub sound: Vec<u64>,
+    pub is_unready: bool,
+    /// It is of a release that reports no facts.
+    pub is_older: bool,
     /// Of two pods that wait, the one with the lower ordinal stays.
     pub has_lower_ordinal: bool,
 }
@@ -116,11 +124,32 @@ pub struct Check {
     pub age: Duration,
 }
 
+fn is_available(voter: &Voter) -> bool {
+    voter.availability == Availability::Available && voter.age < FRESH && !voter.is_unready
+}
+
+/// A voter as this member sees it or, if it is out of reach, as the others do. The link to this
+/// member does not matter after the stop.
+fn witnessed(voter: &Voter, others: &[Voter]) -> Voter {
+    let (witnesses, rest): (Vec<_>, Vec<_>) =
+        others.iter().partition(|other| is_available(other) && other.sound.contains(&voter.id));
+    match witnesses.first() {
+        Some(witness) if voter.age >= FRESH => Voter {
+            id: voter.id,
+            name: voter.name.clone(),
+            availability: Availability::Available,
+            age: witness.age,
+            unlinked: rest.iter().map(|other| other.id).filter(|id| *id != voter.id).collect(),
+            ..Voter::default()
+        },
+        Some(_) | None => voter.clone(),
+    }
+}
+
 pub fn check(facts: &Facts) -> Check {
     let Facts { is_voter, leaderless_for, stalled_for, ref others } = *facts;
-    let is_available =
-        |voter: &Voter| voter.availability == Availability::Available && voter.age < FRESH;
-    let absent = absent(others, is_available);
+    let others: Vec<_> = others.iter().map(|voter| witnessed(voter, others)).collect();
+    let absent = absent(&others, is_available);
     let outcome = if !is_voter {
         Outcome::NoVoter
     } else if leaderless_for.max(stalled_for) >= LEADERLESS_MAX {
@@ -138,7 +167,11 @@ pub fn check(facts: &Facts) -> Check {
     };
     let relies_on_others = matches!(outcome, Outcome::Spare | Outcome::TooFewVoters);
     let counted = others.iter().filter(|voter| relies_on_others && is_available(voter));
-    Check { outcome, absent, age: counted.map(|voter| voter.age).max().unwrap_or_default() }
+    Check {
+        outcome,
+        absent,
+        age: counted.map(|voter| voter.age.max(voter.links_age)).max().unwrap_or_default(),
+    }
 }
 
 #[cfg(test)]
@@ -163,7 +196,7 @@ mod tests {
     fn a_member_may_stop_unless_that_costs_a_quorum_that_the_cluster_has() {
         type Change = fn(&mut Facts);
         let down: Change = |facts| facts.others[0].availability = Availability::Unavailable;
-        let rows: [(u64, Change, Outcome); 15] = [
+        let rows: [(u64, Change, Outcome); 16] = [
             (0, |_| {}, Outcome::TooFewVoters),
             (1, |_| {}, Outcome::TooFewVoters),
             (1, down, Outcome::Needed),
@@ -173,6 +206,7 @@ mod tests {
             (4, down, Outcome::Spare),
             (2, |facts| facts.others[0].age = FRESH, Outcome::Needed),
             (2, |facts| facts.others[0].availability = Availability::Waiting, Outcome::Needed),
+            (2, |facts| facts.others[1].is_unready = true, Outcome::Needed),
             (2, |facts| facts.others[1].is_stalled = true, Outcome::Needed),
             (2, |facts| facts.others[0].unlinked = vec![1], Outcome::Needed),
             (2, |facts| facts.others[0].unlinked = vec![77], Outcome::Spare),
@@ -186,7 +220,26 @@ mod tests {
             assert_eq!(check(&facts).outcome, expected, "{facts:?}");
             assert_eq!(check(&Facts { is_voter: false, ..facts }).outcome, Outcome::NoVoter);
         }
-        assert_eq!(check(&beside(2)).age, SECOND);
+    }
+
+    #[test]
+    fn the_outcome_is_as_old_as_its_oldest_statement_or_link() {
+        let mut facts = beside(2);
+        assert_eq!(check(&facts).age, SECOND);
+        facts.others[1].links_age = 6 * SECOND;
+        assert_eq!(check(&facts).age, 6 * SECOND);
+    }
+
+    #[test]
+    fn a_voter_out_of_reach_counts_beside_those_that_know_it_to_be_sound() {
+        let mut facts = beside(2);
+        facts.others[1].availability = Availability::Unavailable;
+        facts.others[0].sound = vec![1];
+        assert_eq!(check(&facts).outcome, Outcome::Needed, "its own statement is newer");
+        facts.others[1].age = FRESH;
+        assert_eq!(check(&facts).outcome, Outcome::Spare);
+        facts.others[0].sound.clear();
+        assert_eq!(check(&facts).outcome, Outcome::Needed);
     }
 
     #[test]

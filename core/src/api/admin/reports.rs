@@ -117,11 +117,15 @@ fn own_state(context: &Context, now_ms: i64) -> pb::ClusterMember {
 }
 
 fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
+    let is_linked = peer.is_linked();
     let known = peer.facts.lock();
     let reported = known.reported.as_ref();
     pb::ClusterMember {
         sync_us: Some(peer.sync_us()).filter(|sync_us| *sync_us > 0),
-        round_trip_us: known.last_round_trip.map(|took| took.as_micros() as u64),
+        round_trip_us: known
+            .last_round_trip
+            .filter(|_| is_linked)
+            .map(|took| took.as_micros() as u64),
         applied_index: Some(known.applied_index).filter(|index| *index > 0),
         stalled_ms: known.stall.duration_ms(now_ms),
         clock_offset_ms: known.clock_offset_ms,

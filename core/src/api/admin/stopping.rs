@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metastore_domain::cluster::member::Member;
-use metastore_domain::cluster::stopping::{self, Absence, Availability, Outcome, STALLED, Voter};
+use metastore_domain::cluster::stopping::{self, Absence, Availability, FRESH, Outcome, Voter};
 use metastore_messages::admin as pb;
 use metastore_messages::words::id;
 
@@ -60,7 +60,7 @@ pub(super) fn between(earlier_ms: i64, later_ms: i64) -> Duration {
 fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     // A member that has never started has only an id.
     let name = if member.name.is_empty() { id(member.id) } else { member.name.clone() };
-    let mut voter = Voter { id: member.id, name, ..Voter::default() };
+    let mut voter = Voter { id: member.id, name, age: FRESH, ..Voter::default() };
     let Some(peer) = context.peers.get(member.id).filter(|peer| peer.is_linked()) else {
         return voter;
     };
@@ -72,12 +72,19 @@ fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     voter.has_lower_ordinal = context.settings().pod.as_ref().is_some_and(|pod| {
         pod.ordinal_at(&member.peer_urls).is_some_and(|ordinal| ordinal < pod.ordinal)
     });
+    voter.unlinked = peer.unlinked_members();
     let known = peer.facts.lock();
-    if let Some((facts, _)) = &known.reported {
-        let stalled_for = Duration::from_millis(known.stall.duration_ms(now_ms));
-        voter.is_stalled = stalled_for >= STALLED || facts.disk_hangs;
-        voter.unlinked =
-            facts.links.iter().filter(|link| !link.works).map(|link| link.to).collect();
+    voter.is_stalled = known.is_stalled(now_ms);
+    voter.is_older = !known.will_report;
+    if let Some((facts, reported_ms)) = &known.reported {
+        let ids = |test: fn(&&pb::Link) -> bool| facts.links.iter().filter(test).map(|it| it.to);
+        voter.unlinked = ids(|link| !link.works).collect();
+        voter.sound = ids(|link| link.is_sound).collect();
+        let own_id = context.identity.member_id;
+        let links = facts.links.iter().filter(|link| link.works && link.to != own_id);
+        let oldest = Duration::from_millis(links.map(|it| it.response_age_ms).max().unwrap_or(0));
+        voter.links_age = between(*reported_ms, now_ms).saturating_add(oldest);
+        voter.is_unready = !facts.unready.is_empty();
     } else if known.will_report {
         // Its first report follows the handshake, and its links are not known until then.
         voter.availability = Availability::Unavailable;

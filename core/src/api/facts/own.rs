@@ -20,7 +20,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         unready: shortened(&unready(context).unwrap_or_default()),
         tls_ports: tls_ports().into_iter().map(shorten).collect(),
         unix_ms: clock::unix_ms(),
-        links: peers.map(|peer| peer.link(now_ms)).collect(),
+        links: peers.map(|peer| peer.link(context.identity.member_id, now_ms)).collect(),
         settings: Some(common_settings(context)),
         memory: Some(memory(status)),
         disk_hangs: status.disk_hangs(),
@@ -62,12 +62,11 @@ fn sidecar(context: &Context) -> pb::Sidecar {
     let last_call = known.last_call();
     let is_expected = last_call.is_some() || settings.pod.is_some();
     let pb::ObserveRequest { retention, low_disk, .. } = last_call.unwrap_or_default();
-    let of_sidecar = retention.filter(|_| known.is_present() || !core_compacts);
     pb::Sidecar {
         silent_ms: known.silence().as_millis() as u64,
         is_expected,
         core_compacts,
-        retention: Some(of_sidecar.unwrap_or_else(|| compaction::retention(own))),
+        retention: Some(compaction::of_member(&settings, retention)),
         low_disk: shortened(&low_disk),
     }
 }

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use metastore_domain::cluster::stall::{LogEnd, Stall};
+use metastore_domain::cluster::stopping::STALLED;
 use metastore_domain::cluster::sustained::Sustained;
 use metastore_messages::admin::MemberFacts;
 use metastore_messages::peer::Introduction;
@@ -51,6 +52,21 @@ impl PeerFacts {
         self.will_report = introduction.has_facts;
         self.applied_index = introduction.applied_index;
         self.stall.record(LogEnd { boot, index: introduction.last_index }, applied, now_ms);
+    }
+
+    /// Whether it receives no entries, or its disk hangs.
+    pub(crate) fn is_stalled(&self, now_ms: i64) -> bool {
+        Duration::from_millis(self.stall.duration_ms(now_ms)) >= STALLED
+            || self.reported.as_ref().is_some_and(|(facts, _)| facts.disk_hangs)
+    }
+
+    /// Whether it advances, and has reported that it is ready and reaches the member `own_id`.
+    pub(crate) fn is_sound(&self, own_id: u64, now_ms: i64) -> bool {
+        let is_sound = |(facts, _): &(MemberFacts, i64)| {
+            facts.unready.is_empty()
+                && facts.links.iter().any(|link| link.to == own_id && link.works)
+        };
+        !self.is_stalled(now_ms) && self.reported.as_ref().is_some_and(is_sound)
     }
 
     /// A ping has ended, with or without a response.

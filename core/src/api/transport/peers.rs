@@ -168,10 +168,11 @@ impl Peer {
     }
 
     /// The state of the connection to it, for this member's report.
-    pub(crate) fn link(&self, now_ms: i64) -> Link {
+    pub(crate) fn link(&self, own_id: u64, now_ms: i64) -> Link {
         let failure = self.trouble();
-        let responds = now_ms - self.responded_at.load(Ordering::Relaxed) < WORKS_WITHIN_MS;
-        let works = failure.is_none() && self.has_accepted() && responds;
+        let response_age_ms = (now_ms - self.responded_at.load(Ordering::Relaxed)).max(0);
+        let works = failure.is_none() && self.has_accepted() && response_age_ms < WORKS_WITHIN_MS;
+        let is_available = works && self.availability().0 == Availability::Available;
         let facts = self.facts.lock();
         let sampled =
             facts.connection.filter(|(is_connected, _)| *is_connected == failure.is_none());
@@ -181,7 +182,20 @@ impl Peer {
             unchanged_ms: sampled.map_or(0, |(_, since_ms)| now_ms.abs_diff(since_ms)),
             works,
             round_trip_us: facts.round_trip_us.level(now_ms),
+            response_age_ms: response_age_ms.unsigned_abs(),
+            is_sound: is_available && facts.is_sound(own_id, now_ms),
         }
+    }
+
+    /// The members to which it has no connection, by its member list. Releases before the facts
+    /// report only that.
+    pub(crate) fn unlinked_members(&self) -> Vec<u64> {
+        let list = self.list.lock();
+        let members = list.iter().flat_map(|list| &list.members);
+        members
+            .filter(|(id, it)| **id != self.id && it.linked_boot == 0)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Records that the peer has answered at this address.

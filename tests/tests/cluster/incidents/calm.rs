@@ -64,7 +64,7 @@ async fn distant_members_stay_green_under_load_with_backups_and_compactions() {
     // The delays of two members add up to a round trip of 30 ms.
     let half = Some(Duration::from_micros(7500));
     (0..3).for_each(|at| {
-        site.relays.set(at, Network { incoming: half, outgoing: half, ..Network::WHOLE })
+        site.relays.set(at, Network { incoming: half, outgoing: half, ..Network::WHOLE });
     });
     let mut load = load(&site.members);
     stay_green(&site.sidecars, Duration::from_secs(seconds(CALM.as_secs()))).await;
@@ -75,7 +75,8 @@ async fn distant_members_stay_green_under_load_with_backups_and_compactions() {
 async fn all_members_are_green_within_a_minute_of_a_rolling_restart() {
     let mut site = Site::start(Plan::default()).await;
     for index in [1, 2, 0] {
-        site.may_stop(index, 0).await;
+        let (code, text) = site.status(index, "--may-stop").await;
+        assert_eq!(code, 0, "right after the last member has become ready: {text}");
         site.sidecars[index].process().stop().await;
         site.members.cores[index].stop().await;
         site.sidecars[index].launch_again(&sidecar_binary());

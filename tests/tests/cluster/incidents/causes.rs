@@ -57,7 +57,9 @@ macro_rules! incidents {
             all_find($site, &$expected).await;
             $repair;
             $site.turns_green(MINUTE).await;
-            assert_eq!($site.status(1, "--check").await.0, 0);
+            // The report that `status` reads is up to a second older than `/health`.
+            let passes = async || ($site.status(1, "--check").await.0 == 0).then_some(());
+            eventually("the check passes", Duration::from_secs(2), passes).await;
         }
     )*};
 }

@@ -151,7 +151,7 @@ async fn use_store(client: Client) {
     loop {
         let (writer, reader) = (client.clone(), client.clone());
         calls.spawn(async move {
-            drop(timeout(DEADLINE, writer.put(put("a", "v".repeat(2000)))).await)
+            drop(timeout(DEADLINE, writer.put(put("a", "v".repeat(2000)))).await);
         });
         calls.spawn(async move { drop(timeout(DEADLINE, reader.range(key("a"))).await) });
         sleep(PACE).await;

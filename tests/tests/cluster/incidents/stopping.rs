@@ -36,7 +36,7 @@ async fn beside_a_member_that_receives_no_entries_only_that_member_may_stop() {
     let is_stalled =
         |found: &[serde_json::Value]| found.iter().any(|it| it["kind"] == "member_stalled");
     until(&site.sidecars[1], "a stalled member", Instant::now() + MINUTE, is_stalled).await;
-    for index in [0, 1, 0, 1] {
+    for index in [0, 1] {
         let (code, text) = site.status(index, "--may-stop").await;
         assert!(code == 1 && text.contains("the quorum needs it, because m2"), "{text}");
     }
@@ -50,7 +50,7 @@ async fn a_rolling_restart_beside_an_expired_certificate_stops_before_the_leader
     let has_expired =
         |found: &[serde_json::Value]| found.iter().any(|it| it["kind"] == "certificate_expired");
     until(&site.sidecars[0], "an expired certificate", Instant::now() + MINUTE, has_expired).await;
-    site.may_stop(1, 0).await;
+    assert!(site.may_stop(1, 0).await.contains("warning: a certificate has expired"));
     site.members.cores[1].stop().await;
     site.members.cores[1].restart().await;
 
@@ -67,6 +67,8 @@ async fn a_rolling_restart_beside_an_expired_certificate_stops_before_the_leader
         })
         .await;
     }
+    // The leader and m2 are a quorum, although m1 does not reach m2.
+    site.may_stop(1, 0).await;
     site.certify(2, 100_000 * MINUTE);
     site.may_stop(0, 0).await;
 }

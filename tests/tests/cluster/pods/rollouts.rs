@@ -1,8 +1,10 @@
 //! The preStop hook of an outdated pod waits until the quorum can spare the member.
 
+use std::time::Duration;
+
 use metastore_tests::client::requests::put;
 use metastore_tests::cluster::LIMIT;
-use metastore_tests::eventually::eventually;
+use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::Process;
 
 use super::stateful_set::StatefulSet;
@@ -73,4 +75,26 @@ async fn a_current_pod_does_not_wait_and_an_outdated_one_only_until_the_limit() 
     set.api.revision.send_replace("second");
     assert!(set.prestop(2, "8").ended().await.success());
     set.logs(2, "the time limit of the preStop hook is over").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outdated_pod_waits_for_a_voter_that_responds_and_does_not_advance() {
+    let mut set = StatefulSet::install(3).await;
+    let disk = set.with_own_disk(0).await;
+    std::fs::write(disk.file("stall"), "").unwrap();
+    eventually("pod 2 knows that the disk of pod 0 hangs", LIMIT, async || {
+        drop(set.client(1).put(put("meanwhile", "")).await);
+        let health = set.pods[&2].sidecar.probe("/health").await.body;
+        (health.contains("disk of this member hangs") || health.contains("member_stalled"))
+            .then_some(())
+    })
+    .await;
+    set.api.revision.send_replace("second");
+    let mut hook = set.prestop(2, "600");
+    let waits = async || hook.output().contains(&format!("{WAITS}: store-0\n")).then_some(());
+    eventually("the hook waits for pod 0", LIMIT, waits).await;
+    let waits = async || hook.has_ended().is_none();
+    throughout("the hook waits", Duration::from_secs(8), waits).await;
+    std::fs::remove_file(disk.file("stall")).unwrap();
+    assert!(hook.ended().await.success());
 }

@@ -127,6 +127,19 @@ impl StatefulSet {
         self.pods.insert(ordinal, Pod { core, sidecar, variables });
     }
 
+    /// Restarts the core of a pod on a disk that the test can slow down.
+    pub(super) async fn with_own_disk(&mut self, ordinal: u32) -> Preload {
+        let disk = Preload::new();
+        for other in self.pods.keys() {
+            fs::copy(self.record(*other), disk.file(&self.host(*other))).unwrap();
+        }
+        let core = &mut self.pods.get_mut(&ordinal).unwrap().core;
+        core.kill();
+        disk.with(&[]).into_iter().for_each(|(name, value)| core.set(name, value));
+        core.restart().await;
+        disk
+    }
+
     /// Starts the preStop hook of a pod whose sidecar listens.
     pub(super) fn prestop(&self, ordinal: u32, limit: &str) -> Process {
         let Pod { sidecar, variables, .. } = &self.pods[&ordinal];

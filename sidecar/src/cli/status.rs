@@ -136,12 +136,17 @@ fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, S
 /// because the operator may just have started one.
 fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, String), String> {
     let started = Instant::now();
+    let mut refused_at = Duration::ZERO;
     loop {
         let waited = started.elapsed();
         let (_body, report) = fetch_report(address)?;
         let mut answer = report.may_stop.clone().ok_or(TOO_OLD)?;
         let age = Duration::from_millis(answer.age_ms).saturating_add(REPORT_AGE_MAX);
-        let is_stale = answer.allowed && age > waited;
+        if !answer.allowed {
+            refused_at = waited;
+        }
+        // A voter that comes and goes must not pass in one good moment.
+        let is_stale = answer.allowed && age.saturating_add(refused_at) > waited;
         if is_stale && waited < FRESH_TIMEOUT || !answer.allowed && waited < SETTLE {
             thread::sleep(REPORT_AGE_MAX);
             continue;

@@ -51,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     etcd.file.iter_mut().for_each(|file| file.source_code_info = None);
     std::fs::write(descriptors, etcd.encode_to_vec())?;
     generate(ETCD.into_iter().chain([RAFT, STORE, SOURCE]), configure().build_server(false))?;
-    // This also writes an empty file for the imported package, which the next call replaces.
+    // The peer protocol uses the messages of `facts.proto`, which belong to the module `admin`.
     generate([PEER], configure().extern_path(".metastore.admin.v1", "crate::admin"))?;
     generate([ADMIN, TAKE_OVER, UNDO], configure())
 }

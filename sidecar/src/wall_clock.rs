@@ -1,6 +1,6 @@
 //! The time of day: for people, and for the time marks of an older core. Ages use monotonic time.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use time::UtcDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -14,6 +14,11 @@ pub fn unix_ms(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// A duration in whole milliseconds, as reports and messages state it.
+pub fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// UTC, in seconds: `2026-11-23T23:19:00Z`.
 pub fn rfc3339(time: SystemTime) -> String {
     let time = UtcDateTime::from(time).truncate_to_second();
@@ -22,8 +27,6 @@ pub fn rfc3339(time: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

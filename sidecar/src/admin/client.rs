@@ -131,6 +131,13 @@ impl SocketCore {
     pub async fn look(&self) -> Result<ObserveResponse, CoreError> {
         let mut request = tonic::Request::new(ObserveRequest::default());
         request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static("look"));
+        self.call_observe(request).await
+    }
+
+    async fn call_observe(
+        &self,
+        request: tonic::Request<ObserveRequest>,
+    ) -> Result<ObserveResponse, CoreError> {
         let mut client = self.client.clone().max_decoding_message_size(OBSERVATION_MAX);
         within(OBSERVE_DEADLINE, client.observe(request)).await
     }
@@ -166,8 +173,7 @@ async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
 
 impl CoreClient for SocketCore {
     async fn observe(&self, request: ObserveRequest) -> Result<ObserveResponse, CoreError> {
-        let mut client = self.client.clone().max_decoding_message_size(OBSERVATION_MAX);
-        within(OBSERVE_DEADLINE, client.observe(request)).await
+        self.call_observe(tonic::Request::new(request)).await
     }
 
     async fn compact(&self, revision: i64) -> Result<i64, CoreError> {

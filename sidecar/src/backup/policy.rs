@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use metastore_messages::admin::{ObserveResponse, Phase, Role};
 
-use crate::health::response::lag_behind_leader;
+use crate::health::response::{lag_behind_leader, voters};
 use crate::health::trend::LAG_MAX;
 
 /// How long the first of the other members waits for the uploader, after the log is due. It is
@@ -51,7 +51,7 @@ impl Own {
     pub fn of(response: &ObserveResponse) -> Option<Self> {
         let (process, consensus) = response.process.as_ref().zip(response.consensus.as_ref())?;
         let is_open = matches!(process.phase(), Phase::Serving | Phase::Draining);
-        let voters = consensus.members.iter().filter(|member| !member.is_learner);
+        let voters = voters(&consensus.members);
         (is_open && consensus.cluster_id != 0).then(|| Self {
             cluster_id: consensus.cluster_id,
             id: consensus.member_id,

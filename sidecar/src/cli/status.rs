@@ -22,6 +22,7 @@ use crate::findings::Finding;
 use crate::report::Report;
 use crate::report::may_stop::MayStop;
 use crate::report::text::{Colour, render, render_findings, render_may_stop};
+use crate::server::{json, page};
 
 /// The timeout of a request. The sidecar answers from memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,8 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX: usize = 4 << 20;
 /// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(2);
-/// The sidecar renders its report at most once a second.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 /// `--may-stop` waits this long for facts that are newer than the command.
 const FRESH_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a restart, the other members learn of its new links within this time.
@@ -141,14 +140,14 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool
         let waited = started.elapsed();
         let (_body, report) = fetch_report(address)?;
         let mut answer = report.may_stop.clone().ok_or(TOO_OLD)?;
-        let age = Duration::from_millis(answer.age_ms).saturating_add(REPORT_AGE_MAX);
+        let age = Duration::from_millis(answer.age_ms).saturating_add(page::AGE_MAX);
         if !answer.allowed {
             refused_at = waited;
         }
         // A voter that comes and goes must not pass in one good moment.
         let is_stale = answer.allowed && age.saturating_add(refused_at) > waited;
         if is_stale && waited < FRESH_TIMEOUT || !answer.allowed && waited < SETTLE {
-            thread::sleep(REPORT_AGE_MAX);
+            thread::sleep(page::AGE_MAX);
             continue;
         }
         if is_stale {
@@ -164,7 +163,7 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool
 }
 
 fn json_line(value: &impl Serialize) -> String {
-    format!("{}\n", harmless_json(&serde_json::to_string(value).unwrap_or_default()))
+    format!("{}\n", json::text(value))
 }
 
 fn fetch_report(address: SocketAddr) -> Result<(String, Report), String> {

@@ -27,7 +27,7 @@ use crate::health::observation::Observation;
 use crate::health::response::lag;
 use crate::health::verdict::Probe;
 use crate::tunable::Tunable;
-use crate::wall_clock::{WallClock, unix_ms};
+use crate::wall_clock::{WallClock, ms, unix_ms};
 
 /// The time from a failure to the next run. It doubles with each failure, up to the interval.
 const RETRY: Duration = Duration::from_secs(10);
@@ -251,7 +251,7 @@ fn stands_in(response: Option<&ObserveResponse>, settings: &CompactionSettings) 
 
 /// Adds up to 10 % of jitter, so that the sidecars of many stores do not compact at the same time.
 fn with_jitter(pause: Duration) -> Duration {
-    let most = u64::try_from((pause / 10).as_millis()).unwrap_or(u64::MAX);
+    let most = ms(pause / 10);
     pause + Duration::from_millis(rand::random_range(0..=most))
 }
 
@@ -283,7 +283,7 @@ fn wall_time(at: Instant, now: std::time::SystemTime) -> std::time::SystemTime {
 }
 
 fn log(outcome: &Outcome, took: Duration) {
-    let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+    let took_ms = ms(took);
     match outcome {
         Outcome::Compacted { revision, removed } => {
             info!(revision, removed, took_ms, "history was compacted");

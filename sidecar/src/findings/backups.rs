@@ -18,7 +18,8 @@ const DAMAGED: &str = "Do not rely on that backup. Wait for a full one, and veri
 const HISTORY: &str = "List the timelines with: metastore-sidecar backups.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    let (state, now_ms) = (facts.backup, facts.unix_ms);
+    let state = facts.backup;
+    let now_ms = facts.unix_ms;
     let failing =
         |evidence, advice| Finding::new(Kind::BackupFailing, "Backups fail", evidence, advice);
     let mut found = Vec::new();

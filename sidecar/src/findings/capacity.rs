@@ -70,8 +70,7 @@ fn low_memory(memory: Option<Memory>) -> Option<Finding> {
 }
 
 fn low_disk(facts: &Facts<'_>, warning: &str) -> Finding {
-    let is_standby = facts.current().is_some_and(|response| response.standby.is_some());
-    let advice = if is_standby { DISK_OF_STANDBY } else { DISK };
+    let advice = if facts.is_standby() { DISK_OF_STANDBY } else { DISK };
     Finding::new(Kind::DiskLow, "Low disk space", warning, advice)
 }
 
@@ -102,7 +101,8 @@ fn store_quota(
     let own = (limit(disk.quota_bytes), facts.own_name());
     let limited = quotas.clone().chain([own]).filter_map(|(quota, name)| Some((quota?, name)));
     let (quota, name) = limited.min()?;
-    let (used, history) = (disk.logical_bytes.unsigned_abs(), disk.history_bytes.unsigned_abs());
+    let used = disk.logical_bytes.unsigned_abs();
+    let history = disk.history_bytes.unsigned_abs();
     let permille = Some(used.saturating_mul(1000) / quota).filter(|it| *it >= WARN_PERMILLE)?;
     let evidence = format!(
         "the store uses {} % of its quota: {} of {}, of which {} are history",

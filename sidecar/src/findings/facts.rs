@@ -57,6 +57,10 @@ impl<'a> Facts<'a> {
         self.observation.response().filter(|_| self.verdict.is_observed())
     }
 
+    pub(super) fn is_standby(&self) -> bool {
+        self.current().is_some_and(|response| response.standby.is_some())
+    }
+
     fn consensus(&self) -> Option<&'a Consensus> {
         self.observation.response()?.consensus.as_ref()
     }

@@ -6,7 +6,9 @@ use metastore_messages::words::milliseconds;
 use super::facts::Reporting;
 use super::pairs::{self, Pair};
 use super::{Facts, Finding, Kind};
-use crate::health::response::{connection_failure, is_unreachable, name};
+use crate::health::response::{
+    connection_failure, is_unreachable, name, unreachable_voters, voters,
+};
 
 /// A link is briefly down, and a log briefly stands still, at each restart and each election.
 const LASTING_MS: u64 = 10_000;
@@ -36,12 +38,11 @@ pub(super) struct Quorum {
 
 impl Quorum {
     pub(super) fn of(members: &[ClusterMember]) -> Self {
-        let voters = members.iter().filter(|member| !member.is_learner);
         let is_absent = |voter: &&ClusterMember| is_unreachable(voter) || is_stalled(voter);
         Self {
-            unreachable: voters.clone().filter(|voter| is_unreachable(voter)).map(name).collect(),
-            absent: voters.clone().filter(is_absent).count(),
-            voters: voters.count(),
+            unreachable: unreachable_voters(members),
+            absent: voters(members).filter(is_absent).count(),
+            voters: voters(members).count(),
         }
     }
 
@@ -70,7 +71,8 @@ impl Quorum {
 }
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    let (quorum, reporting) = (Quorum::of(facts.members()), facts.reporting());
+    let quorum = Quorum::of(facts.members());
+    let reporting = facts.reporting();
     let of_voter = |voter: &ClusterMember| {
         let found = [
             stalled(facts, &reporting, voter).map(|it| (Kind::MemberStalled, it)),
@@ -81,9 +83,9 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         };
         found.map(|found| found.map(finding))
     };
-    let voters = facts.members().iter().filter(|member| !member.is_learner);
+    let of_voters = voters(facts.members()).flat_map(of_voter).flatten();
     let unready = reporting.iter().filter_map(|member| unready(facts, member));
-    voters.flat_map(of_voter).flatten().chain(unready).chain(broken(facts, &reporting)).collect()
+    of_voters.chain(unready).chain(broken(facts, &reporting)).collect()
 }
 
 pub(super) fn is_stalled(member: &ClusterMember) -> bool {

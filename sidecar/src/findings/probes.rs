@@ -42,9 +42,8 @@ pub(super) fn finding(facts: &Facts<'_>) -> Option<Finding> {
 fn failure(facts: &Facts<'_>, probe: Probe, kind: Kind, title: &str) -> Option<Finding> {
     let mut checks = facts.verdict.checks_of(probe);
     let (check, reason) = checks.find_map(|check| Some((check.name, check.failure()?)))?;
-    let is_standby = facts.current().is_some_and(|response| response.standby.is_some());
     let advice = match check {
-        "space" if is_standby => STANDBY_FULL,
+        "space" if facts.is_standby() => STANDBY_FULL,
         _ => advice(check, facts.tunable.is_in_pod),
     };
     Some(Finding::new(kind, title, reason, advice).at(Severity::Critical))

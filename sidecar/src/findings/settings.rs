@@ -5,6 +5,7 @@ use metastore_messages::words::{bytes, count, milliseconds};
 
 use super::facts::Reporting;
 use super::{Facts, sidecars};
+use crate::health::response::voters;
 
 type Shown = fn(&CommonSettings) -> String;
 
@@ -57,7 +58,7 @@ fn difference(members: &[Reporting<'_>], name: &str, shown: Shown) -> Option<Str
 }
 
 fn even_voters(members: &[ClusterMember]) -> Option<String> {
-    let voters = members.iter().filter(|member| !member.is_learner).count();
+    let voters = voters(members).count();
     (voters > 0 && voters.is_multiple_of(2)).then(|| {
         let (survived, fewer) = (voters / 2 - 1, voters - 1);
         format!(

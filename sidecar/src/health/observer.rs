@@ -18,6 +18,7 @@ use super::response::{phase, phase_in_words};
 use super::trend::Thresholds;
 use crate::admin::client::{CoreClient, CoreError};
 use crate::tunable::Tunable;
+use crate::wall_clock::ms;
 
 /// The pause between two calls while core starts or is absent.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
@@ -64,7 +65,7 @@ impl<C: CoreClient> Observer<C> {
     /// What core tells the other members about this sidecar.
     fn request(&self) -> ObserveRequest {
         ObserveRequest {
-            interval_ms: u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX),
+            interval_ms: ms(self.interval),
             retention: Some(compaction::retention(&self.tunable.borrow().compaction)),
             low_disk: (self.low_disk)().unwrap_or_default(),
         }

@@ -122,6 +122,16 @@ pub fn name(member: &ClusterMember) -> String {
     if member.name.is_empty() { id(member.id) } else { member.name.clone() }
 }
 
+/// The members that are not learners.
+pub fn voters(members: &[ClusterMember]) -> impl Iterator<Item = &ClusterMember> + Clone {
+    members.iter().filter(|member| !member.is_learner)
+}
+
+/// The names of the voters that this member has no contact with.
+pub fn unreachable_voters(members: &[ClusterMember]) -> Vec<String> {
+    voters(members).filter(|voter| is_unreachable(voter)).map(name).collect()
+}
+
 /// Why core has no connection to a member.
 pub fn connection_failure(member: &ClusterMember) -> Option<&str> {
     Some(member.waits_for.strip_prefix(NO_CONNECTION)?.trim_start_matches([':', ' ']))

@@ -23,11 +23,12 @@ use crate::disk::state::DiskState;
 use crate::findings::Diagnosis;
 use crate::health::checks::meaning;
 use crate::health::observation::Observation;
-use crate::health::response::{alarm_name, phase_in_words, role_in_words};
-use crate::health::response::{is_unreachable, name};
+use crate::health::response::{
+    alarm_name, phase_in_words, role_in_words, unreachable_voters, voters,
+};
 use crate::health::verdict::{self, Verdict};
 use crate::tunable::Tunable;
-use crate::wall_clock::{rfc3339, unix_ms};
+use crate::wall_clock::{ms, rfc3339, unix_ms};
 
 /// The basis of a report.
 pub struct Facts<'a> {
@@ -148,10 +149,6 @@ fn tls_port(port: &pb::TlsPort) -> TlsPort {
     }
 }
 
-fn ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
@@ -224,10 +221,8 @@ fn name_of(consensus: &pb::Consensus, id: u64) -> Option<String> {
 }
 
 fn quorum(consensus: &pb::Consensus) -> Option<Quorum> {
-    let voters = consensus.members.iter().filter(|member| !member.is_learner);
-    let unreachable = voters.clone().filter(|member| is_unreachable(member)).map(name).collect();
-    let voters = voters.count();
-    (voters > 0).then_some(Quorum { voters, unreachable })
+    let voters = voters(&consensus.members).count();
+    (voters > 0).then(|| Quorum { voters, unreachable: unreachable_voters(&consensus.members) })
 }
 
 /// Replaces a wildcard address with 127.0.0.1. Core reports a wildcard if it listens on all

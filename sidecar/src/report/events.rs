@@ -9,8 +9,7 @@ use metastore_messages::words::{self, counted};
 use tokio::time::Instant;
 
 use crate::backup::state::{BackupState, BackupStep};
-use crate::health::response::name;
-use crate::health::response::{alarm_name, phase};
+use crate::health::response::{alarm_name, name, phase};
 
 /// Of each kind, so that a flood of refusals hides no election.
 const EVENTS_MAX: usize = 4;

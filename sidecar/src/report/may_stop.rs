@@ -1,10 +1,13 @@
 //! Whether this member may be stopped, in words. Core decides that while it responds. Pure.
 
+use std::collections::BTreeSet;
+
 use metastore_messages::admin::{Absence, AbsentVoter, StopCheck, StopOutcome};
 use serde::{Deserialize, Serialize};
 
 use crate::findings::{Finding, Kind};
 use crate::health::{Observation, Verdict};
+use crate::wall_clock::ms;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,8 +32,9 @@ pub(super) fn may_stop(
     let plain =
         |allowed, reason: &str| MayStop { allowed, reason: reason.into(), ..MayStop::default() };
     if observation.is_core_absent() {
-        let doubt = "this sidecar has never reached core, so check that both use the same socket";
-        let warning = observation.response().is_none().then(|| doubt.to_owned());
+        let never_reached =
+            "this sidecar has never reached core, so check that both use the same socket";
+        let warning = observation.response().is_none().then(|| never_reached.to_owned());
         return Some(MayStop { warning, ..plain(true, "its core is not running") });
     }
     let Some(response) = observation.response().filter(|_| verdict.is_observed()) else {
@@ -38,16 +42,16 @@ pub(super) fn may_stop(
                       status of another member";
         return Some(plain(false, reason));
     };
-    let age_ms = verdict.age.map_or(0, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+    let age_ms = verdict.age.map_or(0, ms);
     let consensus = response.consensus.as_ref()?;
     if consensus.members.is_empty() {
         return Some(MayStop { age_ms, ..plain(true, "it is starting, and does not vote yet") });
     }
     let check = consensus.stop_check.as_ref()?;
-    let reports = |name| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
-    let is_impaired = |voter: &&AbsentVoter| {
-        voter.absence() != Absence::Unavailable && reports(voter.name.clone())
-    };
+    let reports =
+        |name: &str| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
+    let is_impaired =
+        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && reports(&voter.name);
     let impaired = check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect();
     let (allowed, reason, warning) = in_words(check, slow_others(findings, &consensus.name))?;
     let has_expired = findings.iter().any(|finding| finding.kind == Kind::CertificateExpired);
@@ -101,7 +105,7 @@ fn slow_others(findings: &[Finding], own: &str) -> Option<String> {
         matches!(finding.kind, Kind::SlowDisk | Kind::CpuThrottled | Kind::SlowNetwork)
     };
     let names = findings.iter().filter(is_slow).filter_map(|finding| finding.member.as_deref());
-    let names: std::collections::BTreeSet<_> = names.filter(|name| *name != own).collect();
+    let names: BTreeSet<_> = names.filter(|name| *name != own).collect();
     (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
 }
 

@@ -61,7 +61,8 @@ pub(super) fn absent(
     others: &[Voter],
     is_available: impl Fn(&Voter) -> bool,
 ) -> Vec<(String, Absence)> {
-    let (mut counted, mut absent) = (Vec::new(), Vec::new());
+    let mut counted = Vec::new();
+    let mut absent = Vec::new();
     for voter in others {
         match (is_available(voter), voter.is_stalled) {
             (true, false) => counted.push(voter),

@@ -56,7 +56,8 @@ fn unready(context: &Context) -> Option<String> {
 }
 
 fn sidecar(context: &Context) -> pb::Sidecar {
-    let (known, settings) = (&context.replica.status.sidecar, context.settings());
+    let known = &context.replica.status.sidecar;
+    let settings = context.settings();
     let own = &settings.sidecar.compaction;
     let core_compacts = own.auto_compact && own.has_retention && !known.has_sent_settings();
     let last_call = known.last_call();
@@ -87,7 +88,8 @@ pub(crate) fn tls_ports() -> Vec<pb::TlsPort> {
 }
 
 fn tls_port(side: Side) -> Option<pb::TlsPort> {
-    let (port, now) = (tls::port(side)?, clock::unix_ms() / 1000);
+    let port = tls::port(side)?;
+    let now = clock::unix_ms() / 1000;
     let expiry = |tls::Expiry { file, unix_seconds }| pb::TlsExpiry {
         file,
         unix_seconds,
@@ -110,6 +112,7 @@ pub(crate) fn resident_bytes() -> u64 {
     // Pages: the size of the process, those in memory, and those of them that are in files.
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let mut pages = pages.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
-    let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
+    let resident = pages.next().unwrap_or(0);
+    let of_files = pages.next().unwrap_or(0);
     resident.saturating_sub(of_files) * rustix::param::page_size() as u64
 }

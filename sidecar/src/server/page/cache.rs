@@ -12,7 +12,7 @@ use super::form::Form;
 
 /// A document is rendered again after this time, which is also the default time between two calls
 /// to core.
-const AGE_MAX: Duration = Duration::from_secs(1);
+pub const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The newest document of each form. All responses share its bytes.
 #[derive(Default)]

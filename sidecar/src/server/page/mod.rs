@@ -18,6 +18,7 @@ pub mod handlers;
 mod html;
 mod markup;
 
+pub use cache::AGE_MAX;
 pub use handlers::routes;
 
 #[cfg(test)]

@@ -16,8 +16,7 @@ use super::chunk::Chunk;
 use super::encode;
 use super::outbox::{self, Outbox};
 use super::owner::{Moment, Owner};
-use crate::api::limits::Client;
-use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply};
+use crate::api::limits::{Client, SMALL_MESSAGE_BYTES, Share, Supply};
 use crate::api::worker::context::Context;
 use crate::replica::read::watch_hub::{Delivery, WatchHub};
 

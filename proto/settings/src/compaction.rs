@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use metastore_messages::admin::{History, Retention, TimeMark};
+use metastore_messages::admin::{History, ObserveRequest, Retention, TimeMark};
 
 use crate::{CompactionSettings, Settings, ValueSource};
 
@@ -45,22 +45,25 @@ pub fn retention(settings: &CompactionSettings) -> Retention {
     }
 }
 
-/// The retention of a member whose core has these settings, and whose sidecar last sent `sent`.
+/// The retention of a member whose core has these settings, and whose sidecar made `last_call`.
 /// Core may have reloaded its settings since then, so it keeps what either keeps. Core's defaults
 /// do not count, because only the sidecar may have been given the settings.
-pub fn of_member(core: &Settings, sent: Option<Retention>) -> Retention {
+///
+/// `None` if the sidecar is of a release that does not report its retention.
+pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Option<Retention> {
     let own = &core.sidecar.compaction;
-    let Some(sent) = sent else { return retention(own) };
+    let Some(last_call) = last_call else { return Some(retention(own)) };
+    let sent = last_call.retention?;
     let is_set = own.has_retention
         || core.effective.iter().any(|setting| {
             ["METASTORE_KEEP_REVISIONS", "METASTORE_KEEP_DURATION"].contains(&setting.variable.name)
                 && setting.source != ValueSource::Default
         });
-    match longer(own, &sent) {
+    Some(match longer(own, &sent) {
         None => Retention { auto_compact: false, ..sent },
         Some(longer) if is_set => retention(&longer),
         Some(_) => sent,
-    }
+    })
 }
 
 /// The policy that keeps whatever either member keeps; `None` if compaction is off at either.

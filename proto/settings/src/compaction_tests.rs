@@ -232,7 +232,9 @@ fn a_member_keeps_what_its_sidecar_kept_and_what_was_set_for_its_core() {
     ] {
         let variables = variable.map(|(name, value)| (name.into(), value.into()));
         let core = crate::review(variables, crate::read_file).settings;
-        let found = of_member(&core, sent);
+        let call = sent.map(|sent| ObserveRequest { retention: Some(sent), ..Default::default() });
+        let found = of_member(&core, call.as_ref()).unwrap();
         assert_eq!(found.auto_compact.then_some(found.keep_revisions), expected, "{variable:?}");
+        assert_eq!(of_member(&core, Some(&ObserveRequest::default())), None, "an older sidecar");
     }
 }

@@ -12,7 +12,7 @@ mod shifted_clock;
 mod systemd;
 mod unread_log;
 
-pub use admin::admin;
+pub use admin::{admin, admin_channel};
 pub use binaries::{core_binary, released_binary, shared_library, sidecar_binary};
 pub use ports::free_port;
 pub use process::{Process, START_LIMIT, raise_file_limit};

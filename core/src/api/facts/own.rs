@@ -62,13 +62,12 @@ fn sidecar(context: &Context) -> pb::Sidecar {
     let core_compacts = own.auto_compact && own.has_retention && !known.has_sent_settings();
     let last_call = known.last_call();
     let is_expected = last_call.is_some() || settings.pod.is_some();
-    let pb::ObserveRequest { retention, low_disk, .. } = last_call.unwrap_or_default();
     pb::Sidecar {
         silent_ms: known.silence().as_millis() as u64,
         is_expected,
         core_compacts,
-        retention: Some(compaction::of_member(&settings, retention)),
-        low_disk: shortened(&low_disk),
+        retention: compaction::of_member(&settings, last_call.as_ref()),
+        low_disk: shortened(&last_call.unwrap_or_default().low_disk),
     }
 }
 

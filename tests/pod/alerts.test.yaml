@@ -1163,6 +1163,18 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: shop, kind: quota_almost_full, severity: warning}
       - {eval_time: 20m, alertname: MetastoreFinding, exp_alerts: []}
+  - name: other alerts report a full store and a full prefix
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{namespace="shop",pod="store-metastore-0"}', values: '100x20'}
+      - {series: 'etcd_server_quota_backend_bytes{namespace="shop",pod="store-metastore-0"}', values: '100x20'}
+      - {series: 'metastore_prefix_quota_used_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '10x20'}
+      - {series: 'metastore_prefix_quota_limit_keys{namespace="shop",pod="store-metastore-0",prefix="/a/",trial="false"}', values: '10x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="not_healthy",member="store-metastore-0"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="prefix_quota_full"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MetastoreFinding, exp_alerts: []}
+      - {eval_time: 20m, alertname: MetastoreFinding, exp_alerts: []}
   - name: other alerts report a low disk, a member that is behind, and its failing calls
     interval: 1m
     input_series:

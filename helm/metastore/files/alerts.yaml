@@ -453,7 +453,8 @@ alerts:
       )
       unless on (namespace, kind) (
         label_replace(ALERTS{WHERE,alertname="MetastoreDatabaseQuotaLowSpace"}, "kind", "quota_almost_full", "", "")
-        or label_replace(ALERTS{WHERE,alertname="MetastoreDiskLow"}, "kind", "not_healthy", "", "")
+        or label_replace(ALERTS{WHERE,alertname=~"Metastore(DiskLow|DatabaseQuotaLowSpace)"}, "kind", "not_healthy", "", "")
+        or label_replace(ALERTS{NAMESPACE,alertname="MetastorePrefixQuotaAlmostFull"}, "kind", "prefix_quota_full", "", "")
         or label_replace(ALERTS{NAMESPACE,alertname=~"MetastoreCompaction(Failing|Stale)"}, "kind", "compaction_overdue", "", "")
         or label_replace(ALERTS{NAMESPACE,alertname=~"MetastoreBackup(Log)?Stale"}, "kind", "backup_failing", "", "")
         or label_replace(ALERTS{NAMESPACE,alertname=~"MetastoreStandby(Lagging|Stopped)"}, "kind", "standby_lagging", "", "")

@@ -14,6 +14,8 @@ const LOG_OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 const FAILING: &str = "A restore would lose the writes that are not stored. Check the object store, \
     the credentials and the log of each sidecar, and then run: metastore-sidecar backup.";
+const NOT_DELETED: &str = "No backup is lost, but the object store grows. If it refuses deletions, and \
+    you do not forbid them on purpose, check the credentials.";
 const DAMAGED: &str = "Do not rely on that backup. Wait for a full one, and verify it.";
 const HISTORY: &str = "List the timelines with: metastore-sidecar backups.";
 
@@ -25,7 +27,8 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     for (step, why) in &state.failures {
         let is_problem = has_failed_twice(state, *step, now_ms);
-        let finding = failing(format!("{}: {why}", step.failure()), FAILING);
+        let advice = if *step == BackupStep::Retention { NOT_DELETED } else { FAILING };
+        let finding = failing(format!("{}: {why}", step.failure()), advice);
         let level = if is_problem { Severity::Warning } else { Severity::Notice };
         found.push(finding.about(facts.own_name()).at(level));
     }

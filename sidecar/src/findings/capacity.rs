@@ -102,18 +102,21 @@ fn store_quota(
     let limited = quotas.clone().chain([own]).filter_map(|(quota, name)| Some((quota?, name)));
     let (quota, name) = limited.min()?;
     let used = disk.logical_bytes.unsigned_abs();
-    let history = disk.history_bytes.unsigned_abs();
+    let history = disk.history_bytes.map(i64::unsigned_abs);
     let permille = Some(used.saturating_mul(1000) / quota).filter(|it| *it >= WARN_PERMILLE)?;
     let evidence = format!(
-        "the store uses {} % of its quota: {} of {}, of which {} are history",
+        "the store uses {} % of its quota: {} of {}{}",
         permille / 10,
         bytes(used),
         bytes(quota),
-        bytes(history)
+        history.map(|size| format!(", of which {} are history", bytes(size))).unwrap_or_default()
     );
     let remedy = if response.standby.is_some() {
         "A standby needs the quota of its source".to_owned()
-    } else if history > used / 2 {
+    } else if history.is_none() {
+        "Run metastore-sidecar usage to see whether a compaction or deletes would free more"
+            .to_owned()
+    } else if history > Some(used / 2) {
         format!(
             "Most of it is history, and the retention is \"{}\". Compact now with etcdctl compact, \
              and lower METASTORE_KEEP_REVISIONS, METASTORE_KEEP_DURATION or METASTORE_CHECK_INTERVAL",

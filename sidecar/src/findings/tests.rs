@@ -243,6 +243,10 @@ fn backups_are_a_problem_after_two_missed_turns() {
         sample.backup.failures.extend(step.map(|step| (step, "403".to_owned())));
         assert_eq!(levels(&sample), expected, "{step:?} {age_minutes:?}");
         assert_eq!(headline(&sample.report()).word == "Healthy", !expected.contains(&Warning));
+        for finding in sample.report().findings() {
+            let warns_of_loss = finding.advice.contains("would lose");
+            assert_eq!(warns_of_loss, step != Some(BackupStep::Retention), "{finding:?}");
+        }
     }
 }
 

@@ -31,7 +31,7 @@ pub fn observe(
         history: Some(history(status)),
         disk: Some(pb::Disk {
             logical_bytes: status.logical_bytes(),
-            history_bytes: status.history_bytes().0,
+            history_bytes: Some(status.history_bytes().0),
             physical_bytes: physical,
             quota_bytes: status.quota_bytes(),
             writable: status.state().is_writable,

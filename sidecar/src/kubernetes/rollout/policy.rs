@@ -125,7 +125,9 @@ pub(super) fn next(set: &Set) -> RolloutStep {
         let unavailable = set.unavailable(Duration::ZERO);
         return RolloutStep::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
-    let Some(pod) = outdated().min_by_key(|pod| pod.leads().is_some()) else {
+    // The quorum may need every pod except the impaired one, whose restart may also be the repair.
+    let is_sound = |pod: &Pod| set.leader().is_some_and(|leader| !leader.finds_impaired(pod));
+    let Some(pod) = outdated().min_by_key(|pod| (pod.leads().is_some(), is_sound(pod))) else {
         let terminating = set.pods.iter().find(|pod| pod.is_terminating());
         let wait = terminating.map(|pod| Wait::Terminated(pod.name.clone()));
         return wait
@@ -142,9 +144,18 @@ pub(super) fn next(set: &Set) -> RolloutStep {
         }
         false => (set.unavailable(set.min_ready), "the quorum does not need it"),
     };
-    let is_impaired = |other: &Pod| pod.report.iter().any(|it| it.impaired.contains(&other.name));
+    // A follower's own broken links make the others look impaired, so the leader must agree.
+    let is_impaired = |other: &Pod| {
+        pod.report.as_ref().is_some_and(|report| report.finds_impaired(other)) && !is_sound(other)
+    };
     let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready && !is_impaired(other)));
     wait.map_or_else(|| RolloutStep::Replace { pod: pod.name.clone(), why }, RolloutStep::Wait)
+}
+
+impl Report {
+    fn finds_impaired(&self, pod: &Pod) -> bool {
+        self.impaired.contains(&pod.name)
+    }
 }
 
 impl Pod {

@@ -103,10 +103,31 @@ fn followers_go_one_at_a_time_and_the_leader_last() {
 
 #[test]
 fn a_voter_that_is_stalled_or_unlinked_does_not_count_although_it_is_ready() {
-    for (words, expected) in [("F F l", "quorum 2"), ("F F l F F", "replace 2")] {
+    let rows = [("F F l", "quorum 2"), ("F F l F F", "replace 2"), ("f f l", "replace 0")];
+    for (words, expected) in rows {
         let mut set = set(words);
         set.pods[2].report.as_mut().unwrap().impaired = vec!["0".to_owned()];
         assert_eq!(shown(&set), expected, "{words}");
+    }
+}
+
+#[test]
+fn a_follower_waits_only_for_a_voter_that_the_leader_also_finds_impaired() {
+    let rows: [(&str, &[&[&str]], &str); 4] = [
+        ("l F f", &[&["1"], &[], &["1"]], "quorum 2"),
+        // The broken link leads to the pod that is replaced.
+        ("l F f", &[&["1"], &["2"], &[]], "replace 2"),
+        // A leader of an older release reports nobody.
+        ("l f f", &[&[], &["2"], &["1"]], "replace 2"),
+        // Pod 1 reaches only the leader.
+        ("l f f f f", &[&["1"], &["3", "4"], &["1"], &["1"], &["1"]], "replace 1"),
+    ];
+    for (words, lists, expected) in rows {
+        let mut set = set(words);
+        for (pod, names) in set.pods.iter_mut().zip(lists) {
+            pod.report.as_mut().unwrap().impaired = names.iter().map(|&it| it.into()).collect();
+        }
+        assert_eq!(shown(&set), expected, "{words} {lists:?}");
     }
 }
 

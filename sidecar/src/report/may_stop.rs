@@ -16,7 +16,7 @@ pub struct MayStop {
     pub reason: String,
     /// What an allowed stop would cost.
     pub warning: Option<String>,
-    /// The available voters that do not count, because they do not advance or lack a link.
+    /// The voters that do not count because they do not advance or lack a link.
     /// A rollout uses this list, so it has no members of an older release.
     pub impaired: Vec<String>,
     /// The age of the oldest fact on which the answer relies.
@@ -32,10 +32,12 @@ pub(super) fn may_stop(
     let plain =
         |allowed, reason: &str| MayStop { allowed, reason: reason.into(), ..MayStop::default() };
     if observation.is_core_absent() {
-        let never_reached =
-            "this sidecar has never reached core, so check that both use the same socket";
-        let warning = observation.response().is_none().then(|| never_reached.to_owned());
-        return Some(MayStop { warning, ..plain(true, "its core is not running") });
+        let never_reached = "this sidecar has never reached core, which may be running with \
+                             another admin socket; look at the status of another member";
+        return Some(match observation.response() {
+            Some(_) => plain(true, "its core is not running"),
+            None => plain(false, never_reached),
+        });
     }
     let Some(response) = observation.response().filter(|_| verdict.is_observed()) else {
         let reason = "its core does not respond to the sidecar, but may still vote; look at the \
@@ -91,12 +93,16 @@ fn in_words(check: &StopCheck, slow: Option<String>) -> Option<(bool, String, Op
 }
 
 fn absence(voter: &AbsentVoter) -> String {
-    let state = match voter.absence() {
-        Absence::Unspecified | Absence::Unavailable => "is unreachable, not ready or behind",
-        Absence::Stalled => "stores no new entries",
-        Absence::Unlinked => "is not connected to all remaining voters",
-    };
-    format!("{} {state}", voter.name)
+    let name = &voter.name;
+    match voter.absence() {
+        Absence::Unspecified | Absence::Unavailable => format!("{name} is not ready or is behind"),
+        Absence::Unreachable => format!("{name} is unreachable"),
+        Absence::Stalled => format!("{name} stores no new entries"),
+        // The fault may be at either end.
+        Absence::Unlinked => {
+            format!("a connection between {name} and another remaining voter does not work")
+        }
+    }
 }
 
 /// The names of the other members that are slow.

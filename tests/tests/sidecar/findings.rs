@@ -41,6 +41,13 @@ async fn every_member_names_a_dead_one_and_then_refuses_to_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sidecar_that_has_never_reached_core_does_not_allow_a_stop() {
+    let data = tempfile::tempdir().unwrap();
+    let sidecar = Sidecar::start_on(data.path(), &[]).await;
+    until_status(&sidecar, "--may-stop", 1, "has never reached core").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_different_settings_get_advice() {
     let list = list(3);
     let timeout = |index| [("METASTORE_ELECTION_TIMEOUT", if index == 2 { "2s" } else { "1s" })];

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 /// Members ask each other for their state every 2 s.
 pub const FRESH: Duration = Duration::from_secs(5);
-/// Longer than an election. After it there is no quorum to protect, and a restart may be the
+/// Longer than a usual election. After it there is no quorum to protect, and a restart may be the
 /// repair.
 pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(10);
+/// Longer than two rounds of an election on slow disks. Each takes up to two election timeouts, and
+/// five more for each of two syncs.
+const ELECTION_TIMEOUTS_MAX: u32 = 25;
 /// A voter that lacks entries and receives none for this time does not advance.
 pub const STALLED: Duration = Duration::from_secs(5);
 
@@ -42,6 +45,8 @@ pub struct Voter {
     pub is_unready: bool,
     /// It is of a release that reports no facts.
     pub is_older: bool,
+    /// Zero if it has not been reported.
+    pub election_timeout: Duration,
     /// Of two pods that wait, the one with the lower ordinal stays.
     pub has_lower_ordinal: bool,
 }
@@ -49,7 +54,10 @@ pub struct Voter {
 /// Why a voter does not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
+    /// It advances and is linked, but it starts, stops, lags or is not ready.
     Unavailable,
+    /// It has not responded to a recent ping. Pings also fail behind entries that do not arrive.
+    Unreachable,
     Stalled,
     /// A connection between it and a voter that counts does not work.
     Unlinked,
@@ -64,27 +72,37 @@ pub(super) fn absent(
     let mut counted = Vec::new();
     let mut absent = Vec::new();
     for voter in others {
-        match (is_available(voter), voter.is_stalled) {
-            (true, false) => counted.push(voter),
-            (true, true) => absent.push((voter.name.clone(), Absence::Stalled)),
-            (false, _) => absent.push((voter.name.clone(), Absence::Unavailable)),
+        match is_available(voter) && !voter.is_stalled {
+            true => counted.push(voter),
+            false => absent.push(voter),
         }
     }
     while let Some(voter) = least_linked(&counted) {
         counted.retain(|other| other.id != voter.id);
-        absent.push((voter.name.clone(), Absence::Unlinked));
+        absent.push(voter);
     }
-    absent
+    // The pod of an unavailable voter may be ready, so a rollout also needs the other reasons.
+    let absence = |voter: &Voter| {
+        if voter.is_stalled {
+            Absence::Stalled
+        } else if voter.age >= FRESH {
+            Absence::Unreachable
+        } else if is_available(voter) || counted.iter().any(|other| are_unlinked(voter, other)) {
+            Absence::Unlinked
+        } else {
+            Absence::Unavailable
+        }
+    };
+    absent.into_iter().map(|voter| (voter.name.clone(), absence(voter))).collect()
+}
+
+fn are_unlinked(one: &Voter, other: &Voter) -> bool {
+    one.unlinked.contains(&other.id) || other.unlinked.contains(&one.id)
 }
 
 /// The voter with the most broken links among `voters`; `None` if all links work.
 fn least_linked<'v>(voters: &[&'v Voter]) -> Option<&'v Voter> {
-    let broken = |voter: &Voter| {
-        let is_broken = |other: &&&Voter| {
-            voter.unlinked.contains(&other.id) || other.unlinked.contains(&voter.id)
-        };
-        voters.iter().filter(is_broken).count()
-    };
+    let broken = |voter: &Voter| voters.iter().filter(|other| are_unlinked(voter, other)).count();
     voters.iter().copied().filter(|voter| broken(voter) > 0).max_by_key(|voter| broken(voter))
 }
 
@@ -97,9 +115,12 @@ pub(super) fn are_quorum(others: usize, absent: usize) -> bool {
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     pub is_voter: bool,
+    pub election_timeout: Duration,
     pub leaderless_for: Duration,
     /// For how long it has lacked entries that the others have committed without it.
     pub stalled_for: Duration,
+    /// The time since it last learnt that a member has applied a new entry.
+    pub progress_age: Duration,
     pub others: Vec<Voter>,
 }
 
@@ -110,7 +131,7 @@ pub enum Outcome {
     NoVoter,
     /// One or two voters can never spare one. All of them are present.
     TooFewVoters,
-    /// The member has had no leader for longer than an election, or receives no entries.
+    /// The member has had no leader for longer than an election, or the others commit without it.
     OutsideQuorum,
     /// The member may be needed: an election is under way.
     Electing,
@@ -148,12 +169,18 @@ fn witnessed(voter: &Voter, others: &[Voter]) -> Voter {
 }
 
 pub fn check(facts: &Facts) -> Check {
-    let Facts { is_voter, leaderless_for, stalled_for, ref others } = *facts;
+    let Facts { is_voter, election_timeout, leaderless_for, stalled_for, progress_age, ref others } =
+        *facts;
+    let timeouts = others.iter().map(|voter| voter.election_timeout);
+    let longest_timeout = timeouts.fold(election_timeout, Duration::max);
+    let election_max = LEADERLESS_MAX.max(longest_timeout.saturating_mul(ELECTION_TIMEOUTS_MAX));
     let others: Vec<_> = others.iter().map(|voter| witnessed(voter, others)).collect();
     let absent = absent(&others, is_available);
+    // A member also receives no entries during an election, which may need its vote.
+    let is_bypassed = stalled_for >= LEADERLESS_MAX && progress_age < FRESH;
     let outcome = if !is_voter {
         Outcome::NoVoter
-    } else if leaderless_for.max(stalled_for) >= LEADERLESS_MAX {
+    } else if leaderless_for >= election_max || is_bypassed {
         Outcome::OutsideQuorum
     } else if others.is_empty() {
         Outcome::TooFewVoters
@@ -168,11 +195,10 @@ pub fn check(facts: &Facts) -> Check {
     };
     let relies_on_others = matches!(outcome, Outcome::Spare | Outcome::TooFewVoters);
     let counted = others.iter().filter(|voter| relies_on_others && is_available(voter));
-    Check {
-        outcome,
-        absent,
-        age: counted.map(|voter| voter.age.max(voter.links_age)).max().unwrap_or_default(),
-    }
+    let ages = counted.map(|voter| voter.age.max(voter.links_age));
+    // The entry was applied before the statement that reported it.
+    let of_progress = (is_voter && is_bypassed).then(|| progress_age + FRESH);
+    Check { outcome, absent, age: ages.chain(of_progress).max().unwrap_or_default() }
 }
 
 #[cfg(test)]
@@ -221,6 +247,41 @@ mod tests {
             assert_eq!(check(&facts).outcome, expected, "{facts:?}");
             assert_eq!(check(&Facts { is_voter: false, ..facts }).outcome, Outcome::NoVoter);
         }
+    }
+
+    #[test]
+    fn an_election_may_last_as_long_as_the_longest_timeout_requires() {
+        let leaderless = Facts { leaderless_for: 249 * SECOND, ..beside(2) };
+        let own = Facts { election_timeout: 10 * SECOND, ..leaderless.clone() };
+        let mut another = leaderless;
+        another.others[1].election_timeout = 10 * SECOND;
+        for facts in [own, another] {
+            assert_eq!(check(&facts).outcome, Outcome::Electing);
+            let later = Facts { leaderless_for: 250 * SECOND, ..facts };
+            assert_eq!(check(&later).outcome, Outcome::OutsideQuorum);
+        }
+    }
+
+    #[test]
+    fn a_stalled_member_is_outside_the_quorum_only_while_the_others_commit() {
+        let stalled = Facts { stalled_for: LEADERLESS_MAX, leaderless_for: SECOND, ..beside(2) };
+        let Check { outcome, age, .. } = check(&Facts { progress_age: SECOND, ..stalled.clone() });
+        assert_eq!((outcome, age), (Outcome::OutsideQuorum, SECOND + FRESH));
+        assert_eq!(check(&Facts { progress_age: FRESH, ..stalled }).outcome, Outcome::Electing);
+    }
+
+    #[test]
+    fn a_voter_that_is_unavailable_is_also_tested_for_a_stall_and_for_its_links() {
+        let mut facts = beside(2);
+        let absence = |facts: &Facts| check(facts).absent[0].1;
+        facts.others[1].availability = Availability::Unavailable;
+        assert_eq!(absence(&facts), Absence::Unavailable);
+        facts.others[0].unlinked = vec![1];
+        assert_eq!(absence(&facts), Absence::Unlinked);
+        facts.others[1].age = FRESH;
+        assert_eq!(absence(&facts), Absence::Unreachable);
+        facts.others[1].is_stalled = true;
+        assert_eq!(absence(&facts), Absence::Stalled);
     }
 
     #[test]

@@ -19,8 +19,10 @@ pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
     };
     let stopping::Check { outcome, absent, age } = stopping::check(&stopping::Facts {
         is_voter: is_voter(context),
+        election_timeout: context.settings().raft.election_timeout,
         leaderless_for,
         stalled_for: Duration::from_millis(context.measured.stalled_ms(now_ms)),
+        progress_age: between(context.measured.progress_seen_ms(), now_ms),
         others: other_voters(context, now_ms),
     });
     let outcome = match outcome {
@@ -34,6 +36,7 @@ pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
     let voter = |(name, absence)| {
         let absence = match absence {
             Absence::Unavailable => pb::Absence::Unavailable,
+            Absence::Unreachable => pb::Absence::Unreachable,
             Absence::Stalled => pb::Absence::Stalled,
             Absence::Unlinked => pb::Absence::Unlinked,
         };
@@ -85,6 +88,8 @@ fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
         let oldest = Duration::from_millis(links.map(|it| it.response_age_ms).max().unwrap_or(0));
         voter.links_age = between(*reported_ms, now_ms).saturating_add(oldest);
         voter.is_unready = !facts.unready.is_empty();
+        let settings = facts.settings.unwrap_or_default();
+        voter.election_timeout = Duration::from_millis(settings.election_timeout_ms);
     } else if known.will_report {
         // Its first report follows the handshake, and its links are not known until then.
         voter.availability = Availability::Unavailable;

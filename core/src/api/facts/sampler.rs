@@ -34,6 +34,7 @@ struct Sampler {
     syncs: u64,
     sync_us: u64,
     calls: u64,
+    applied: u64,
     throttling: Throttling,
     /// The entries that another member has applied and this one has not, each with the time at
     /// which that was first seen.
@@ -53,6 +54,9 @@ impl Sampler {
         context.peers.sample_links(now_ms);
         if context.reaches_leader() {
             context.measured.leader_seen_ms.store(now_ms, Ordering::Relaxed);
+        }
+        if increase(&mut self.applied, applied) > 0 {
+            context.measured.progress_seen_ms.store(now_ms, Ordering::Relaxed);
         }
 
         let mut levels = context.measured.levels.lock();

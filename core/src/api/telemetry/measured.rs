@@ -18,6 +18,8 @@ pub(crate) struct Measured {
     pub(crate) timed_out: AtomicU64,
     /// The last sample at which this member reached a leader, on the monotonic clock.
     pub(crate) leader_seen_ms: AtomicI64,
+    /// The last sample at which a member had applied a new entry, on the same clock.
+    pub(crate) progress_seen_ms: AtomicI64,
     pub(crate) levels: Mutex<Levels>,
 }
 
@@ -50,6 +52,10 @@ impl Measured {
 
     pub(crate) fn leader_seen_ms(&self) -> i64 {
         self.leader_seen_ms.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn progress_seen_ms(&self) -> i64 {
+        self.progress_seen_ms.load(Ordering::Relaxed)
     }
 
     /// For how long this member has lacked entries and received none.

@@ -2,14 +2,21 @@
 
 use std::time::Duration;
 
-use metastore_tests::cluster::{LIMIT, list};
-use metastore_tests::eventually::eventually;
+use metastore_tests::cluster::{LIMIT, Members, list};
+use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::Sidecar;
-use metastore_tests::operator::{add_voter, announce, first_of, launch_next};
+use metastore_tests::operator::{add_voter, announce, first_of, launch_next, make_leader};
 use metastore_tests::relay::Network;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::site::{MINUTE, Plan, Site, until};
+
+const LONG_ELECTIONS: &[(&str, &str)] =
+    &[("METASTORE_ELECTION_TIMEOUT", "12s"), ("METASTORE_HEARTBEAT_INTERVAL", "1s")];
+
+fn is_stalled(found: &[serde_json::Value]) -> bool {
+    found.iter().any(|finding| finding["kind"] == "member_stalled")
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_member_may_stop_right_after_another_one_has_died() {
@@ -32,13 +39,17 @@ async fn no_member_may_stop_right_after_another_one_has_died() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn beside_a_member_that_receives_no_entries_only_that_member_may_stop() {
     let site = Site::start(Plan::default()).await;
+    // From then on the leader has the facts of m2, and knows that it is not of an older release.
+    site.may_stop(0, 0).await;
     site.relays.set(2, Network { piece_bytes_max: 1400, ..Network::WHOLE });
-    let is_stalled =
-        |found: &[serde_json::Value]| found.iter().any(|it| it["kind"] == "member_stalled");
     until(&site.sidecars[1], "a stalled member", Instant::now() + MINUTE, is_stalled).await;
     for index in [0, 1] {
         let (code, text) = site.status(index, "--may-stop").await;
         assert!(code == 1 && text.contains("the quorum needs it, because m2"), "{text}");
+        // The rollout controller reads this list, because such a pod may be ready.
+        let report = site.sidecars[index].probe("/report.json").await.body;
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+        assert_eq!(report["may_stop"]["impaired"], serde_json::json!(["m2"]), "at m{index}");
     }
     site.may_stop(2, 0).await;
 }
@@ -57,7 +68,7 @@ async fn a_rolling_restart_beside_an_expired_certificate_stops_before_the_leader
     eventually("the leader names the missing link", LIMIT, async || {
         let (code, text) = site.status(0, "--may-stop").await;
         assert_eq!(code, 1, "{text}");
-        text.contains("is not connected to all remaining voters").then_some(())
+        text.contains("and another remaining voter does not work").then_some(())
     })
     .await;
     for index in 0..3 {
@@ -71,6 +82,37 @@ async fn a_rolling_restart_beside_an_expired_certificate_stops_before_the_leader
     site.may_stop(1, 0).await;
     site.certify(2, 100_000 * MINUTE);
     site.may_stop(0, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_survivor_may_stop_during_an_election_with_a_long_timeout() {
+    let mut members = Members::start(3, LONG_ELECTIONS).await;
+    make_leader(&members, 0).await;
+    let sidecar = Sidecar::start(&members.cores[1], &[]).await;
+    let is_allowed = async || {
+        let report = sidecar.probe("/report.json").await.body;
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+        report["may_stop"]["allowed"] == true
+    };
+    eventually("m1 may stop", LIMIT, async || is_allowed().await.then_some(())).await;
+    members.cores[0].kill();
+    eventually("m1 must stay", LIMIT, async || (!is_allowed().await).then_some(())).await;
+    throughout("m1 must stay", Duration::from_secs(30), async || {
+        sleep(Duration::from_millis(250)).await;
+        !is_allowed().await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_lacks_entries_may_not_stop_while_an_election_needs_its_vote() {
+    let mut site = Site::start(Plan { core: LONG_ELECTIONS, ..Plan::default() }).await;
+    site.relays.set(2, Network { piece_bytes_max: 1400, ..Network::WHOLE });
+    until(&site.sidecars[1], "a stalled member", Instant::now() + MINUTE, is_stalled).await;
+    site.may_stop(2, 0).await;
+    site.members.cores[0].kill();
+    let (code, text) = site.status(2, "--may-stop").await;
+    assert_eq!(code, 1, "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -57,8 +57,9 @@ pub(super) struct Report {
     /// Including learners.
     pub members: usize,
     pub voters: Vec<Voter>,
-    /// The other voters that do not advance, or that lack a link to the rest.
-    pub impaired: Vec<String>,
+    /// The other voters that do not advance, or that lack a link to the rest. `None` from a member
+    /// of an older release.
+    pub impaired: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +127,7 @@ pub(super) fn next(set: &Set) -> RolloutStep {
         return RolloutStep::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
     // The quorum may need every pod except the impaired one, whose restart may also be the repair.
-    let is_sound = |pod: &Pod| set.leader().is_some_and(|leader| !leader.finds_impaired(pod));
+    let is_sound = |pod: &Pod| !set.leader().is_some_and(|leader| leader.finds_impaired(pod));
     let Some(pod) = outdated().min_by_key(|pod| (pod.leads().is_some(), is_sound(pod))) else {
         let terminating = set.pods.iter().find(|pod| pod.is_terminating());
         let wait = terminating.map(|pod| Wait::Terminated(pod.name.clone()));
@@ -144,17 +145,14 @@ pub(super) fn next(set: &Set) -> RolloutStep {
         }
         false => (set.unavailable(set.min_ready), "the quorum does not need it"),
     };
-    // A follower's own broken links make the others look impaired, so the leader must agree.
-    let is_impaired = |other: &Pod| {
-        pod.report.as_ref().is_some_and(|report| report.finds_impaired(other)) && !is_sound(other)
-    };
+    let is_impaired = |other: &Pod| set.report_for(pod).is_some_and(|it| it.finds_impaired(other));
     let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready && !is_impaired(other)));
     wait.map_or_else(|| RolloutStep::Replace { pod: pod.name.clone(), why }, RolloutStep::Wait)
 }
 
 impl Report {
     fn finds_impaired(&self, pod: &Pod) -> bool {
-        self.impaired.contains(&pod.name)
+        self.impaired.as_ref().is_some_and(|names| names.contains(&pod.name))
     }
 }
 
@@ -184,6 +182,16 @@ impl Set {
     fn leader(&self) -> Option<&Report> {
         let reports = self.pods.iter().filter_map(|pod| pod.report.as_ref());
         reports.filter(|it| it.leads.is_some()).max_by_key(|it| it.leads)
+    }
+
+    /// The report that says which voters are impaired if `pod` stops. The pod's own broken links
+    /// make the others look impaired, and a leader of an older release cannot confirm that they
+    /// are not.
+    fn report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
+        match self.leader() {
+            Some(leader) if leader.impaired.is_none() || leader.finds_impaired(pod) => Some(leader),
+            Some(_) | None => pod.report.as_ref(),
+        }
     }
 
     fn updated(&self) -> impl Iterator<Item = &Pod> {

@@ -35,7 +35,7 @@ fn set(words: &str) -> Set {
             leads: (kind == 'l').then_some(2),
             members: voters.len(),
             voters: voters.clone(),
-            impaired: Vec::new(),
+            impaired: Some(Vec::new()),
         };
         let pod = Pod {
             name: name.clone(),
@@ -106,29 +106,42 @@ fn a_voter_that_is_stalled_or_unlinked_does_not_count_although_it_is_ready() {
     let rows = [("F F l", "quorum 2"), ("F F l F F", "replace 2"), ("f f l", "replace 0")];
     for (words, expected) in rows {
         let mut set = set(words);
-        set.pods[2].report.as_mut().unwrap().impaired = vec!["0".to_owned()];
+        set.pods[2].report.as_mut().unwrap().impaired = Some(vec!["0".to_owned()]);
         assert_eq!(shown(&set), expected, "{words}");
     }
 }
 
 #[test]
-fn a_follower_waits_only_for_a_voter_that_the_leader_also_finds_impaired() {
-    let rows: [(&str, &[&[&str]], &str); 4] = [
+fn a_follower_relies_on_its_own_report_unless_the_leader_finds_it_impaired() {
+    let rows: [(&str, &[&[&str]], &str); 5] = [
         ("l F f", &[&["1"], &[], &["1"]], "quorum 2"),
+        // Pod 1 cannot connect to the leader.
+        ("l F f", &[&[], &[], &["1"]], "quorum 2"),
+        // The leader's disk hangs.
+        ("l F f", &[&[], &["0"], &["0"]], "quorum 2"),
         // The broken link leads to the pod that is replaced.
         ("l F f", &[&["1"], &["2"], &[]], "replace 2"),
-        // A leader of an older release reports nobody.
-        ("l f f", &[&[], &["2"], &["1"]], "replace 2"),
         // Pod 1 reaches only the leader.
         ("l f f f f", &[&["1"], &["3", "4"], &["1"], &["1"], &["1"]], "replace 1"),
     ];
     for (words, lists, expected) in rows {
         let mut set = set(words);
         for (pod, names) in set.pods.iter_mut().zip(lists) {
-            pod.report.as_mut().unwrap().impaired = names.iter().map(|&it| it.into()).collect();
+            let names = names.iter().map(|&it| it.into()).collect();
+            pod.report.as_mut().unwrap().impaired = Some(names);
         }
         assert_eq!(shown(&set), expected, "{words} {lists:?}");
     }
+}
+
+#[test]
+fn no_voter_is_impaired_while_a_member_of_an_older_release_leads() {
+    let mut set = set("l f f");
+    let lists = [None, Some(vec!["2".to_owned()]), Some(vec!["1".to_owned()])];
+    for (pod, names) in set.pods.iter_mut().zip(lists) {
+        pod.report.as_mut().unwrap().impaired = names;
+    }
+    assert_eq!(shown(&set), "replace 2");
 }
 
 #[test]

@@ -87,6 +87,6 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
         leads: (member.role == "leader").then_some(member.term),
         members: cluster.len(),
         voters: voters.map(voter).collect(),
-        impaired: may_stop.unwrap_or_default().impaired,
+        impaired: may_stop.map(|it| it.impaired),
     })
 }

@@ -242,6 +242,7 @@ fn described(wait: &Wait) -> String {
         Wait::Quorum(pod) => {
             format!("the quorum can spare the pod {pod}; bring back the members that are down")
         }
+        Wait::Observed(pod) => format!("it has observed the ready pod {pod} for a few seconds"),
         Wait::OnlyCopy(pod) => format!(
             "a quorum has a copy of the data of {pod}, which has no persistent volume; to give up \
              that data, run: kubectl delete pod {pod}"

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// A template starts if the containers of a pod have run for this time without a restart.
 const STABLE: Duration = Duration::from_secs(10);
+/// The members need up to 5 s to notice a fault, and their reports are up to a second old.
+const OBSERVED_MIN: Duration = Duration::from_secs(6);
 /// Without a quorum, pods that are not ready for less than this may be in an election.
 const UNREADY_LONG: Duration = Duration::from_secs(15);
 /// After this time a pod that keeps exiting is replaced, even if the new template does not start.
@@ -108,6 +110,8 @@ pub(super) enum Wait {
     /// Pods are ready, so there may be a leader that uses this pod's vote.
     Leader(String),
     Quorum(String),
+    /// The reports may not show a fault yet that began just before the rollout.
+    Observed(String),
     OnlyCopy(String),
 }
 
@@ -146,7 +150,9 @@ pub(super) fn next(set: &Set) -> RolloutStep {
         false => (set.unavailable(set.min_ready), "the quorum does not need it"),
     };
     let is_impaired = |other: &Pod| set.report_for(pod).is_some_and(|it| it.finds_impaired(other));
-    let wait = wait.or_else(|| set.needs(pod, |other| other.is_ready && !is_impaired(other)));
+    let wait = wait
+        .or_else(|| set.needs(pod, |other| other.is_ready && !is_impaired(other)))
+        .or_else(|| (pod.unchanged_for < OBSERVED_MIN).then(|| Wait::Observed(pod.name.clone())));
     wait.map_or_else(|| RolloutStep::Replace { pod: pod.name.clone(), why }, RolloutStep::Wait)
 }
 

@@ -145,6 +145,11 @@ fn no_voter_is_impaired_while_a_member_of_an_older_release_leads() {
 }
 
 #[test]
+fn a_rollout_first_gives_the_members_time_to_notice_a_fault() {
+    check(&[("l! f! f!", "observed 2"), ("l c! f", "replace 1"), ("l! p! f!", "replace 1")]);
+}
+
+#[test]
 fn a_ready_voter_goes_only_while_the_quorum_can_spare_it() {
     check(&[
         ("c f l", "replace 0"),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use metastore_messages::etcdserverpb::CompactionRequest;
+use metastore_tests::backups::remote::report;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::sidecar_binary;
 use metastore_tests::relay::Network;
@@ -198,9 +199,7 @@ fn throttle(site: &mut Site, percent: u32) -> bool {
 async fn hide_backups(site: &Site) {
     for sidecar in &site.sidecars {
         eventually("the member knows a backup", MINUTE, async || {
-            let report: Value =
-                serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
-            report["backup"]["backup_age_ms"].as_u64()
+            report(sidecar).await["backup"]["backup_age_ms"].as_u64()
         })
         .await;
     }

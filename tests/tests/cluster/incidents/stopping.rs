@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use metastore_tests::backups::remote::report;
 use metastore_tests::cluster::{LIMIT, Members, list};
 use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::Sidecar;
@@ -47,8 +48,7 @@ async fn beside_a_member_that_receives_no_entries_only_that_member_may_stop() {
         let (code, text) = site.status(index, "--may-stop").await;
         assert!(code == 1 && text.contains("the quorum needs it, because m2"), "{text}");
         // The rollout controller reads this list, because such a pod may be ready.
-        let report = site.sidecars[index].probe("/report.json").await.body;
-        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+        let report = report(&site.sidecars[index]).await;
         assert_eq!(report["may_stop"]["impaired"], serde_json::json!(["m2"]), "at m{index}");
     }
     site.may_stop(2, 0).await;
@@ -89,11 +89,7 @@ async fn no_survivor_may_stop_during_an_election_with_a_long_timeout() {
     let mut members = Members::start(3, LONG_ELECTIONS).await;
     make_leader(&members, 0).await;
     let sidecar = Sidecar::start(&members.cores[1], &[]).await;
-    let is_allowed = async || {
-        let report = sidecar.probe("/report.json").await.body;
-        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
-        report["may_stop"]["allowed"] == true
-    };
+    let is_allowed = async || report(&sidecar).await["may_stop"]["allowed"] == true;
     eventually("m1 may stop", LIMIT, async || is_allowed().await.then_some(())).await;
     members.cores[0].kill();
     eventually("m1 must stay", LIMIT, async || (!is_allowed().await).then_some(())).await;

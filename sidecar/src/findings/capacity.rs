@@ -111,19 +111,20 @@ fn store_quota(
         bytes(quota),
         history.map(|size| format!(", of which {} are history", bytes(size))).unwrap_or_default()
     );
-    let remedy = if response.standby.is_some() {
-        "A standby needs the quota of its source".to_owned()
-    } else if history.is_none() {
-        "Run metastore-sidecar usage to see whether a compaction or deletes would free more"
-            .to_owned()
-    } else if history > Some(used / 2) {
-        format!(
+    let remedy = match history {
+        _ if facts.is_standby() => "A standby needs the quota of its source".to_owned(),
+        None => {
+            "Run metastore-sidecar usage to see whether a compaction or deletes would free more"
+                .to_owned()
+        }
+        Some(history) if history > used / 2 => format!(
             "Most of it is history, and the retention is \"{}\". Compact now with etcdctl compact, \
              and lower METASTORE_KEEP_REVISIONS, METASTORE_KEEP_DURATION or METASTORE_CHECK_INTERVAL",
             policy_in_words(&facts.tunable.compaction)
-        )
-    } else {
-        "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()
+        ),
+        Some(_) => {
+            "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()
+        }
     };
     let advice = format!(
         "At 100 % core refuses writes. {remedy}; a larger METASTORE_QUOTA_BACKEND_BYTES needs no \

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | in which core has never started | at once |
 //! | that is not ready | the new template has shown that it starts, and no quorum depends on the pod |
-//! | that is ready | all updated pods are available, and the other voters are a quorum; the leader last |
+//! | that is ready | it has been observed for a few seconds, all updated pods are available, and the other voters are a quorum; an impaired follower first, and the leader last |
 //!
 //! With the strategy `RollingUpdate`, the StatefulSet controller replaces the ready pods, and each
 //! waits in its preStop hook until the quorum can spare it.

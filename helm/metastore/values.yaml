@@ -489,6 +489,12 @@ core:
   # -- How long members wait for a heartbeat before they elect a leader; at least five heartbeats. (METASTORE_ELECTION_TIMEOUT; `1000ms`)
   # @schema milliseconds 5ms..50s
   electionTimeout: ""
+  # -- Which pods are preferred as the leader, as `POD=NUMBER` pairs separated by commas, such as `metastore-0=10,metastore-1=10`. A higher number is preferred, and other pods have 0. Set it only when no pod runs 0.3.0 or older. Takes effect without a restart. (METASTORE_LEADER_PRIORITY; `0`)
+  # @schema priorities
+  leaderPriority: ""
+  # -- Whether a leader transfers the leadership to a pod with a higher priority, or to a far faster one. Set it only when no pod runs 0.3.0 or older. Takes effect without a restart. (METASTORE_AUTO_MOVE_LEADER; `true`)
+  # @schema switch
+  autoMoveLeader: ""
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
   snapshotCatchupEntries: ""

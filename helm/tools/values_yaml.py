@@ -24,6 +24,8 @@ UNIT = "w|weeks?|d|days?|h|hr|hours?|m|min|minutes?|s|sec|seconds?|ms|msec|us|µ
 DURATION = rf"\+?(0|({DECIMAL} *({UNIT}) *)+)"
 SIZE = rf"{WHOLE}|[0-9]+\.? *[bB]|([0-9]+(\.[0-9]{{0,9}})?|\.[0-9]{{1,9}}) *[kKmMgGtT][iI]?[bB]?"
 PERCENTAGE = r"0*(100(\.00?)?|[0-9]{1,2}(\.[0-9]{1,2})?) *%"
+PRIORITY = "[+-]?[0-9]{1,6}"
+POD_PRIORITY = f" *[-a-z0-9.]{{1,63}} *= *{PRIORITY} *"
 
 INT32, INT64, UINT64 = 2**31 - 1, 2**63 - 1, 2**64 - 1
 CENTURY = "876000h"
@@ -85,6 +87,13 @@ KINDS = {
     "port": {"type": "integer", "minimum": 1, "maximum": 65535},
     "ports": {"type": "array", "items": {"type": "integer", "minimum": 1, "maximum": 65535}},
     "pods": {"type": ["string", "integer"], "pattern": "^(0|[1-9][0-9]*|([1-9]?[0-9]|100)%)?$", "minimum": 0} | amount("count", most=INT32),
+    "priorities": {
+        "type": ["string", "integer"],
+        "pattern": rf"^\s*({PRIORITY}|{POD_PRIORITY}(,{POD_PRIORITY})*)?\s*$",
+        "minimum": -999_999,
+        "maximum": 999_999,
+        "title": "POD=NUMBER pairs separated by commas, such as metastore-0=10,metastore-1=10",
+    },
     "switch": {"enum": ["", True, False, "true", "false"]},
     "scrape-time": {"type": "string", "pattern": "^([0-9]{1,9}h)?([0-9]{1,9}m)?([0-9]{1,9}s)?([0-9]{1,9}ms)?$"},
     "quantity": STORAGE | {"pattern": f"^{QUANTITY}$"} | amount("quantity", 1),

@@ -22,6 +22,7 @@ OF_KIND = {
     "not-negative": 7,
     "port": 7777,
     "switch": False,
+    "priorities": "seven-0=7,seven-1=-7",
     "scrape-time": "20s",
     "quantity": "9Gi",
     "quantity-or-empty": "9Gi",

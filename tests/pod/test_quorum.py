@@ -36,6 +36,15 @@ def test_a_second_recovery_has_a_number():
     assert f"{NAME}-0:2" in str(release({**THREE, "recoverFrom": f"{NAME}-0:2"}).one("ConfigMap", "-run")["data"])
 
 
+@pytest.mark.parametrize("helm", HELMS)
+def test_the_variables_about_the_leader_are_written_only_if_they_are_set(helm):
+    """The programs of 0.3.0 refuse them."""
+    assert "LEADER" not in str(release(THREE, helm=helm).one("ConfigMap", "-run")["data"])
+    chart = release({**THREE, "core": {"leaderPriority": -1, "autoMoveLeader": False}}, helm=helm)
+    written = "".join(chart.one("ConfigMap", "-run")["data"].values())
+    assert "METASTORE_AUTO_MOVE_LEADER=false\nMETASTORE_LEADER_PRIORITY=-1" in written
+
+
 REFUSED = [
     *(({"replicaCount": it}, f"replicaCount is {it}: an even number of members tolerates") for it in (2, 4, 6)),
     *(({"replicaCount": it, "allowEvenReplicaCount": True}, f"replicaCount is {it}: more than 7") for it in (8, 9)),
@@ -48,6 +57,8 @@ REFUSED = [
     *(({**THREE, "pdb": {"minAvailable": it}}, f"pdb.minAvailable is {it}: evictions") for it in (0, 1, "33%")),
     *(({**THREE, "pdb": {"maxUnavailable": it}}, f"pdb.maxUnavailable is {it}: evictions") for it in (2, "34%")),
     ({**THREE, "pdb": {"minAvailable": 2, "maxUnavailable": 1}}, "pdb.minAvailable and pdb.maxUnavailable are both"),
+    ({"core": {"leaderPriority": "a-0=1, a-0 = 2"}}, "core.leaderPriority contains a-0 twice"),
+    *(({"core": {"leaderPriority": it}}, "core.leaderPriority is") for it in ("high", "1,2", "a-0=", "a-0:1", 10**6)),
     ({"extraEnvVars": [{"name": "METASTORE_REPLICAS", "value": "3"}]}, "extraEnvVars: METASTORE_REPLICAS is set by"),
 ]
 

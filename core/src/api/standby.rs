@@ -257,6 +257,8 @@ pub type Reply = oneshot::Sender<Result<pb::TakeOverPlan, String>>;
 pub struct TakeOverCalls {
     sender: mpsc::Sender<(Request, Reply)>,
     pub requests: tokio::sync::Mutex<mpsc::Receiver<(Request, Reply)>>,
+    /// Held from the command that begins an attempt until the end of that attempt.
+    pub beginning: tokio::sync::Mutex<()>,
     /// The number of an attempt, and its notes.
     notes: Mutex<(u64, Vec<String>)>,
 }
@@ -264,7 +266,12 @@ pub struct TakeOverCalls {
 impl Default for TakeOverCalls {
     fn default() -> Self {
         let (sender, requests) = mpsc::channel(WAITING_MAX);
-        Self { sender, requests: tokio::sync::Mutex::new(requests), notes: <_>::default() }
+        Self {
+            sender,
+            requests: tokio::sync::Mutex::new(requests),
+            beginning: <_>::default(),
+            notes: <_>::default(),
+        }
     }
 }
 

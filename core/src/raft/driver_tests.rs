@@ -49,7 +49,7 @@ fn receive(driver: &mut Driver, kind: MessageType, more: WireMessage) {
 #[test]
 fn a_candidate_does_not_send_the_pre_vote_that_it_has_just_granted() {
     let mut driver = one_of_two();
-    (0..2 * CONFIG.election_ticks).for_each(|_| driver.tick());
+    (0..2 * CONFIG.election_ticks).for_each(|_| _ = driver.tick());
     driver.begin().unwrap();
     let request = WireMessage { index: 1, log_term: 1, ..WireMessage::default() };
     receive(&mut driver, MessageType::MsgRequestPreVote, request);
@@ -79,7 +79,7 @@ fn a_follower_whose_sync_hangs_holds_a_bounded_number_of_responses() {
 #[test]
 fn a_follower_that_responds_is_active_at_every_tick() {
     let mut driver = one_of_two();
-    (0..2 * CONFIG.election_ticks).for_each(|_| driver.tick());
+    (0..2 * CONFIG.election_ticks).for_each(|_| _ = driver.tick());
     receive(&mut driver, MessageType::MsgRequestPreVoteResponse, WireMessage::default());
     receive(&mut driver, MessageType::MsgRequestVoteResponse, WireMessage::default());
     for tick in 0..3 * CONFIG.election_ticks {
@@ -87,7 +87,7 @@ fn a_follower_that_responds_is_active_at_every_tick() {
         driver.tick();
         assert!(driver.followers()[0].is_active, "tick {tick}");
     }
-    (0..=CONFIG.election_ticks).for_each(|_| driver.tick());
+    (0..=CONFIG.election_ticks).for_each(|_| _ = driver.tick());
     assert!(!driver.followers()[0].is_active);
 }
 

@@ -14,8 +14,8 @@ pub(crate) const HANG_TIMEOUTS: u8 = 5;
 
 impl Driver {
     /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig)
-    /// make a timeout.
-    pub fn tick(&mut self) {
+    /// make a timeout. Returns the target of a transfer that this member has given up.
+    pub fn tick(&mut self) -> Option<u64> {
         self.ticks += 1;
         let since = self.ticks.saturating_sub(self.election_ticks);
         self.responded_at.retain(|_, tick| *tick >= since);
@@ -37,11 +37,13 @@ impl Driver {
         if !would_campaign || is_ready {
             self.node.tick();
         }
-        if let Some(to) = successor.filter(|_| !self.is_transferring())
-            && let Some(repeats) = self.transfer_repeats.checked_sub(1)
-        {
-            self.transfer(to, repeats);
+        if self.is_transferring() {
+            return None;
         }
+        let to = successor?;
+        let Some(repeats) = self.transfer_repeats.checked_sub(1) else { return Some(to) };
+        self.transfer(to, repeats);
+        None
     }
 
     /// While this member syncs its vote, it asks the candidate to wait. It does so with heartbeat

@@ -85,7 +85,7 @@ proptest! {
         for step in steps {
             match step {
                 Attack::Message(from, message) => _ = driver.step(from, message),
-                Attack::Tick => driver.tick(),
+                Attack::Tick => _ = driver.tick(),
                 Attack::Propose => {
                     let data = EntryData { changes_members: false, payload: bytes::Bytes::new() };
                     _ = driver.propose(vec![data]);

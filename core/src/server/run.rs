@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
-use super::cluster::{bootstrap, root};
+use super::cluster::{bootstrap, leadership, root};
 use super::maintenance::quota;
 use super::net::listener::{self, Acceptor};
 use super::net::{serving, systemd, tls};
@@ -159,6 +159,7 @@ fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangup
     tokio::spawn(Arc::clone(context).watch_readiness());
     tokio::spawn(Arc::clone(context).count_seconds());
     tokio::spawn(facts::sample(Arc::clone(context)));
+    tokio::spawn(leadership::transfer_voluntarily(Arc::clone(context)));
     let (aside, status) = (Aside::of(directory.path()), Arc::clone(&context.replica.status));
     tokio::spawn(rejoin::keep_for_a_while(aside, context.identity.cluster_id, status));
 }

@@ -63,6 +63,8 @@ variables:
   METASTORE_LEAVE_TIMEOUT: {chart: it is what terminationGracePeriodSeconds leaves after core.preStopSeconds and core.shutdownGrace}
   METASTORE_HEARTBEAT_INTERVAL: {value: core.heartbeatInterval, into: start}
   METASTORE_ELECTION_TIMEOUT: {value: core.electionTimeout, into: start}
+  METASTORE_LEADER_PRIORITY: {value: core.leaderPriority, into: run}
+  METASTORE_AUTO_MOVE_LEADER: {value: core.autoMoveLeader, into: run}
   METASTORE_SNAPSHOT_CATCHUP_ENTRIES: {value: core.snapshotCatchupEntries, into: start}
   METASTORE_RAFT_LOG_COMPRESSION: {value: core.raftLogCompression, into: start}
   METASTORE_CORRUPT_CHECK_TIME: {value: core.corruptCheckTime, into: start}

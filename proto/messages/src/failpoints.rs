@@ -240,6 +240,8 @@ pub enum Limit {
     SnapshotPartBytes,
     /// The memory limit by which core sizes itself, as if its cgroup had it.
     MemoryBytes,
+    /// Milliseconds in a minute of the waits and the backoff of voluntary leadership transfers.
+    LeadershipMinuteMs,
 }
 
 impl Limit {
@@ -259,6 +261,7 @@ impl Limit {
         Self::JobEntries,
         Self::SnapshotPartBytes,
         Self::MemoryBytes,
+        Self::LeadershipMinuteMs,
     ];
 
     /// The smallest value with which core must still work correctly.
@@ -279,6 +282,7 @@ impl Limit {
             Self::JobEntries => 2,
             Self::SnapshotPartBytes => 16 << 10,
             Self::MemoryBytes => 320 << 20,
+            Self::LeadershipMinuteMs => 500,
         }
     }
 

@@ -6,8 +6,8 @@
 //! - The volume that both programs use: the names in it ([`data_dir`]), how much of it stays free
 //!   ([`free_space`]), and who may read the files ([`file_modes`]).
 //! - [`web`]: the conventions of both HTTP servers.
-//! - Text for people: numbers ([`words`]), the usage by prefix ([`usage`]), and the lines of a log
-//!   ([`lines`]).
+//! - Text for people: numbers ([`words`]), the usage by prefix ([`usage`]), the lines of a log
+//!   ([`lines`]), and the reasons of leadership transfers.
 //! - [`failpoints`]: how a test crashes or pauses core, and shrinks its limits.
 
 pub mod cause;
@@ -21,6 +21,7 @@ pub mod lines;
 pub mod rpcs;
 mod secrets;
 pub mod socket_path;
+mod transfers;
 pub mod usage;
 pub mod web;
 pub mod words;

@@ -56,6 +56,7 @@ pub use settings::backup::BackupSettings;
 pub use settings::discovery::DiscoverySettings;
 pub use settings::follow::{FollowSettings, Login, source_urls};
 pub use settings::http::{Allowed, HttpSettings};
+pub use settings::leader::{LeaderSettings, Priority};
 pub use settings::log::{LogOutput, LogRotation, LogSettings};
 pub use settings::pod::PodSettings;
 pub use settings::quotas::{PrefixQuota, QuotaSettings};

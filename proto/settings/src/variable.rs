@@ -56,6 +56,8 @@ pub enum Kind {
     Quotas,
     /// A comma-separated list of `user:NAME`, `cn:NAME`, IP addresses and networks.
     Clients,
+    /// A number, or a comma-separated list of `name=number`.
+    Priorities,
     /// A number in a million, a percentage, or a fraction.
     Part,
     /// `64MiB`, `2GB`, or a plain number.
@@ -90,6 +92,7 @@ impl Kind {
             Self::Clients => {
                 "users, certificates, IP addresses and networks, separated by commas".to_owned()
             }
+            Self::Priorities => "number, or name=number pairs separated by commas".to_owned(),
             Self::Part => "number in a million, percentage or fraction".to_owned(),
             Self::Bytes => "size".to_owned(),
             Self::Share => "percentage or size".to_owned(),

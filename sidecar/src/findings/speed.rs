@@ -16,11 +16,11 @@ const LAG_LONG_MS: u64 = 5000;
 const ROUND_TRIP_SLOW_US: u64 = 150_000;
 
 const CPU: &str = "Its clients wait, and all clients do while it leads. Raise its CPU limit or \
-    remove it. Until then, keep the leadership elsewhere: etcdctl move-leader.";
+    remove it. As the leader, it steps aside only if another voter is far less throttled.";
 const DISK: &str = "Its clients wait, and all writes do if the quorum needs it. Find what else uses \
     its volume, or move the member to a faster one.";
 const NETWORK: &str = "Calls that need these members wait for the network. Look for packet loss or \
-    a saturated link, and keep the leadership at a near member: etcdctl move-leader.";
+    a saturated link, and keep the leadership at a near member: METASTORE_LEADER_PRIORITY.";
 const BEHIND: &str = "Its linearizable reads wait, and its serializable reads return old data. \
     Check its disk, its CPU and its network, or write less.";
 const TIMEOUTS: &str = "If no finding above gives the cause, read the recent slow calls on that \

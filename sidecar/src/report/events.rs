@@ -1,10 +1,10 @@
-//! The recent events of a member: elections, alarms, refusals, backups and restarts. They are the
-//! differences between consecutive states, and exist only in memory. Pure.
+//! The recent events of a member: elections, voluntary transfers, alarms, refusals, backups and
+//! restarts. They are the differences between consecutive states, and exist only in memory. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metastore_messages::admin::{Consensus, ObserveResponse, Phase};
+use metastore_messages::admin::{Consensus, ObserveResponse, Phase, TransferReason};
 use metastore_messages::words::{self, counted};
 use tokio::time::Instant;
 
@@ -19,6 +19,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     Election,
+    Transfer,
     Alarm,
     Refusal,
     Backup,
@@ -42,6 +43,7 @@ pub struct Events {
     boot_id: u64,
     /// The term and its leader.
     leader: Option<(u64, u64)>,
+    transfer_id: Option<u64>,
     alarms: BTreeSet<&'static str>,
     /// By quota and rate limit. `None` before the first response, whose counts may be old.
     refused: Option<BTreeMap<String, u64>>,
@@ -53,6 +55,7 @@ impl EventKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Election => "election",
+            Self::Transfer => "transfer",
             Self::Alarm => "alarm",
             Self::Refusal => "refusal",
             Self::Backup => "backup",
@@ -99,6 +102,7 @@ impl Events {
         // In other phases core reports neither a leader nor alarms.
         if matches!(phase(response), Phase::Serving | Phase::Draining) {
             if let Some(consensus) = &response.consensus {
+                self.observe_transfer(consensus, at);
                 self.observe_leader(consensus, at);
             }
             self.observe_alarms(response, at);
@@ -126,11 +130,10 @@ impl Events {
         if std::mem::replace(&mut self.leader, leader) == leader {
             return;
         }
-        let member = consensus.members.iter().find(|member| member.id == leader_id);
         let subject = match leader {
             None => "this member lost its leader".to_owned(),
             Some(_) => {
-                let name = member.map_or_else(|| words::id(leader_id), name);
+                let name = name_of(consensus, leader_id);
                 // The first leader may have been elected long before the sidecar started.
                 let is_first = self.list.iter().all(|event| event.kind != EventKind::Election);
                 let verb = if is_first { "is" } else { "became" };
@@ -138,6 +141,21 @@ impl Events {
             }
         };
         self.add(at, EventKind::Election, leader.is_none(), subject);
+    }
+
+    fn observe_transfer(&mut self, consensus: &Consensus, now: Instant) {
+        let Some(transfer) = consensus.voluntary_transfer else { return };
+        if self.transfer_id.replace(transfer.id) == Some(transfer.id) {
+            return;
+        }
+        let subject = format!(
+            "{} asked {} to lead, because {}",
+            name_of(consensus, transfer.from),
+            name_of(consensus, transfer.to),
+            transfer.reason().explanation()
+        );
+        let at = now.checked_sub(Duration::from_millis(transfer.age_ms)).unwrap_or(now);
+        self.add(at, EventKind::Transfer, transfer.reason() != TransferReason::Priority, subject);
     }
 
     fn observe_alarms(&mut self, response: &ObserveResponse, at: Instant) {
@@ -186,9 +204,14 @@ impl Events {
     }
 }
 
+fn name_of(consensus: &Consensus, id: u64) -> String {
+    let member = consensus.members.iter().find(|member| member.id == id);
+    member.map_or_else(|| words::id(id), name)
+}
+
 #[cfg(test)]
 mod tests {
-    use metastore_messages::admin::{AlarmKind, PrefixQuota, RaisedAlarm};
+    use metastore_messages::admin::{AlarmKind, PrefixQuota, RaisedAlarm, VoluntaryTransfer};
 
     use super::*;
     use crate::admin::fake_core::serving;
@@ -242,6 +265,31 @@ mod tests {
         let clear = |response: &mut ObserveResponse| response.alarms.clear();
         let found = texts(EventKind::Alarm, &[(0, &raise), (1, &open), (2, &raise), (3, &clear)]);
         assert_eq!(found, ["the alarm NOSPACE was cleared", "the alarm NOSPACE was raised"]);
+    }
+
+    #[test]
+    fn a_voluntary_transfer_is_one_event_although_core_forgets_it_at_a_restart() {
+        let report = |id: Option<u64>, reason: TransferReason| {
+            move |response: &mut ObserveResponse| {
+                let transfer = |id| VoluntaryTransfer {
+                    id,
+                    from: 0xb1,
+                    to: 0xb2,
+                    reason: reason.into(),
+                    age_ms: 0,
+                };
+                response.consensus.as_mut().unwrap().voluntary_transfer = id.map(transfer);
+            }
+        };
+        let first = report(Some(7), TransferReason::SlowDisk);
+        let forgotten = report(None, TransferReason::Unspecified);
+        let second = report(Some(8), TransferReason::Priority);
+        let steps: [Change<'_>; 4] = [(0, &first), (1, &forgotten), (2, &first), (400, &second)];
+        let expected = [
+            "b1 asked b2 to lead, because the new leader has a higher priority",
+            "b1 asked b2 to lead, because the old leader's disk is far slower",
+        ];
+        assert_eq!(texts(EventKind::Transfer, &steps), expected);
     }
 
     #[test]

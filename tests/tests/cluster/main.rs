@@ -16,6 +16,7 @@ mod first_start;
 mod harness;
 mod ids;
 mod incidents;
+mod leadership;
 mod log;
 mod long_delete;
 mod network;

@@ -18,6 +18,7 @@ mod forwarding;
 mod hangs;
 mod harness;
 mod large;
+mod leadership;
 mod promotion;
 mod proxy;
 mod renewals;

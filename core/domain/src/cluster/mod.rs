@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod bootstrap;
 pub mod disks;
+pub mod leadership;
 pub mod links;
 pub mod member;
 pub mod membership;

@@ -111,9 +111,10 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
         commit_index: status.commit_index(),
         applied_index: status.applied_index(),
         client_urls: member.map(|member| member.client_urls.clone()).unwrap_or_default(),
-        // `service.rs` adds these four when the store is open.
+        // `service.rs` adds these five when the store is open.
         members: Vec::new(),
         stop_check: None,
+        voluntary_transfer: None,
         read_failure: String::new(),
         accept_failure: String::new(),
         waits_for: status.state().waiting.clone(),

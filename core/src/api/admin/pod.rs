@@ -49,7 +49,7 @@ pub(super) fn drain(
         elapsed: between(drain.began_at, now_ms),
         limit: Duration::from_secs(request.wait_seconds),
         is_outdated: scale.is_outdated,
-        is_scaled_away: matches!(scale.replicas, Some(Replicas::Known(it)) if it <= pod.ordinal),
+        is_scaled_away: status.scale.is_scaled_away(pod.ordinal),
         is_voter: is_voter(context),
         leaderless_for: between(drain.leader_at, now_ms),
         others: other_voters(context, now_ms),

@@ -18,6 +18,7 @@ use super::requests::Requests;
 use super::stopping;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
+use crate::api::leader::candidates::unknown_names;
 use crate::api::status;
 use crate::api::usage::quotas;
 use crate::api::worker::state::{AS_MEMBER, Worker};
@@ -104,6 +105,7 @@ impl Admin for AdminService {
             report.quotas = quotas::report(&self.status);
             report.standby = context.standby_report();
             report.warnings.extend(wrong_peer_url(context));
+            report.warnings.extend(unknown_names(context));
             report.warnings.extend(context.open_peer_port().map(str::to_owned));
             report.warnings.extend(context.readiness.refusal_warning().map(str::to_owned));
             let data_dir = context.settings().member.absolute_data_dir();
@@ -112,6 +114,7 @@ impl Admin for AdminService {
             if let Some(consensus) = &mut report.consensus {
                 consensus.members = members(context);
                 consensus.stop_check = Some(stopping::check(context, now_ms));
+                consensus.voluntary_transfer = context.peers.backoff.to_wire(now_ms).last;
                 let first = (!self.status.state().has_caught_up).then(|| NO_READ_YET.to_owned());
                 consensus.read_failure = context.read_failure().or(first).unwrap_or_default();
                 consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();

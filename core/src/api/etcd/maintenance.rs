@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::convert;
 use super::convert::WireAlarm;
-use crate::api::leader::members;
+use crate::api::leader::transfers;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::ReplicaHandles;
@@ -117,7 +117,7 @@ pub async fn move_leader(
         return Err(status::BAD_TRANSFEREE.into());
     }
     if to != context.identity.member_id {
-        members::transfer(context, to).await?;
+        transfers::transfer_on_request(context, to).await?;
     }
     Ok(EncodedResponse::of(&pb::MoveLeaderResponse { header: Some(header::now(context)) }))
 }

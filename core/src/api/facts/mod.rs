@@ -2,7 +2,8 @@
 //!
 //! `sampler.rs` measures this member once a second, into `api/telemetry/measured.rs`, and `own.rs`
 //! composes its report. The other members fetch that report with their pings, and keep it
-//! (`api/transport/peer_facts.rs`). Core only measures: the thresholds are in the sidecar.
+//! (`api/transport/peer_facts.rs`). The thresholds of the findings are in the sidecar. A leader
+//! also ranks the voters by these facts (`api/leader/candidates.rs`).
 
 mod own;
 mod sampler;

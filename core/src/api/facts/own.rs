@@ -1,8 +1,12 @@
 //! Composes this member's report. Nothing here waits for the disk or for consensus.
 
+use std::time::Duration;
+
+use metastore_domain::cluster::leadership;
 use metastore_messages::admin as pb;
 use metastore_settings::compaction;
 
+use crate::api::standby::Task;
 use crate::api::transport::peer_facts::shortened;
 use crate::api::worker::context::Context;
 use crate::clock;
@@ -27,6 +31,11 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         damage: status.damage_warning().unwrap_or_default(),
         refuses_connections: context.readiness.refusal_warning().unwrap_or_default().to_owned(),
         sidecar: Some(sidecar(context)),
+        leader_priority: context.settings().leader_priority(),
+        majority_round_trip_us: majority_round_trip(context).map(|took| took.as_micros() as u64),
+        is_stopping: matches!(status.phase(), Phase::Draining | Phase::Faulted)
+            || status.state().is_different,
+        lacks_source: status.is_standby() && context.following.is_failing(Task::Lag),
         ..pb::MemberFacts::default()
     };
     let levels = context.measured.levels.lock();
@@ -37,6 +46,14 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         lag_ms: levels.lag_ms.level(now_ms),
         ..facts
     }
+}
+
+/// The present leader counts, although it may be about to stop: it usually returns.
+fn majority_round_trip(context: &Context) -> Option<Duration> {
+    let voters = context.voter_ids();
+    let linked = voters.iter().filter_map(|id| context.peers.get(*id)).filter(|it| it.is_linked());
+    let measured: Option<_> = linked.map(|peer| peer.facts.lock().recent_round_trip()).collect();
+    leadership::majority_round_trip(voters.len(), measured?)
 }
 
 /// Why this member serves no clients.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use metastore_domain::cluster::leadership::Speed;
 use metastore_domain::cluster::stall::LogEnd;
 use tokio::time::sleep;
 
@@ -65,6 +66,11 @@ impl Sampler {
         levels.timed_out_permille.add(now_ms, 1000 * timed_out, calls);
         levels.lag_ms.add(now_ms, lag_ms, 1);
         levels.stall.record(log_end, applied, now_ms);
+        let speed = Speed {
+            sync_us: levels.sync_us.level(now_ms),
+            throttled_permille: levels.throttled_permille.level(now_ms),
+        };
+        status.candidates.sample(speed, now_ms);
     }
 
     /// The total duration and the number of the new syncs. One that hangs counts in each sample.

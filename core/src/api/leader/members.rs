@@ -11,15 +11,14 @@ use metastore_domain::cluster::member::Member;
 use metastore_domain::cluster::membership::MemberChange;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::peer::members_request::Kind;
-use metastore_messages::peer::{
-    Expiry, Introduction, LeadRequest, MembersRequest, MembersResponse,
-};
+use metastore_messages::peer::{Expiry, Introduction, MembersRequest, MembersResponse};
 use metastore_settings::PodSettings;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::client;
+use super::transfers::transfer_to_best;
 use crate::api::auth::audit::Actor;
 use crate::api::error::RequestError;
 use crate::api::status;
@@ -29,7 +28,7 @@ use crate::api::transport::{
 use crate::api::worker::context::Context;
 use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::clock;
-use crate::replica::{Follower, Input, Role, Unavailable};
+use crate::replica::{Role, Unavailable};
 use crate::rpc::connect::{is_of_transport, was_never_sent};
 use crate::rpc::names::have_same_address;
 
@@ -262,7 +261,7 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
             Err(refusal) => {
                 if refusal == Refusal::RemovesLeader {
                     // The caller asks again, whichever member leads then.
-                    drop(transfer_leadership(context).await);
+                    drop(transfer_to_best(context).await);
                 }
                 return Err(refused(refusal, request));
             }
@@ -331,57 +330,6 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
         }
     }
     Some(vacancy.id)
-}
-
-/// Transfers leadership to the voter that has most entries. Pods that are scaled away come last.
-pub async fn transfer_leadership(context: &Context) -> Result<(), RequestError> {
-    let followers = context.replica.status.followers();
-    let can_lead = |follower: &&Follower| follower.votes && context.is_connected(follower.id);
-    let status = &context.replica.status;
-    let settings = context.settings().clone();
-    let stays = |id| {
-        let members = status.members();
-        let member = members.iter().find(|member| member.id == id)?;
-        Some(status.scale.wants(settings.pod.as_ref()?.ordinal_at(&member.peer_urls)?))
-    };
-    let rank = |voter: &&Follower| (stays(voter.id) != Some(false), voter.matched);
-    let next = followers.iter().filter(can_lead).max_by_key(rank);
-    transfer(context, next.ok_or(RequestError::Unhealthy)?.id).await
-}
-
-/// Transfers leadership to `to`, and waits until that member leads.
-pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
-    /// The successor syncs the last entries in up to two parts, and its vote. Then a voter syncs.
-    const SYNCS: u32 = 4;
-    /// No write is accepted meanwhile.
-    const REPEATS_MAX: u32 = 8;
-    let election_timeout = context.settings().raft.election_timeout;
-    let its_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
-    let sync = Duration::from_micros(its_sync_us.max(context.replica.status.last_sync_us()));
-    let repeats = (SYNCS * sync).as_micros() / election_timeout.as_micros();
-    let repeats_max = if context.is_connected(to) { REPEATS_MAX } else { 0 };
-    let repeats = repeats.min(repeats_max.into()) as u32;
-    context.replica.inbox.put(Input::Transfer { to, repeats })?;
-    let limit = (1 + repeats) * election_timeout;
-    let transferred = timeout(limit, context.until(|state| state.leader == to)).await;
-    transferred.map_err(|_elapsed| status::TRANSFER_TOO_LONG.into())
-}
-
-/// Makes this member the leader.
-pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
-    let status = &context.replica.status;
-    let member_id = context.identity.member_id;
-    let asking = async {
-        if status.leader() != member_id {
-            let mut leader = context.peers.client(status.leader()).ok_or(Unavailable::NoLeader)?;
-            leader.lead(LeadRequest { member_id }).await.map_err(peer_errors::decode)?;
-        }
-        context.until(|state| state.role == Role::Leader).await;
-        Ok(())
-    };
-    timeout(context.request_timeout(), asking)
-        .await
-        .map_err(|_elapsed| status::TRANSFER_TOO_LONG)?
 }
 
 /// A new member dials each listed URL, so a cluster of copies first has to remove the originals.

@@ -13,6 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::moves::Attempts;
+use crate::api::leader::candidates;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::{Delivery, Frames};
 use crate::api::transport::peers::Peer;
@@ -141,6 +142,8 @@ async fn measure(
                 return Status::unavailable("the member has started since the connection was made");
             }
             record(context, peer, &response);
+            peer.facts.lock().record_response(since.elapsed());
+            candidates::record(context, peer, &response, clock::monotonic_ms_at(since.into_std()));
             if let Some(facts) = &response.facts {
                 peer.facts.lock().record_clock(facts.unix_ms, sent_unix_ms..=clock::unix_ms());
             }

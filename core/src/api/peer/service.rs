@@ -32,6 +32,7 @@ use super::snapshot::Transfers;
 use super::{disks, inspection};
 use crate::api::error::RequestError;
 use crate::api::facts::own_facts;
+use crate::api::leader::transfers::transfer_on_request;
 use crate::api::leader::{leases, members};
 use crate::api::transport::peers::readable;
 use crate::api::transport::pending::Caller;
@@ -313,7 +314,7 @@ impl Peers for PeerService {
         request: Request<pb::LeadRequest>,
     ) -> Result<Response<pb::LeadResponse>, Status> {
         check_handshake(&request)?;
-        members::transfer(&self.worker()?.context, request.get_ref().member_id)
+        transfer_on_request(&self.worker()?.context, request.get_ref().member_id)
             .await
             .map_err(peer_errors::encode)?;
         Ok(Response::new(pb::LeadResponse {}))
@@ -423,6 +424,9 @@ impl Peers for PeerService {
                 response.addresses = context.peers.addresses();
                 // The frequent questions about the disk name no member, and need no facts.
                 response.facts = (request.get_ref().member_id != 0).then(|| own_facts(context));
+                let now_ms = clock::monotonic_ms();
+                context.peers.backoff.merge(request.get_ref().backoff.unwrap_or_default(), now_ms);
+                response.backoff = Some(context.peers.backoff.to_wire(now_ms));
             }
             let Process { list, keeps_urls, .. } = context.view().own;
             response.keeps_peer_urls = keeps_urls;

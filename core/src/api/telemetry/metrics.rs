@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use metastore_messages::admin::TransferReason;
 use parking_lot::Mutex;
 use prometheus::{
     Encoder, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry,
@@ -46,6 +47,7 @@ pub struct Metrics {
     pub received_bytes: IntCounter,
     pub auth_refusals: IntCounterVec,
     pub auth_tokens_evicted: IntCounter,
+    pub voluntary_transfers: IntCounterVec,
     pub log_sync: Histogram,
     pub store_write: Histogram,
     health_success: IntCounter,
@@ -155,6 +157,7 @@ impl Metrics {
             )?,
             auth_refusals: auth_refusals(&register)?,
             auth_tokens_evicted: auth_tokens_evicted(&register)?,
+            voluntary_transfers: voluntary_transfers(&register)?,
             rate_limits: rate_limits(&register)?,
             dropped_log_lines: dropped_log_lines(&register)?,
             peers: PeerMetrics::new(&register, &id)?,
@@ -254,6 +257,17 @@ fn identity(register: &Register, id: &str) -> Registered<()> {
 fn auth_refusals(register: &Register) -> Registered<IntCounterVec> {
     let help = "Calls, logins and watchers that were refused for their identity or their rights.";
     register.counters("metastore_auth_refusals_total", help, &["reason"])
+}
+
+fn voluntary_transfers(register: &Register) -> Registered<IntCounterVec> {
+    let name = "metastore_voluntary_leader_transfers_total";
+    let help = "Voluntary leadership transfers that this member has begun, by their reason.";
+    let counters = register.counters(name, help, &["reason"])?;
+    // Prometheus sees the first increase only if the series has existed before.
+    for reason in TransferReason::KNOWN {
+        counters.with_label_values(&[reason.label()]);
+    }
+    Ok(counters)
 }
 
 fn auth_tokens_evicted(register: &Register) -> Registered<IntCounter> {

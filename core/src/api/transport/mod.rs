@@ -1,5 +1,6 @@
 //! How this member reaches the other members: addresses, connections and outgoing queues.
 
+pub(crate) mod backoff;
 mod claims;
 pub(crate) mod dial;
 pub(super) mod known;

@@ -1,6 +1,7 @@
 //! What the pings to another member have shown: its own report, the progress of its log, the round
 //! trip, and the offset of its clock.
 
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use prost::Message;
 const REASON_MAX: usize = 200;
 /// A larger report is ignored, because the sidecar limits the size of an observation.
 const FACTS_BYTES_MAX: usize = 16 << 10;
+/// The shortest of so few round trips excludes most queues, and follows a new route within 6 s.
+const RECENT_ROUND_TRIPS: usize = 3;
 
 pub(crate) fn shortened(reason: &str) -> String {
     reason.chars().take(REASON_MAX).collect()
@@ -33,6 +36,8 @@ pub(crate) struct PeerFacts {
     pub clock_offset_ms: Option<i64>,
     pub last_round_trip: Option<Duration>,
     pub round_trip_us: Sustained,
+    /// Those of the newest pings that had a response.
+    recent_round_trips: VecDeque<Duration>,
     /// Whether there was a connection at the last sample, and since when that has been so.
     pub connection: Option<(bool, i64)>,
 }
@@ -73,6 +78,16 @@ impl PeerFacts {
     pub(crate) fn record_ping(&mut self, took: Duration, now_ms: i64) {
         self.last_round_trip = Some(took);
         self.round_trip_us.add(now_ms, took.as_micros() as u64, 1);
+    }
+
+    pub(crate) fn record_response(&mut self, took: Duration) {
+        self.recent_round_trips.push_front(took);
+        self.recent_round_trips.truncate(RECENT_ROUND_TRIPS);
+    }
+
+    /// `None`: no ping has had a response yet.
+    pub(crate) fn recent_round_trip(&self) -> Option<Duration> {
+        self.recent_round_trips.iter().min().copied()
     }
 
     /// The member's clock showed `unix_ms` at some time of the ping, which lasted for `own_ms` by

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
 
+use super::backoff::SharedBackoff;
 use super::claims::Claims;
 use super::known;
 use super::outbox::Outbox;
@@ -333,6 +334,7 @@ pub struct Peers {
     pub first_urls: OnceLock<Vec<String>>,
     is_unconfirmed: AtomicBool,
     last_leader: AtomicU64,
+    pub(crate) backoff: SharedBackoff,
     /// This member's peer URLs differ from those of its last start.
     pub has_new_urls: AtomicBool,
 }

@@ -10,6 +10,7 @@ use tonic::Status;
 use super::context::Context;
 use super::readiness::TICK;
 use crate::api::status;
+use crate::clock;
 use crate::replica::Unfit;
 
 /// The least age of a connection that is shed: the Service takes seconds to drop a pod.
@@ -58,7 +59,13 @@ impl Context {
 
     /// Whether calls that require a leader are refused.
     pub(crate) fn lacks_leader(&self) -> bool {
-        let lacks_leader = self.replica.status.leader() == 0 || self.readiness.is_stalled();
+        let state = self.replica.status.state();
+        // A transfer must fail no call, so calls wait for the end of its vote.
+        let expects_leader = state.voting_since.is_some_and(|since_ms| {
+            u128::from(clock::monotonic_ms().abs_diff(since_ms))
+                < self.leaderless_timeout().as_millis()
+        });
+        let lacks_leader = state.leader == 0 && !expects_leader || self.readiness.is_stalled();
         lacks_leader && !self.readiness.are_disks_stalled()
     }
 

@@ -5,4 +5,5 @@ pub(super) mod checksums;
 pub(super) mod read_index;
 pub(super) mod slow_leader;
 pub(super) mod spares;
+pub(super) mod successors;
 pub(super) mod vacancies;

@@ -47,10 +47,9 @@ impl Survey {
         self.spare.contains(&member)
     }
 
-    /// The voter that should lead in place of one that lacks space.
-    pub(crate) fn successor(&self) -> Option<u64> {
-        let active = self.healthy.iter().filter(|it| it.is_active);
-        active.max_by_key(|it| it.matched).map(|it| it.id)
+    /// The voters that could lead in place of one that lacks space.
+    pub(crate) fn successors(&self) -> Vec<u64> {
+        self.healthy.iter().filter(|voter| voter.is_active).map(|voter| voter.id).collect()
     }
 }
 

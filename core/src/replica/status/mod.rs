@@ -16,6 +16,7 @@
 //!
 //! The sidecar gets all of it from `api/admin/observe.rs`, also while the disk hangs.
 
+mod candidates;
 mod consensus;
 mod contents;
 pub(super) mod delays;

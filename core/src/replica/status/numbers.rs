@@ -16,6 +16,7 @@ use tokio::sync::futures::Notified;
 use super::state::{MemberState, Published};
 use crate::raft::Follower;
 use crate::replica::deadline::LeaderClock;
+use crate::replica::status::candidates::Candidates;
 use crate::replica::status::delays::Late;
 use crate::replica::status::quotas::PrefixQuotas;
 use crate::replica::status::reservations::SpaceReservations;
@@ -43,6 +44,7 @@ pub struct MemberStatus {
     pub quotas: PrefixQuotas,
     pub sent_snapshots: SentSnapshots,
     pub stored_log: StoredLog,
+    pub candidates: Candidates,
     pub scale: Scale,
     pub sidecar: Sidecar,
     pub watch_streams: AtomicUsize,

@@ -51,4 +51,9 @@ impl Scale {
     pub fn wants(&self, ordinal: u32) -> bool {
         matches!(self.0.lock().replicas, Some(Replicas::Known(count)) if ordinal < count)
     }
+
+    /// Whether the StatefulSet is known to have too few replicas for the pod with this ordinal.
+    pub fn is_scaled_away(&self, ordinal: u32) -> bool {
+        matches!(self.0.lock().replicas, Some(Replicas::Known(count)) if count <= ordinal)
+    }
 }

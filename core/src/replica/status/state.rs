@@ -52,6 +52,9 @@ pub struct MemberState {
     /// It is 0 if no leader is known.
     pub leader: u64,
     pub leader_changes: u64,
+    /// When, on the monotonic clock, an election replaced the known leader, as in a transfer.
+    /// `None` while there is a leader, and if this member has lost its leader by a timeout.
+    pub voting_since: Option<i64>,
     /// This member leads, and has applied all changes of members that its log contains.
     pub has_current_members: bool,
     pub has_other_voters: bool,

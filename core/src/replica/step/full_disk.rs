@@ -40,7 +40,8 @@ impl Replica {
         if refuses
             && self.leads()
             && !self.driver.is_transferring()
-            && let Some(next) = self.survey(raft_status.term).and_then(Survey::successor)
+            && let Some(survey) = self.survey(raft_status.term)
+            && let Some(next) = self.best_successor(&survey.successors())
         {
             self.driver.transfer(next, 0);
         }

@@ -4,7 +4,7 @@ use metastore_domain::Fault;
 use metastore_domain::vacancy::Vacancy;
 
 use super::replica::Replica;
-use crate::raft::{RaftStatus, Role};
+use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::lease::keeper::Renewal;
 
 impl Replica {
@@ -21,7 +21,7 @@ impl Replica {
             self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
             // A membership change or a leadership transfer may need the followers before the next
             // tick.
-            self.status.set_followers(self.driver.followers());
+            self.publish_followers(&self.driver.followers());
         }
         if !leads
             || self.driver.last_index() == raft_status.commit
@@ -60,6 +60,22 @@ impl Replica {
         }
     }
 
+    /// On the leader: publishes the progress of the other members, also for the ranking of voters.
+    pub(super) fn publish_followers(&self, followers: &[Follower]) {
+        let replication = |voter: &Follower| {
+            self.successors.replication(voter, self.spares.lacks_space(voter.id) == Some(true))
+        };
+        let voters = followers.iter().filter(|follower| follower.votes);
+        self.status.candidates.set_voters(voters.map(replication).collect());
+        self.status.set_followers(followers.to_vec());
+    }
+
+    /// The best voter among `eligible`, by what was last published.
+    pub(super) fn best_successor(&self, eligible: &[u64]) -> Option<u64> {
+        let ranked = self.status.candidates.ranked(self.config.member);
+        ranked.iter().map(|candidate| candidate.id).find(|id| eligible.contains(id))
+    }
+
     /// Publishes the vacancy of an announced voter, if this member may assign its id. To be called
     /// in each iteration, before an entry of that iteration is acknowledged.
     pub(super) fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
@@ -92,6 +108,11 @@ impl Replica {
         self.status.update(|state| {
             let has_new_leader = ![0, state.leader].contains(&raft_status.leader);
             state.leader_changes += u64::from(has_new_leader);
+            if raft_status.leader != 0 {
+                state.voting_since = None;
+            } else if state.leader != 0 && raft_status.term > state.term {
+                state.voting_since = Some(self.now_ms);
+            }
             state.leader = raft_status.leader;
             state.role = raft_status.role;
             state.term = raft_status.term;

@@ -22,6 +22,7 @@ use crate::replica::cluster::checksums::{ConsistencyCheck, OwnSums};
 use crate::replica::cluster::read_index::{ReadIndexQueue, Requester};
 use crate::replica::cluster::slow_leader::SlowLeader;
 use crate::replica::cluster::spares::{Spares, Survey};
+use crate::replica::cluster::successors::Successors;
 use crate::replica::cluster::vacancies::Scan;
 use crate::replica::config::ReplicaConfig;
 use crate::replica::deadline::LeaderClock;
@@ -110,6 +111,7 @@ pub struct Replica {
     pub(super) behind: Behind,
     pub(super) scan: Scan,
     pub(super) spares: Spares,
+    pub(super) successors: Successors,
     /// The members that were logged to have another history.
     pub(super) other_histories: BTreeSet<u64>,
 
@@ -159,6 +161,7 @@ impl Replica {
             behind: Behind::new(config.election_timeout_ms),
             scan: Scan::default(),
             spares: Spares::new(config.election_timeout_ms),
+            successors: Successors::new(config.election_timeout_ms),
             other_histories: BTreeSet::new(),
             unsent_progress: Vec::new(),
             last_commit: 0,

@@ -33,11 +33,15 @@ impl Replica {
     /// One tick of the consensus clock.
     pub fn tick(&mut self, outputs: &mut Outputs) {
         self.count_late_heartbeats();
-        self.driver.tick();
+        let failed_transfer = self.driver.tick();
         self.status.set_tick(self.now_ms);
         self.leases.forget_revocations(self.applied.index);
         let raft_status = self.driver.raft_status();
         let followers = self.driver.followers();
+        self.successors.tick(self.now_ms, raft_status.commit, failed_transfer);
+        if raft_status.role == Role::Leader {
+            self.publish_followers(&followers);
+        }
         self.set_late(&raft_status, &followers, outputs);
         self.follow_space(&raft_status, &followers);
         let is_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
@@ -49,7 +53,6 @@ impl Replica {
             if is_due {
                 self.set_progress(&raft_status, &followers);
             }
-            self.status.set_followers(followers);
             self.request_repair(outputs);
         } else {
             self.check_overdue(&raft_status, outputs);
@@ -70,8 +73,8 @@ impl Replica {
         }
     }
 
-    /// Transfers the leadership to the most advanced voter if the log syncs far slower than those
-    /// of the others, or if a job is stuck.
+    /// Transfers the leadership if the log syncs far slower than those of the others, or if a job
+    /// is stuck.
     fn transfer_leadership_if_stuck(&mut self, commit: u64, followers: &[Follower]) {
         if self.driver.is_transferring() {
             return;
@@ -95,7 +98,8 @@ impl Replica {
         }
         let own = if is_log_stuck { self.driver.durable() } else { self.applied.index };
         let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > own);
-        let Some(next) = able.max_by_key(|it| it.matched) else { return };
+        let able: Vec<_> = able.map(|voter| voter.id).collect();
+        let Some(next) = self.best_successor(&able) else { return };
         if is_log_stuck {
             tracing::warn!(
                 "a sync of the log takes longer than an election timeout, so the leadership is transferred"
@@ -106,7 +110,7 @@ impl Replica {
             );
         }
         let repeats = if is_log_stuck { TRANSFER_REPEATS } else { 0 };
-        self.driver.transfer(next.id, repeats);
+        self.driver.transfer(next, repeats);
     }
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its

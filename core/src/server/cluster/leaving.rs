@@ -10,7 +10,7 @@ use metastore_domain::Fault;
 use tokio::time::{Instant, sleep};
 
 use super::{repair, resync};
-use crate::api::leader::members;
+use crate::api::leader::transfers;
 use crate::api::{Context, RequestError};
 use crate::clock;
 use crate::replica::Role;
@@ -102,7 +102,7 @@ async fn transfer_after_large_change(context: &Context) -> Result<(), RequestErr
         if status.role() != Role::Leader {
             return Ok(());
         }
-        match members::transfer_leadership(context).await {
+        match transfers::transfer_to_best(context).await {
             Err(_) if has_progressed_since(began) && Instant::now() < until => sleep(pause).await,
             transferred => return transferred,
         }

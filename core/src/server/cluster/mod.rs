@@ -8,6 +8,7 @@ pub(super) mod bootstrap;
 pub(super) mod force;
 pub(super) mod hash_check;
 pub(super) mod join;
+pub(super) mod leadership;
 pub(super) mod leaving;
 mod own_urls;
 pub(super) mod publishing;

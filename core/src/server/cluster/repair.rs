@@ -16,15 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
+use metastore_domain::cluster::leadership::Candidate;
 use metastore_messages::peer::FilesRequest;
-use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};
 
 use super::force;
 use super::relocation::{snapshot_sources, urls_of_others};
 use super::resync::{self, listed_urls};
 use crate::api::Context;
-use crate::api::leader::members;
+use crate::api::leader::transfers;
 use crate::replica::{MemberState, Role};
 use crate::server::open::{self, Opening};
 use crate::store::directory::Name;
@@ -95,20 +95,17 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
 /// snapshots from the leader. Returns when there is nothing to repair any more.
 async fn transfer_leadership(context: &Context) {
     while is_repairable(&context.replica.status.state()) {
-        let is_healthy = |id: &u64| context.peers.get(*id).is_some_and(|peer| !peer.is_damaged());
-        let voters =
-            context.replica.status.followers().into_iter().filter(|it| it.votes).map(|it| it.id);
-        // Any of them: one that cannot become leader must not be asked each time.
-        let next = voters
-            .filter(|id| is_healthy(id) && context.is_connected(*id))
-            .choose(&mut rand::rng());
-        if let Some(next) = next.filter(|_| context.replica.status.role() == Role::Leader) {
+        let is_healthy =
+            |voter: &Candidate| context.peers.get(voter.id).is_some_and(|peer| !peer.is_damaged());
+        if context.replica.status.role() == Role::Leader
+            && let Some(next) = transfers::best_voter(context, is_healthy).await
+        {
             tracing::warn!(
                 member = format!("{next:x}"),
                 "the files of this member are damaged, so another member is asked to lead"
             );
             // The next round tries again.
-            drop(members::transfer(context, next).await);
+            drop(transfers::transfer(context, next).await);
         }
         sleep(RETRY).await;
     }

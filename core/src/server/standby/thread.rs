@@ -13,7 +13,7 @@ use super::history::History;
 use super::leases::Leases;
 use super::session::{self, Failure, Next, Retry, Session, connect, prompt_revision};
 use super::{forwarding, revisions, role, take_over, users};
-use crate::api::leader::members;
+use crate::api::leader::transfers;
 use crate::api::standby::{self, Task};
 use crate::api::{AS_MEMBER, Context, Worker};
 use crate::replica::{MemberState, Phase, Role};
@@ -24,7 +24,7 @@ use crate::source::Connected;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader keeps its role while it cannot reach the source.
 const TRANSFER_AFTER: Duration = Duration::from_secs(10);
-/// The least time between two transfers by one member, so that a lost source causes only one round.
+/// The least time between two transfers by one member. Older members do not report a lost source.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -141,23 +141,21 @@ async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
     }
 }
 
-/// Transfers the leadership if this member cannot reach the source, because another one may. The
-/// voters take turns by their ids. `last` is the time of the last transfer.
+/// Transfers the leadership if this member cannot reach the source, and another voter does not
+/// report the same. `last` is the time of the last transfer.
 async fn transfer_if_cut_off(context: &Context, last: &mut Option<Instant>) -> Infallible {
     loop {
         context.following.until_failing_is(Task::Lag, true).await;
         let recovered = context.following.until_failing_is(Task::Lag, false);
         let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
-        let voters = context.replica.status.followers();
-        let voters =
-            voters.iter().filter(|voter| voter.votes && voter.is_active).map(|voter| voter.id);
-        let next = voters.min_by_key(|id| id.wrapping_sub(context.identity.member_id));
         let is_due = !recovers && last.is_none_or(|at| at.elapsed() > TRANSFER_INTERVAL);
-        if let Some(next) = next.filter(|_| is_due) {
+        if is_due
+            && let Some(next) = transfers::best_voter(context, |it| !it.report.lacks_source).await
+        {
             tracing::warn!("this member cannot reach the source, and transfers the leadership");
             // This future is dropped when the transfer succeeds.
             *last = Some(Instant::now());
-            if members::transfer(context, next).await.is_err() {
+            if transfers::transfer(context, next).await.is_err() {
                 *last = None;
             }
         }

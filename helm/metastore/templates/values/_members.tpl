@@ -18,6 +18,12 @@
 {{- $no = append $no (printf "recoverFrom is %s, which is no pod of this release: write one of %s, or remove it after a recovery" . (join ", " $pods)) -}}
 {{- end -}}
 {{- end -}}
+{{- $named := dict -}}
+{{- range include "metastore.text" $values.core.leaderPriority | splitList "," -}}
+{{- $pod := splitList "=" . | first | trim -}}
+{{- if hasKey $named $pod }}{{ $no = append $no (printf "core.leaderPriority contains %s twice: list each pod once" $pod) }}{{ end -}}
+{{- $_ := set $named $pod true -}}
+{{- end -}}
 {{- toYaml (concat $no (include "metastore.refuseBudget" . | fromYamlArray) (include "metastore.refusePeerUrl" . | fromYamlArray)) -}}
 {{- end }}
 

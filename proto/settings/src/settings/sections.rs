@@ -10,6 +10,7 @@ use super::backup::BackupSettings;
 use super::discovery::DiscoverySettings;
 use super::follow::FollowSettings;
 use super::http::HttpSettings;
+use super::leader::LeaderSettings;
 use super::log::LogSettings;
 use super::members;
 use super::pod::PodSettings;
@@ -55,6 +56,7 @@ pub struct Settings {
     pub http: HttpSettings,
     pub tls: TlsSettings,
     pub raft: RaftSettings,
+    pub leader: LeaderSettings,
     pub store: StoreSettings,
     pub limits: LimitSettings,
     pub rates: RateSettings,
@@ -216,6 +218,11 @@ pub struct AdminSettings {
 }
 
 impl Settings {
+    /// The priority of this member. A higher number is preferred as the leader.
+    pub fn leader_priority(&self) -> i32 {
+        self.leader.priority.of(&self.member.name)
+    }
+
     /// Whether the program was started as etcd is: with a flag, or, unless METASTORE_DATA_DIR is
     /// set, with a YAML file or an `ETCD_` variable.
     pub fn is_like_etcd(&self) -> bool {
@@ -299,6 +306,7 @@ impl Settings {
             raft: RaftSettings::parse(fields, errors),
             store: StoreSettings::parse(fields, capacity_bytes, errors),
             limits: LimitSettings::parse(fields, errors),
+            leader: LeaderSettings::parse(fields, errors),
             rates: RateSettings::parse(fields, errors),
             warnings: WarningSettings::parse(fields, errors),
             traces: TraceSettings::parse(fields, errors),

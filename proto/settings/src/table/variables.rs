@@ -23,6 +23,8 @@ pub(super) const AT_RUN_TIME: &[&str] = &[
     "METASTORE_LOG_LEVEL",
     "METASTORE_DISK_CAPACITY_BYTES",
     "METASTORE_RECOVER_FROM",
+    "METASTORE_LEADER_PRIORITY",
+    "METASTORE_AUTO_MOVE_LEADER",
     "METASTORE_QUOTA_BACKEND_BYTES",
     "METASTORE_MAX_REQUEST_BYTES",
     "METASTORE_MAX_TXN_OPS",
@@ -342,6 +344,14 @@ variables! {
     election_timeout "METASTORE_ELECTION_TIMEOUT" Core Milliseconds = "1000ms"
     "How long members wait for a heartbeat before they elect a leader. It must be at least five heartbeat intervals \
     and at most 50s."
+
+    leader_priority "METASTORE_LEADER_PRIORITY" Core Priorities = "0"
+    "How much this member is preferred as the leader, from -999999 to 999999. A leader transfers the leadership to a \
+    voter with a higher number. In a list such as `a=10,b=10`, each member uses the entry with its own name, or 0."
+
+    auto_move_leader "METASTORE_AUTO_MOVE_LEADER" Core Bool = "true"
+    "Whether this member, while it leads, transfers the leadership to a voter with a higher priority, or to a far \
+    faster one. It does not affect the transfers at a stop, or away from a hung, full or damaged disk."
 
     snapshot_catchup_entries "METASTORE_SNAPSHOT_CATCHUP_ENTRIES" Core Count("entries") = "5000"
     "The number of raft log entries that are kept after they are applied. 0 means 5000."

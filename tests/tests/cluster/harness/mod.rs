@@ -4,5 +4,6 @@ pub(crate) mod fake_member;
 pub(crate) mod leases;
 pub(crate) mod preload;
 pub(crate) mod segments;
+pub(crate) mod throttle;
 pub(crate) mod tripwire;
 pub(crate) mod world;

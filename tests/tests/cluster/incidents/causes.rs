@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::site::{MINUTE, Plan, Site, until};
-use super::throttle::Throttle;
+use crate::harness::throttle::Throttle;
 
 /// What every member must find.
 struct Expected {

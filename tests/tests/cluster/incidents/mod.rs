@@ -5,4 +5,3 @@ mod causes;
 mod compaction;
 mod site;
 mod stopping;
-mod throttle;

@@ -16,8 +16,8 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::throttle::Throttle;
 use crate::harness::preload::Preload;
+use crate::harness::throttle::Throttle;
 use crate::harness::world::World;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);

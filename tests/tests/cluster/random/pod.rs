@@ -35,6 +35,7 @@ pub(super) struct Machine {
     /// Without a volume, the data is here.
     directory: TempDir,
     pub volume: Option<Volume>,
+    pub leader_priority: i32,
 }
 
 impl Machine {
@@ -45,6 +46,7 @@ impl Machine {
             failpoints: tempfile::tempdir().unwrap(),
             directory: tempfile::tempdir().unwrap(),
             volume,
+            leader_priority: 0,
         }
     }
 
@@ -57,6 +59,11 @@ impl Machine {
 
     pub(super) fn data(&self) -> PathBuf {
         self.volume.as_ref().map_or(self.directory.path().into(), Volume::path).join("data")
+    }
+
+    /// The last release refuses this variable.
+    fn priority_setting(&self) -> Settings {
+        [("METASTORE_LEADER_PRIORITY".to_owned(), self.leader_priority.to_string())].into()
     }
 
     /// The variables that put core on this machine.
@@ -114,6 +121,9 @@ impl Pod {
         let of_sidecar = machine.clock.with(&variables(&settings));
         let sidecar = Sidecar::launch_program(&sidecar, &data, &of_sidecar);
         settings.extend(machine.variables());
+        if !is_released {
+            settings.extend(machine.priority_setting());
+        }
         Self {
             name: settings["METASTORE_NAME"].clone(),
             core: Core::launch_program(&core, &data, &variables(&settings)),
@@ -201,6 +211,7 @@ impl Pod {
         self.sidecar.process().stop().await;
         self.is_released = false;
         self.core.set_program(&core_binary());
+        self.configure(self.machine.priority_setting());
         self.start_sidecar();
     }
 
@@ -227,6 +238,10 @@ impl Pod {
         self.earlier_output = output.len();
         assert_no_panic(&self.name, &output);
         assert_no_panic(&self.name, &self.sidecar.output());
+    }
+
+    pub(super) fn voluntary_transfers(&self) -> usize {
+        self.core.output().matches("this member transfers the leadership, because").count()
     }
 
     /// Whether core has lagged behind the leader's log in this episode.

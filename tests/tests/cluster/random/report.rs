@@ -18,6 +18,7 @@ pub(super) struct Report {
     pub progress_checks: usize,
     pub restores: usize,
     pub changes_of_sites: usize,
+    pub voluntary_transfers: usize,
     pub writes: u64,
 }
 
@@ -68,6 +69,7 @@ impl Display for Report {
         writeln!(f, "points without a pause: {:?}", without(&|it| self.pauses.contains(it)))?;
         let Self { writes, progress_checks, restores, changes_of_sites, .. } = self;
         write!(f, "{writes} acknowledged writes, {progress_checks} checks of progress, ")?;
+        write!(f, "{} voluntary leadership transfers, ", self.voluntary_transfers)?;
         write!(f, "{restores} restores, {changes_of_sites} changes of sites")
     }
 }

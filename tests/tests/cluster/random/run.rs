@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::faults::Fault;
 use super::overload::OVERLOAD_MAX;
+use super::pod::Pod;
 use super::report::Report;
 use super::setup::{MANY_LEASES, Setup, Users};
 use super::sites::{Held, Sites};
@@ -135,6 +136,8 @@ async fn run(setup: Setup, limit: Duration, span: Duration, rng: StdRng, report:
     }
     let totals = sites.load.take().unwrap().stop().await;
     sites.report.writes += totals.written;
+    sites.report.voluntary_transfers +=
+        sites.pods.iter().map(Pod::voluntary_transfers).sum::<usize>();
 }
 
 /// The setup is fixed, so the seed chooses only the faults.

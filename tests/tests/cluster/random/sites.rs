@@ -159,8 +159,9 @@ impl<'r> Sites<'r> {
         for index in self.pods_of(site) {
             let has_volumes = self.pods.iter().all(|pod| pod.machine.volume.is_some());
             let what = "random power cuts, full disks and hanging disks";
-            let machine =
+            let mut machine =
                 Machine::new(has_volumes.then(|| Volume::new(VOLUME_MIB, what)).flatten());
+            machine.leader_priority = self.rng.random_range(-1..=2);
             if self.setup.has_small_limits {
                 machine.shrink_limits(&mut self.rng);
             }

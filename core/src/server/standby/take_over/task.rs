@@ -12,7 +12,7 @@ use super::members::{Members, Survey};
 use super::notes::Notes;
 use super::{asking, checks, fence, settle, warnings};
 use crate::api::Worker;
-use crate::api::leader::members::ask_for_leadership;
+use crate::api::leader::transfers::ask_for_leadership;
 use crate::api::standby::{Reply, Request, Task};
 use crate::replica::{MemberState, Role};
 use crate::server::standby::leases::Leases;
@@ -60,6 +60,7 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
             return drop(reply.send(checked));
         }
     };
+    let _keeps_leadership = context.take_over.beginning.lock().await;
     let notes = Notes { worker, attempt };
     let beginning = async {
         let preparing = Box::pin(prepare(&mut members, leases));

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Dropping it ends the limit.
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     group: PathBuf,
     home: PathBuf,
     pid: u32,
@@ -11,7 +11,7 @@ pub(super) struct Throttle {
 
 impl Throttle {
     /// `None` where the test may not make such a group. It is below the group of the test.
-    pub(super) fn new(pid: u32, percent: u32) -> Option<Self> {
+    pub(crate) fn new(pid: u32, percent: u32) -> Option<Self> {
         let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
         let path = |controller: &str| {
             let lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));

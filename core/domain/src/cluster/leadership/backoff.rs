@@ -1,0 +1,58 @@
+//! How long voluntary transfers pause. Every member keeps a copy in memory, and merges those of the
+//! others into it, so the pause outlasts a change of the leader and the restart of a member.
+
+/// The pause after a requested transfer, and after the first voluntary one.
+const PAUSE_MINUTES: i64 = 5;
+/// The pause doubles with each transfer, up to 320 minutes.
+const COUNT_MAX: u32 = 7;
+/// Each such period without a transfer undoes one doubling. No day then has more than 12 transfers.
+const DECAY_MINUTES: i64 = 240;
+/// A member dates what it hears from the start of its ping, so its copy may be up to 3 s too early.
+const MARGIN_SECONDS: i64 = 3;
+
+/// The newest voluntary transfer in the cluster, whether or not it succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LastTransfer {
+    pub at_ms: i64,
+    /// The number of recent transfers, including this one.
+    pub count: u32,
+}
+
+/// Times are on this member's monotonic clock, and may precede its start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Backoff {
+    pub last: Option<LastTransfer>,
+    /// When an operator or a take-over last requested a transfer.
+    pub requested_at_ms: Option<i64>,
+}
+
+impl Backoff {
+    /// The time until the next voluntary transfer is allowed; 0: it is.
+    pub fn remaining_ms(&self, now_ms: i64, minute_ms: i64) -> i64 {
+        let end = |at_ms: i64, count: u32| {
+            let minutes = PAUSE_MINUTES << (count.clamp(1, COUNT_MAX) - 1);
+            at_ms + minutes * minute_ms + MARGIN_SECONDS * minute_ms / 60
+        };
+        let after_last = self.last.map(|last| end(last.at_ms, last.count));
+        let after_request = self.requested_at_ms.map(|at_ms| end(at_ms, 1));
+        after_last.max(after_request).map_or(0, |end_ms| end_ms.saturating_sub(now_ms).max(0))
+    }
+
+    pub fn record_transfer(&mut self, now_ms: i64, minute_ms: i64) {
+        let earlier = self.last.map_or(0, |last| {
+            let periods = now_ms.saturating_sub(last.at_ms) / (DECAY_MINUTES * minute_ms);
+            last.count.saturating_sub(u32::try_from(periods).unwrap_or(u32::MAX))
+        });
+        self.last = Some(LastTransfer { at_ms: now_ms, count: earlier.min(COUNT_MAX - 1) + 1 });
+    }
+
+    /// Keeps the later of each time. Returns whether the last transfer is now that of `other`.
+    pub fn merge(&mut self, other: Self) -> bool {
+        self.requested_at_ms = self.requested_at_ms.max(other.requested_at_ms);
+        let is_later = other.last.map(|last| last.at_ms) > self.last.map(|last| last.at_ms);
+        if is_later {
+            self.last = other.last;
+        }
+        is_later
+    }
+}

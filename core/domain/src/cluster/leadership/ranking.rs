@@ -1,0 +1,156 @@
+//! The order in which a leader prefers the other voters as its successor.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// These two are the thresholds of the findings `slow_disk` and `cpu_throttled`, so an operator
+/// sees a finding for each member that is degraded.
+const SYNC_SLOW_US: u64 = 100_000;
+const THROTTLED_PERMILLE: u64 = 500;
+/// A member is far slower than another one if its figure is this many times as high.
+const FAR: u64 = 3;
+
+/// What a member has sustained during the last minute.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Speed {
+    pub sync_us: u64,
+    pub throttled_permille: u64,
+}
+
+impl Speed {
+    pub fn has_slower_disk(self, other: Self) -> bool {
+        self.sync_us > SYNC_SLOW_US.max(other.sync_us.saturating_mul(FAR))
+    }
+
+    pub fn is_more_throttled(self, other: Self) -> bool {
+        let limit = THROTTLED_PERMILLE.max(other.throttled_permille.saturating_mul(FAR));
+        self.throttled_permille >= limit
+    }
+
+    /// Members that are equally slow are not degraded, because no transfer would help.
+    pub fn is_far_slower(self, other: Self) -> bool {
+        self.has_slower_disk(other) || self.is_more_throttled(other)
+    }
+}
+
+/// What a voter has recently reported. The default stands for one that has reported nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Report {
+    pub priority: i32,
+    pub speed: Option<Speed>,
+    pub majority_round_trip: Option<Duration>,
+    /// The members to which it has no connection.
+    pub unlinked: Vec<u64>,
+    /// It serves clients, and applies entries promptly.
+    pub is_ready: bool,
+    /// It is damaged, stopping or scaled away, or its disk hangs.
+    pub is_unfit: bool,
+    /// It belongs to a standby, and cannot reach the source.
+    pub lacks_source: bool,
+}
+
+/// What the leader knows of a voter from consensus.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Replication {
+    pub id: u64,
+    /// The newest entry that is durable there.
+    pub matched: u64,
+    /// It has responded within the last election timeout.
+    pub is_active: bool,
+    pub is_caught_up: bool,
+    pub lacks_space: bool,
+    /// When a transfer to it failed, if that was recently.
+    pub failed_at_ms: Option<i64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Voter {
+    pub replication: Replication,
+    pub report: Report,
+}
+
+/// A voter with its assessment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub id: u64,
+    /// It is caught up, connected and not degraded, and nothing else ranks it last.
+    pub is_sound: bool,
+    pub report: Report,
+}
+
+/// The fields are compared in this order, and a greater value is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Even the last in all other respects can take over, but a silent voter cannot.
+    is_active: bool,
+    /// After several failures the oldest comes first, so the voters take turns.
+    failure: Reverse<Option<i64>>,
+    is_fit: bool,
+    log: Log,
+    is_sound: bool,
+    priority: i32,
+    /// Fractions of a millisecond are noise.
+    round_trip_ms: Reverse<u128>,
+    matched: u64,
+}
+
+/// Writes wait while the successor catches up, so that matters more than any preference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Log {
+    Behind { matched: u64 },
+    CaughtUp,
+}
+
+/// Orders the voters other than the leader, the best first.
+pub fn rank(leader_id: u64, leader_speed: Speed, voters: &[Voter]) -> Vec<Candidate> {
+    // A voter that receives no entries makes no syncs, and would seem to have a fast disk.
+    let working = voters.iter().filter(|voter| voter.replication.is_caught_up);
+    let speeds: Vec<_> =
+        working.filter_map(|voter| voter.report.speed).chain([leader_speed]).collect();
+    let assess = |voter: &Voter| {
+        let Voter { replication, report } = voter;
+        let is_fit = !report.is_unfit && !replication.lacks_space;
+        let is_degraded =
+            report.speed.is_some_and(|own| speeds.iter().any(|other| own.is_far_slower(*other)));
+        let is_sound = is_fit
+            && replication.failed_at_ms.is_none()
+            && replication.is_caught_up
+            && is_connected(voter, leader_id, voters)
+            && report.is_ready
+            && !report.lacks_source
+            && !is_degraded;
+        let matched = replication.matched;
+        let rank = Rank {
+            is_active: replication.is_active,
+            failure: Reverse(replication.failed_at_ms),
+            is_fit,
+            log: if replication.is_caught_up { Log::CaughtUp } else { Log::Behind { matched } },
+            is_sound,
+            priority: report.priority,
+            round_trip_ms: Reverse(report.majority_round_trip.unwrap_or(Duration::MAX).as_millis()),
+            matched,
+        };
+        (rank, Candidate { id: replication.id, is_sound, report: report.clone() })
+    };
+    let mut assessed: Vec<_> = voters.iter().map(assess).collect();
+    assessed.sort_by_key(|(rank, _)| Reverse(*rank));
+    assessed.into_iter().map(|(_, candidate)| candidate).collect()
+}
+
+/// Whether `voter` has connections, in both directions, with all voters that the leader reaches.
+/// Otherwise a transfer to it would cut one of them off.
+fn is_connected(voter: &Voter, leader_id: u64, voters: &[Voter]) -> bool {
+    let lacks_link = |from: &Voter, to: &Voter| from.report.unlinked.contains(&to.replication.id);
+    let mut active = voters.iter().filter(|other| other.replication.is_active);
+    voter.replication.is_active
+        && !voter.report.unlinked.contains(&leader_id)
+        && !active.any(|other| lacks_link(voter, other) || lacks_link(other, voter))
+}
+
+/// The time in which a member would reach a majority of the `voters`, including itself.
+/// `round_trips` are those to the other voters that it reaches. `None`: they are too few.
+pub fn majority_round_trip(voters: usize, mut round_trips: Vec<Duration>) -> Option<Duration> {
+    round_trips.push(Duration::ZERO);
+    round_trips.sort_unstable();
+    round_trips.get(voters / 2).copied()
+}

@@ -1,0 +1,100 @@
+//! Gives the ranking of voters (`domain/src/cluster/leadership/`) what the other members report.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use metastore_domain::cluster::leadership::{Report, Speed};
+use metastore_messages::peer::Introduction;
+use tokio::time::Instant;
+
+use crate::api::transport::{Peer, call_with_timeout};
+use crate::api::worker::context::Context;
+use crate::clock;
+
+/// Records another member's response to a ping that began at `sent_ms`.
+pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, sent_ms: i64) {
+    // The address may belong to another member by now.
+    if response.member_id != peer.id || response.cluster_id != context.identity.cluster_id {
+        return;
+    }
+    context.peers.backoff.merge(response.backoff.unwrap_or_default(), sent_ms);
+    let report = report(context, peer, response);
+    context.replica.status.candidates.record_report(peer.id, report, clock::monotonic_ms());
+}
+
+/// Pings the connected voters now, and sends them this member's backoff. Their last reports are up
+/// to 2 s old, and in a rolling restart a member starts or stops within that time.
+pub(crate) async fn refresh(context: &Context) {
+    let limit = context.settings().raft.election_timeout / 2;
+    let ping = async |id: u64| {
+        let peer = context.peers.get(id).filter(|_| context.is_connected(id))?;
+        let mut client = context.peers.client(id)?;
+        let sent_ms = clock::monotonic_ms();
+        let request = Introduction {
+            member_id: context.identity.member_id,
+            backoff: Some(context.peers.backoff.to_wire(sent_ms)),
+            ..Introduction::default()
+        };
+        let sent = Instant::now();
+        let Ok(response) = call_with_timeout(limit, client.meet(request)).await else {
+            context.replica.status.candidates.record_silence(id);
+            return None;
+        };
+        peer.facts.lock().record_response(sent.elapsed());
+        record(context, &peer, &response, sent_ms);
+        Some(())
+    };
+    join_all(context.voter_ids().into_iter().map(ping)).await;
+}
+
+fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
+    let facts = response.facts.clone().unwrap_or_default();
+    let speed = if response.facts.is_some() {
+        Some(Speed { sync_us: facts.sync_us, throttled_permille: facts.throttled_permille })
+    } else {
+        // Releases before the facts report only their newest sync.
+        let is_known = !response.has_facts && response.sync_us > 0;
+        is_known.then_some(Speed { sync_us: response.sync_us, throttled_permille: 0 })
+    };
+    // An older member reports no round trip, and neither does one that has just started.
+    let reported_round_trip = facts.majority_round_trip_us.map(Duration::from_micros);
+    let unlinked = response.members.iter().filter(|it| it.id != peer.id && it.linked_boot == 0);
+    let is_lagging =
+        Duration::from_millis(facts.lag_ms) >= context.settings().raft.election_timeout;
+    Report {
+        priority: facts.leader_priority,
+        speed,
+        majority_round_trip: reported_round_trip.or_else(|| peer.facts.lock().recent_round_trip()),
+        unlinked: unlinked.map(|member| member.id).collect(),
+        // `unready` does not count, because a starved leader makes reads fail at all members.
+        is_ready: !response.is_unavailable && !is_lagging,
+        is_unfit: response.is_damaged
+            || response.is_waiting_to_stop
+            || facts.is_stopping
+            || facts.disk_hangs
+            || is_scaled_away(context, peer),
+        lacks_source: facts.lacks_source,
+    }
+}
+
+fn is_scaled_away(context: &Context, peer: &Peer) -> bool {
+    let ordinal = context.settings().pod.as_ref().and_then(|pod| pod.ordinal_at(&peer.urls));
+    ordinal.is_some_and(|ordinal| context.replica.status.scale.is_scaled_away(ordinal))
+}
+
+/// A warning if `METASTORE_LEADER_PRIORITY` has names that no member has.
+pub(crate) fn unknown_names(context: &Context) -> Option<String> {
+    let members = context.replica.status.members();
+    let settings = context.settings();
+    let is_unknown = |name: &&str| members.iter().all(|member| member.name != *name);
+    let unknown: Vec<_> = settings.leader.priority.names().filter(is_unknown).take(5).collect();
+    // A member that has not started may have one of the names.
+    let are_all_named = members.iter().all(|member| member.has_started());
+    (are_all_named && !unknown.is_empty()).then(|| {
+        format!(
+            "METASTORE_LEADER_PRIORITY contains names that no member has, which have no effect: {}; \
+             use the names of etcdctl member list",
+            unknown.join(", ")
+        )
+    })
+}

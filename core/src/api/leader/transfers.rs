@@ -1,0 +1,83 @@
+//! Transfers the leadership, to a requested voter or to the best one.
+//! `server/cluster/leadership.rs` begins the voluntary transfers.
+
+use std::time::Duration;
+
+use metastore_domain::cluster::leadership::Candidate;
+use metastore_messages::peer::LeadRequest;
+use tokio::time::timeout;
+
+use super::candidates;
+use crate::api::error::RequestError;
+use crate::api::status;
+use crate::api::transport::peer_errors;
+use crate::api::worker::context::Context;
+use crate::clock;
+use crate::replica::{Input, Role, Unavailable};
+
+/// The best connected voter among those that `is_eligible` accepts. This member must lead.
+pub async fn best_voter(
+    context: &Context,
+    is_eligible: impl Fn(&Candidate) -> bool,
+) -> Option<u64> {
+    candidates::refresh(context).await;
+    let ranked = context.replica.status.candidates.ranked(context.identity.member_id);
+    let best = ranked.iter().find(|voter| context.is_connected(voter.id) && is_eligible(voter));
+    best.map(|voter| voter.id)
+}
+
+/// Transfers the leadership to the best voter, even if that one is not sound.
+pub async fn transfer_to_best(context: &Context) -> Result<(), RequestError> {
+    let best = best_voter(context, |_voter| true).await;
+    if context.replica.status.role() != Role::Leader {
+        return Ok(());
+    }
+    transfer(context, best.ok_or(RequestError::Unhealthy)?).await
+}
+
+/// Transfers the leadership at the request of an operator, and suspends the voluntary transfers.
+pub async fn transfer_on_request(context: &Context, to: u64) -> Result<(), RequestError> {
+    context.peers.backoff.record_request(clock::monotonic_ms());
+    transfer_with_backoff(context, to).await
+}
+
+/// Sends the backoff to the other voters meanwhile, because this member may stop right afterwards.
+pub async fn transfer_with_backoff(context: &Context, to: u64) -> Result<(), RequestError> {
+    let (transferred, ()) = tokio::join!(transfer(context, to), candidates::refresh(context));
+    transferred
+}
+
+/// Transfers the leadership to `to`, and waits until that member leads.
+pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
+    /// The successor syncs the last entries in up to two parts, and its vote. Then a voter syncs.
+    const SYNCS: u32 = 4;
+    /// No write is accepted meanwhile.
+    const REPEATS_MAX: u32 = 8;
+    let election_timeout = context.settings().raft.election_timeout;
+    let its_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
+    let sync = Duration::from_micros(its_sync_us.max(context.replica.status.last_sync_us()));
+    let repeats = (SYNCS * sync).as_micros() / election_timeout.as_micros();
+    let repeats_max = if context.is_connected(to) { REPEATS_MAX } else { 0 };
+    let repeats = repeats.min(repeats_max.into()) as u32;
+    context.replica.inbox.put(Input::Transfer { to, repeats })?;
+    let limit = (1 + repeats) * election_timeout;
+    let transferred = timeout(limit, context.until(|state| state.leader == to)).await;
+    transferred.map_err(|_elapsed| status::TRANSFER_TOO_LONG.into())
+}
+
+/// Makes this member the leader.
+pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
+    let status = &context.replica.status;
+    let member_id = context.identity.member_id;
+    let asking = async {
+        if status.leader() != member_id {
+            let mut leader = context.peers.client(status.leader()).ok_or(Unavailable::NoLeader)?;
+            leader.lead(LeadRequest { member_id }).await.map_err(peer_errors::decode)?;
+        }
+        context.until(|state| state.role == Role::Leader).await;
+        Ok(())
+    };
+    timeout(context.request_timeout(), asking)
+        .await
+        .map_err(|_elapsed| status::TRANSFER_TOO_LONG)?
+}

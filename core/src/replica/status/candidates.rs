@@ -1,0 +1,61 @@
+//! The inputs of the ranking of voters. The consensus thread adds what it knows as the leader, and
+//! the links add what the other members report. Any thread can then choose a successor.
+
+use std::collections::BTreeMap;
+
+use metastore_domain::cluster::leadership::{self, Candidate, Replication, Report, Speed, Voter};
+use parking_lot::Mutex;
+
+/// A member reports every 2 s, and a starved leader misses some of the reports.
+const REPORT_AGE_MAX_MS: i64 = 10_000;
+
+#[derive(Debug, Default)]
+pub struct Candidates(Mutex<Inputs>);
+
+#[derive(Debug, Default)]
+struct Inputs {
+    own_speed: Speed,
+    /// It is not cleared when this member loses the leadership.
+    voters: Vec<Replication>,
+    /// Each with the time of its arrival.
+    reports: BTreeMap<u64, (Report, i64)>,
+}
+
+impl Candidates {
+    /// The other voters, the best first. `own_id` is this member, which leads.
+    pub fn ranked(&self, own_id: u64) -> Vec<Candidate> {
+        let inputs = self.0.lock();
+        let voter = |replication: &Replication| {
+            let report = inputs.reports.get(&replication.id).map(|(report, _)| report.clone());
+            Voter { replication: *replication, report: report.unwrap_or_default() }
+        };
+        let voters: Vec<_> = inputs.voters.iter().map(voter).collect();
+        leadership::rank(own_id, inputs.own_speed, &voters)
+    }
+
+    pub(in crate::replica) fn set_voters(&self, voters: Vec<Replication>) {
+        self.0.lock().voters = voters;
+    }
+
+    pub fn own_speed(&self) -> Speed {
+        self.0.lock().own_speed
+    }
+
+    /// To be called each second. It also drops the reports that are too old.
+    pub fn sample(&self, own_speed: Speed, now_ms: i64) {
+        let mut inputs = self.0.lock();
+        inputs.own_speed = own_speed;
+        inputs.reports.retain(|_id, (_, at_ms)| now_ms - *at_ms < REPORT_AGE_MAX_MS);
+    }
+
+    pub fn record_report(&self, id: u64, report: Report, now_ms: i64) {
+        self.0.lock().reports.insert(id, (report, now_ms));
+    }
+
+    /// The member has not responded in time, so its last report may no longer hold.
+    pub fn record_silence(&self, id: u64) {
+        if let Some((report, _)) = self.0.lock().reports.get_mut(&id) {
+            report.is_ready = false;
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Makes the voluntary leadership transfers: to a voter with a higher priority, and away from a
+//! degraded leader. `domain/src/cluster/leadership/` has the rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metastore_domain::cluster::leadership::{Decision, Facts, Policy, Reason, Transfer};
+use metastore_messages::admin::{TransferReason, VoluntaryTransfer};
+use metastore_messages::words::milliseconds;
+use tokio::time::sleep;
+
+use crate::api::Context;
+use crate::api::leader::{candidates, transfers};
+use crate::api::transport::backoff::minute_ms;
+use crate::clock;
+use crate::replica::{MemberState, Phase, Role};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A follower takes over only when it has applied a large delete, perhaps later than the leader.
+const AFTER_LARGE_CHANGE_MS: i64 = 10_000;
+
+/// Never returns.
+pub(crate) async fn transfer_voluntarily(context: Arc<Context>) {
+    let leads = |state: &MemberState| {
+        state.role == Role::Leader && state.phase == Phase::Serving && state.has_other_voters
+    };
+    loop {
+        context.until(leads).await;
+        let term = context.replica.status.term();
+        let ended = context.until(|state| !leads(state) || state.term != term);
+        let transfer = tokio::select! {
+            biased;
+            () = ended => continue,
+            transfer = until_due(&context) => transfer,
+        };
+        carry_out(&context, transfer).await;
+    }
+}
+
+/// Observes the voters during one leadership.
+async fn until_due(context: &Context) -> Transfer {
+    let mut policy = Policy::new(minute_ms());
+    let mut has_logged = false;
+    loop {
+        sleep(INTERVAL).await;
+        match decide(context, &mut policy) {
+            Decision::Stay => {}
+            Decision::Postpone(transfer, remaining_ms) => {
+                if !std::mem::replace(&mut has_logged, true) {
+                    log_postponement(context, transfer, remaining_ms);
+                }
+            }
+            Decision::Transfer(_) => {
+                candidates::refresh(context).await;
+                if let Decision::Transfer(transfer) = decide(context, &mut policy) {
+                    return transfer;
+                }
+            }
+        }
+    }
+}
+
+fn decide(context: &Context, policy: &mut Policy) -> Decision {
+    let candidates = &context.replica.status.candidates;
+    let settings = context.settings();
+    let now_ms = clock::monotonic_ms();
+    let facts = Facts {
+        priority: settings.leader_priority(),
+        speed: candidates.own_speed(),
+        candidates: &candidates.ranked(context.identity.member_id),
+        backoff: context.peers.backoff.get(),
+        is_suspended: !settings.leader.auto_move || is_busy(context, now_ms),
+    };
+    policy.decide(&facts, now_ms)
+}
+
+/// Whether a take-over, a change of members or a large delete is under way.
+fn is_busy(context: &Context, now_ms: i64) -> bool {
+    let status = &context.replica.status;
+    let state = status.state();
+    let takes_over = context.take_over.beginning.try_lock().is_err()
+        || state.take_over.is_some_and(|take_over| !take_over.has_ended());
+    let changes_members = context.changing_members.try_lock().is_err()
+        || !state.has_current_members
+        || state.members.iter().any(|member| member.is_joining || !member.has_started());
+    let deletes = status.large_change_at().is_some_and(|at| now_ms - at < AFTER_LARGE_CHANGE_MS);
+    takes_over || changes_members || deletes
+}
+
+async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
+    let reason = to_wire(reason);
+    let now_ms = clock::monotonic_ms();
+    let backoff = &context.peers.backoff;
+    let described = VoluntaryTransfer {
+        id: rand::random(),
+        from: context.identity.member_id,
+        to,
+        reason: reason.into(),
+        age_ms: 0,
+    };
+    // A failed transfer counts too, because it also pauses the writes.
+    backoff.record_transfer(described, now_ms);
+    context.telemetry.metrics.voluntary_transfers.with_label_values(&[reason.label()]).inc();
+    let name = context.replica.status.name_of(to);
+    tracing::info!(
+        name,
+        member = format!("{to:x}"),
+        reason = reason.label(),
+        backoff = milliseconds(backoff.get().remaining_ms(now_ms, minute_ms()).unsigned_abs()),
+        "this member transfers the leadership, because {}",
+        reason.explanation()
+    );
+    if let Err(error) = transfers::transfer_with_backoff(context, to).await {
+        tracing::warn!(name, error = error.to_string(), "a voluntary leadership transfer failed");
+    }
+}
+
+fn log_postponement(context: &Context, Transfer { to, reason }: Transfer, remaining_ms: i64) {
+    tracing::info!(
+        name = context.replica.status.name_of(to),
+        member = format!("{to:x}"),
+        reason = to_wire(reason).label(),
+        backoff = milliseconds(remaining_ms.unsigned_abs()),
+        "a voluntary leadership transfer is postponed, because another transfer was made recently; \
+         etcdctl move-leader does not wait"
+    );
+}
+
+fn to_wire(reason: Reason) -> TransferReason {
+    match reason {
+        Reason::Priority => TransferReason::Priority,
+        Reason::SlowDisk => TransferReason::SlowDisk,
+        Reason::CpuThrottled => TransferReason::CpuThrottled,
+    }
+}

@@ -24,7 +24,7 @@ UNIT = "w|weeks?|d|days?|h|hr|hours?|m|min|minutes?|s|sec|seconds?|ms|msec|us|µ
 DURATION = rf"\+?(0|({DECIMAL} *({UNIT}) *)+)"
 SIZE = rf"{WHOLE}|[0-9]+\.? *[bB]|([0-9]+(\.[0-9]{{0,9}})?|\.[0-9]{{1,9}}) *[kKmMgGtT][iI]?[bB]?"
 PERCENTAGE = r"0*(100(\.00?)?|[0-9]{1,2}(\.[0-9]{1,2})?) *%"
-PRIORITY = "[+-]?[0-9]{1,6}"
+PRIORITY = "[+-]?(0|[1-9][0-9]{0,5})"
 POD_PRIORITY = f" *[-a-z0-9.]{{1,63}} *= *{PRIORITY} *"
 
 INT32, INT64, UINT64 = 2**31 - 1, 2**63 - 1, 2**64 - 1

@@ -8,10 +8,11 @@ use metastore_tests::etcd::site::{Ended, Site};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, free_port};
 use metastore_tests::operator::{logged, make_leader};
+use metastore_tests::relay::{Network, Relays};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::harness::{cluster_id, copy, reaches, take_over, three_on};
+use crate::harness::{cluster_id, copy, reaches, shows, take_over, three_on};
 
 const MINUTE: Duration = Duration::from_millis(500);
 
@@ -50,6 +51,24 @@ async fn the_only_member_that_reaches_the_source_leads_in_spite_of_its_priority(
     sleep(12 * MINUTE).await;
     reaches(&standby.cores[0], source.client().set("a", "1").await).await;
     assert_eq!(standby.leader().await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preferred_member_gives_way_each_time_that_it_loses_the_source() {
+    let Some(site) = Site::new() else { return };
+    let source = Core::start().await;
+    let (mut standby, _points) = standby_with(&site, &source, "m0=1").await;
+    let relays = Relays::start(&[source.port()]);
+    standby.cores[0].stop().await;
+    standby.cores[0].set("METASTORE_FOLLOW", &relays.urls[0]);
+    standby.cores[0].restart().await;
+    for _outage in 0..2 {
+        relays.set(0, Network::WHOLE);
+        until_leads(&standby, 0).await;
+        relays.set(0, Network::CUT);
+        shows(&standby.cores[0], "etcd_server_is_leader", 0).await;
+        reaches(&standby.cores[0], source.client().set("a", "1").await).await;
+    }
 }
 
 /// The take-over outlasts the pause that its own request for the leadership causes.

@@ -31,6 +31,12 @@ impl Sustained {
         self.0.push_back(Sample { at_ms: now_ms, sum, count });
     }
 
+    /// `None` until the samples span enough periods for a level to count.
+    pub fn known_level(&self, now_ms: i64) -> Option<u64> {
+        let span_ms = now_ms - self.0.front()?.at_ms;
+        (span_ms >= PERIOD_MS * PERIODS_REQUIRED as i64).then(|| self.level(now_ms))
+    }
+
     /// A period without measurements has the mean 0.
     pub fn level(&self, now_ms: i64) -> u64 {
         let mean = |period: usize| {

@@ -116,9 +116,7 @@ pub async fn move_leader(
     if !members.iter().any(|member| member.id == to && !member.is_learner) {
         return Err(status::BAD_TRANSFEREE.into());
     }
-    if to != context.identity.member_id {
-        transfers::transfer_on_request(context, to).await?;
-    }
+    transfers::transfer_on_request(context, to).await?;
     Ok(EncodedResponse::of(&pb::MoveLeaderResponse { header: Some(header::now(context)) }))
 }
 

@@ -42,6 +42,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
     pb::MemberFacts {
         sync_us: levels.sync_us.level(now_ms),
         throttled_permille: levels.throttled_permille.level(now_ms),
+        knows_throttling: levels.throttled_permille.known_level(now_ms).is_some(),
         timed_out_permille: levels.timed_out_permille.level(now_ms),
         lag_ms: levels.lag_ms.level(now_ms),
         ..facts

@@ -68,7 +68,8 @@ impl Sampler {
         levels.stall.record(log_end, applied, now_ms);
         let speed = Speed {
             sync_us: levels.sync_us.level(now_ms),
-            throttled_permille: levels.throttled_permille.level(now_ms),
+            newest_sync_us: status.last_sync_us(),
+            throttled_permille: levels.throttled_permille.known_level(now_ms),
         };
         status.candidates.sample(speed, now_ms);
     }

@@ -37,7 +37,7 @@ pub(crate) async fn refresh(context: &Context) {
         };
         let sent = Instant::now();
         let Ok(response) = call_with_timeout(limit, client.meet(request)).await else {
-            context.replica.status.candidates.record_silence(id);
+            context.replica.status.candidates.record_silence(id, sent_ms);
             return None;
         };
         peer.facts.lock().record_response(sent.elapsed());
@@ -49,12 +49,11 @@ pub(crate) async fn refresh(context: &Context) {
 
 fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
     let facts = response.facts.clone().unwrap_or_default();
-    let speed = if response.facts.is_some() {
-        Some(Speed { sync_us: facts.sync_us, throttled_permille: facts.throttled_permille })
-    } else {
+    let speed = Speed {
         // Releases before the facts report only their newest sync.
-        let is_known = !response.has_facts && response.sync_us > 0;
-        is_known.then_some(Speed { sync_us: response.sync_us, throttled_permille: 0 })
+        sync_us: if response.has_facts { facts.sync_us } else { response.sync_us },
+        newest_sync_us: response.sync_us,
+        throttled_permille: facts.knows_throttling.then_some(facts.throttled_permille),
     };
     // An older member reports no round trip, and neither does one that has just started.
     let reported_round_trip = facts.majority_round_trip_us.map(Duration::from_micros);
@@ -68,6 +67,7 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
         unlinked: unlinked.map(|member| member.id).collect(),
         // `unready` does not count, because a starved leader makes reads fail at all members.
         is_ready: !response.is_unavailable && !is_lagging,
+        is_silent: false,
         is_unfit: response.is_damaged
             || response.is_waiting_to_stop
             || facts.is_stopping

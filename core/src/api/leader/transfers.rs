@@ -38,6 +38,9 @@ pub async fn transfer_to_best(context: &Context) -> Result<(), RequestError> {
 /// Transfers the leadership at the request of an operator, and suspends the voluntary transfers.
 pub async fn transfer_on_request(context: &Context, to: u64) -> Result<(), RequestError> {
     context.peers.backoff.record_request(clock::monotonic_ms());
+    if to == context.identity.member_id {
+        return Ok(());
+    }
     transfer_with_backoff(context, to).await
 }
 

@@ -53,9 +53,9 @@ impl Candidates {
     }
 
     /// The member has not responded in time, so its last report may no longer hold.
-    pub fn record_silence(&self, id: u64) {
-        if let Some((report, _)) = self.0.lock().reports.get_mut(&id) {
-            report.is_ready = false;
-        }
+    pub fn record_silence(&self, id: u64, now_ms: i64) {
+        let mut inputs = self.0.lock();
+        let (report, _) = inputs.reports.entry(id).or_insert((Report::default(), now_ms));
+        report.is_silent = true;
     }
 }

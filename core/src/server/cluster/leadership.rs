@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_domain::cluster::leadership::{Decision, Facts, Policy, Reason, Transfer};
+use metastore_domain::cluster::leadership::{Decision, Facts, Obstacle, Policy, Reason, Transfer};
 use metastore_messages::admin::{TransferReason, VoluntaryTransfer};
 use metastore_messages::words::milliseconds;
 use tokio::time::sleep;
@@ -16,7 +16,9 @@ use crate::clock;
 use crate::replica::{MemberState, Phase, Role};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A follower takes over only when it has applied a large delete, perhaps later than the leader.
+/// A transfer may be postponed for hours.
+const LOG_INTERVAL_MINUTES: i64 = 10;
+/// A follower may apply a large delete later than the leader.
 const AFTER_LARGE_CHANGE_MS: i64 = 10_000;
 
 /// Never returns.
@@ -40,14 +42,16 @@ pub(crate) async fn transfer_voluntarily(context: Arc<Context>) {
 /// Observes the voters during one leadership.
 async fn until_due(context: &Context) -> Transfer {
     let mut policy = Policy::new(minute_ms());
-    let mut has_logged = false;
+    let mut next_log_ms = 0;
     loop {
         sleep(INTERVAL).await;
         match decide(context, &mut policy) {
             Decision::Stay => {}
-            Decision::Postpone(transfer, remaining_ms) => {
-                if !std::mem::replace(&mut has_logged, true) {
-                    log_postponement(context, transfer, remaining_ms);
+            Decision::Postpone(transfer, obstacle) => {
+                let now_ms = clock::monotonic_ms();
+                if now_ms >= next_log_ms {
+                    next_log_ms = now_ms + LOG_INTERVAL_MINUTES * minute_ms();
+                    log_postponement(context, transfer, obstacle);
                 }
             }
             Decision::Transfer(_) => {
@@ -69,13 +73,13 @@ fn decide(context: &Context, policy: &mut Policy) -> Decision {
         speed: candidates.own_speed(),
         candidates: &candidates.ranked(context.identity.member_id),
         backoff: context.peers.backoff.get(),
-        is_suspended: !settings.leader.auto_move || is_busy(context, now_ms),
+        is_enabled: settings.leader.auto_move,
+        work: work(context, now_ms),
     };
     policy.decide(&facts, now_ms)
 }
 
-/// Whether a take-over, a change of members or a large delete is under way.
-fn is_busy(context: &Context, now_ms: i64) -> bool {
+fn work(context: &Context, now_ms: i64) -> Option<Obstacle> {
     let status = &context.replica.status;
     let state = status.state();
     let takes_over = context.take_over.beginning.try_lock().is_err()
@@ -84,7 +88,13 @@ fn is_busy(context: &Context, now_ms: i64) -> bool {
         || !state.has_current_members
         || state.members.iter().any(|member| member.is_joining || !member.has_started());
     let deletes = status.large_change_at().is_some_and(|at| now_ms - at < AFTER_LARGE_CHANGE_MS);
-    takes_over || changes_members || deletes
+    if takes_over {
+        Some(Obstacle::TakeOver)
+    } else if changes_members {
+        Some(Obstacle::ChangeOfMembers)
+    } else {
+        deletes.then_some(Obstacle::LargeDelete)
+    }
 }
 
 async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
@@ -115,14 +125,20 @@ async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
     }
 }
 
-fn log_postponement(context: &Context, Transfer { to, reason }: Transfer, remaining_ms: i64) {
+fn log_postponement(context: &Context, Transfer { to, reason }: Transfer, obstacle: Obstacle) {
+    let until = match obstacle {
+        Obstacle::Backoff { remaining_ms } => {
+            format!("the backoff ends in {}", milliseconds(remaining_ms.unsigned_abs()))
+        }
+        Obstacle::TakeOver => "the take-over has ended".to_owned(),
+        Obstacle::ChangeOfMembers => "every added member has joined, or was removed".to_owned(),
+        Obstacle::LargeDelete => "a large delete has ended".to_owned(),
+    };
     tracing::info!(
         name = context.replica.status.name_of(to),
         member = format!("{to:x}"),
         reason = to_wire(reason).label(),
-        backoff = milliseconds(remaining_ms.unsigned_abs()),
-        "a voluntary leadership transfer is postponed, because another transfer was made recently; \
-         etcdctl move-leader does not wait"
+        "a voluntary leadership transfer is postponed until {until}; etcdctl move-leader does not wait"
     );
 }
 

@@ -16,6 +16,7 @@ use super::{forwarding, revisions, role, take_over, users};
 use crate::api::leader::transfers;
 use crate::api::standby::{self, Task};
 use crate::api::{AS_MEMBER, Context, Worker};
+use crate::clock;
 use crate::replica::{MemberState, Phase, Role};
 use crate::server::threads;
 use crate::source::Connected;
@@ -24,8 +25,8 @@ use crate::source::Connected;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader keeps its role while it cannot reach the source.
 const TRANSFER_AFTER: Duration = Duration::from_secs(10);
-/// The least time between two transfers by one member. Older members do not report a lost source.
-const TRANSFER_INTERVAL: Duration = Duration::from_secs(3600);
+/// The least time between two transfers by one member, in case the source fails only for leaders.
+const TRANSFER_INTERVAL_MS: i64 = 3_600_000;
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the runtime outlives the tasks. Forwarded writes may still use its connection.
@@ -142,21 +143,26 @@ async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
 }
 
 /// Transfers the leadership if this member cannot reach the source, and another voter does not
-/// report the same. `last` is the time of the last transfer.
-async fn transfer_if_cut_off(context: &Context, last: &mut Option<Instant>) -> Infallible {
+/// report the same. `last_ms` is the time of the last transfer.
+async fn transfer_if_cut_off(context: &Context, last_ms: &mut Option<i64>) -> Infallible {
     loop {
         context.following.until_failing_is(Task::Lag, true).await;
         let recovered = context.following.until_failing_is(Task::Lag, false);
         let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
-        let is_due = !recovers && last.is_none_or(|at| at.elapsed() > TRANSFER_INTERVAL);
-        if is_due
+        let now_ms = clock::monotonic_ms();
+        // A voluntary transfer may have brought the leadership back. Those have their own limit.
+        let voluntary_ms = context.peers.backoff.get().last.map(|transfer| transfer.at_ms);
+        let is_allowed = last_ms.is_none_or(|at_ms| now_ms - at_ms > TRANSFER_INTERVAL_MS)
+            || voluntary_ms > *last_ms;
+        if !recovers
+            && is_allowed
             && let Some(next) = transfers::best_voter(context, |it| !it.report.lacks_source).await
         {
             tracing::warn!("this member cannot reach the source, and transfers the leadership");
             // This future is dropped when the transfer succeeds.
-            *last = Some(Instant::now());
+            *last_ms = Some(now_ms);
             if transfers::transfer(context, next).await.is_err() {
-                *last = None;
+                *last_ms = None;
             }
         }
     }

@@ -66,8 +66,8 @@ impl Priority {
 }
 
 fn number(text: &str) -> Parsed<i32> {
-    let parsed = text.parse().ok().filter(|it| (-PRIORITY_MAX..=PRIORITY_MAX).contains(it));
-    parsed.ok_or_else(|| {
+    let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
+    parse::count(0..=PRIORITY_MAX)(digits).map(|amount| sign * amount).map_err(|_range| {
         let remedy = format!(
             "write a number from -{PRIORITY_MAX} to {PRIORITY_MAX}, or NAME=NUMBER for each member"
         );
@@ -93,6 +93,7 @@ mod tests {
             ("7", 7),
             (" +7 ", 7),
             ("-1", -1),
+            ("0x10", 16),
             ("a=1,b=2", 2),
             (" a = 1 , b = -2 ,", -2),
             ("a=1", 0),

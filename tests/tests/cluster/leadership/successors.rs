@@ -91,6 +91,18 @@ async fn a_voter_that_has_just_failed_a_transfer_ranks_last() {
     assert_eq!(site.stop_leader(0).await, 1);
 }
 
+/// It still counts as active, and the other voter is not sound either.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_has_just_frozen_ranks_last() {
+    let mut site = with_priorities(3, "m0=1,m1=2,m2=3").await;
+    let mut admin = AdminClient::new(admin_channel(&site.members.cores[1]));
+    admin.drain(DrainRequest::default()).await.unwrap();
+    site.members.cores[2].pause();
+    assert!(site.members.cores[0].stop().await.success());
+    site.members.cores[2].resume();
+    assert!(!site.members.cores[0].output().contains("the leadership transfer failed"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_is_behind_does_not_rank_by_its_priority() {
     let mut site = with_priorities(3, "m0=1,m1=2,m2=3").await;

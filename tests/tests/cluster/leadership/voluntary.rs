@@ -120,6 +120,21 @@ async fn priorities_work_if_all_disks_are_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_on_equally_slow_disks_moves_no_leadership() {
+    let mut site = Site::start_fast(3).await;
+    site.disks.iter().for_each(|disk| disk.delay_syncs(150));
+    let leader = site.members.leader().await;
+    let writer = Writer::start(site.members.client(leader), "key");
+    site.assert_stays(leader, MINUTE * 3 / 4).await;
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        site.members.cores[follower].stop().await;
+        site.members.cores[follower].restart().await;
+        site.assert_stays(leader, 4 * FAST_MINUTE).await;
+    }
+    writer.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reloaded_priority_moves_the_leadership() {
     let mut site = Site::start_fast(3).await;
     let preferred = (site.members.leader().await + 1) % 3;
@@ -165,7 +180,7 @@ async fn a_requested_transfer_stays_for_five_minutes_although_the_old_leader_is_
     site.members.cores[preferred].restart().await;
     site.until_leads(preferred, LIMIT).await;
     assert!(requested.elapsed() >= 5 * FAST_MINUTE, "{:?}", requested.elapsed());
-    logged(&site.members.cores[other], "a voluntary leadership transfer is postponed").await;
+    logged(&site.members.cores[other], "transfer is postponed until the backoff ends in").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,6 +204,7 @@ async fn the_setting_and_a_change_of_members_suspend_the_transfers() {
     let added = client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: true }).await;
     site.configure(&prefer(preferred)).await;
     site.assert_stays(leader, 4 * FAST_MINUTE).await;
+    logged(&site.members.cores[leader], "is postponed until every added member has joined").await;
 
     let id = added.unwrap().member.unwrap().id;
     client.member_remove(pb::MemberRemoveRequest { id }).await.unwrap();

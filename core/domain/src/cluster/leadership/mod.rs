@@ -15,4 +15,4 @@ mod voluntary_tests;
 
 pub use backoff::{Backoff, LastTransfer};
 pub use ranking::{Candidate, Replication, Report, Speed, Voter, majority_round_trip, rank};
-pub use voluntary::{Decision, Facts, MINUTE_MS, Policy, Reason, Transfer};
+pub use voluntary::{Decision, Facts, MINUTE_MS, Obstacle, Policy, Reason, Transfer};

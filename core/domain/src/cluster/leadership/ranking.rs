@@ -10,21 +10,26 @@ const THROTTLED_PERMILLE: u64 = 500;
 /// A member is far slower than another one if its figure is this many times as high.
 const FAR: u64 = 3;
 
-/// What a member has sustained during the last minute.
+/// What a member has measured of itself. The default stands for one of which nothing is known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Speed {
+    /// Sustained. It is 0 if the member has made too few syncs, as after a start or a partition.
     pub sync_us: u64,
-    pub throttled_permille: u64,
+    /// 0: it has made none.
+    pub newest_sync_us: u64,
+    /// Sustained. `None`: it has not run long enough, or its release does not measure this.
+    pub throttled_permille: Option<u64>,
 }
 
 impl Speed {
     pub fn has_slower_disk(self, other: Self) -> bool {
-        self.sync_us > SYNC_SLOW_US.max(other.sync_us.saturating_mul(FAR))
+        let other_us = if other.sync_us > 0 { other.sync_us } else { other.newest_sync_us };
+        other_us > 0 && self.sync_us > SYNC_SLOW_US.max(other_us.saturating_mul(FAR))
     }
 
     pub fn is_more_throttled(self, other: Self) -> bool {
-        let limit = THROTTLED_PERMILLE.max(other.throttled_permille.saturating_mul(FAR));
-        self.throttled_permille >= limit
+        let both = self.throttled_permille.zip(other.throttled_permille);
+        both.is_some_and(|(own, other)| own >= THROTTLED_PERMILLE.max(other.saturating_mul(FAR)))
     }
 
     /// Members that are equally slow are not degraded, because no transfer would help.
@@ -37,12 +42,14 @@ impl Speed {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     pub priority: i32,
-    pub speed: Option<Speed>,
+    pub speed: Speed,
     pub majority_round_trip: Option<Duration>,
     /// The members to which it has no connection.
     pub unlinked: Vec<u64>,
     /// It serves clients, and applies entries promptly.
     pub is_ready: bool,
+    /// It has not responded to a later ping in time.
+    pub is_silent: bool,
     /// It is damaged, stopping or scaled away, or its disk hangs.
     pub is_unfit: bool,
     /// It belongs to a standby, and cannot reach the source.
@@ -82,10 +89,10 @@ pub struct Candidate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// Even the last in all other respects can take over, but a silent voter cannot.
-    is_active: bool,
+    responds: bool,
+    is_fit: bool,
     /// After several failures the oldest comes first, so the voters take turns.
     failure: Reverse<Option<i64>>,
-    is_fit: bool,
     log: Log,
     is_sound: bool,
     priority: i32,
@@ -103,16 +110,14 @@ enum Log {
 
 /// Orders the voters other than the leader, the best first.
 pub fn rank(leader_id: u64, leader_speed: Speed, voters: &[Voter]) -> Vec<Candidate> {
-    // A voter that receives no entries makes no syncs, and would seem to have a fast disk.
-    let working = voters.iter().filter(|voter| voter.replication.is_caught_up);
-    let speeds: Vec<_> =
-        working.filter_map(|voter| voter.report.speed).chain([leader_speed]).collect();
+    let speeds: Vec<_> = voters.iter().map(|it| it.report.speed).chain([leader_speed]).collect();
     let assess = |voter: &Voter| {
         let Voter { replication, report } = voter;
+        let responds = replication.is_active && !report.is_silent;
         let is_fit = !report.is_unfit && !replication.lacks_space;
-        let is_degraded =
-            report.speed.is_some_and(|own| speeds.iter().any(|other| own.is_far_slower(*other)));
-        let is_sound = is_fit
+        let is_degraded = speeds.iter().any(|other| report.speed.is_far_slower(*other));
+        let is_sound = responds
+            && is_fit
             && replication.failed_at_ms.is_none()
             && replication.is_caught_up
             && is_connected(voter, leader_id, voters)
@@ -121,9 +126,9 @@ pub fn rank(leader_id: u64, leader_speed: Speed, voters: &[Voter]) -> Vec<Candid
             && !is_degraded;
         let matched = replication.matched;
         let rank = Rank {
-            is_active: replication.is_active,
-            failure: Reverse(replication.failed_at_ms),
+            responds,
             is_fit,
+            failure: Reverse(replication.failed_at_ms),
             log: if replication.is_caught_up { Log::CaughtUp } else { Log::Behind { matched } },
             is_sound,
             priority: report.priority,
@@ -142,8 +147,7 @@ pub fn rank(leader_id: u64, leader_speed: Speed, voters: &[Voter]) -> Vec<Candid
 fn is_connected(voter: &Voter, leader_id: u64, voters: &[Voter]) -> bool {
     let lacks_link = |from: &Voter, to: &Voter| from.report.unlinked.contains(&to.replication.id);
     let mut active = voters.iter().filter(|other| other.replication.is_active);
-    voter.replication.is_active
-        && !voter.report.unlinked.contains(&leader_id)
+    !voter.report.unlinked.contains(&leader_id)
         && !active.any(|other| lacks_link(voter, other) || lacks_link(other, voter))
 }
 

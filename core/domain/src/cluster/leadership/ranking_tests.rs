@@ -2,9 +2,10 @@ use std::time::Duration;
 
 use super::{Replication, Report, Speed, Voter, majority_round_trip, rank};
 
-pub(super) const FAST: Speed = Speed { sync_us: 2000, throttled_permille: 0 };
-pub(super) const SLOW_DISK: Speed = Speed { sync_us: 400_000, ..FAST };
-pub(super) const THROTTLED: Speed = Speed { throttled_permille: 900, ..FAST };
+pub(super) const FAST: Speed =
+    Speed { sync_us: 2000, newest_sync_us: 2000, throttled_permille: Some(0) };
+pub(super) const SLOW_DISK: Speed = Speed { sync_us: 400_000, newest_sync_us: 400_000, ..FAST };
+pub(super) const THROTTLED: Speed = Speed { throttled_permille: Some(900), ..FAST };
 const LEADER: u64 = 1;
 
 pub(super) fn sound(id: u64, priority: i32, round_trip_ms: u64) -> Voter {
@@ -18,7 +19,7 @@ pub(super) fn sound(id: u64, priority: i32, round_trip_ms: u64) -> Voter {
         },
         report: Report {
             priority,
-            speed: Some(FAST),
+            speed: FAST,
             majority_round_trip: Some(Duration::from_millis(round_trip_ms)),
             is_ready: true,
             ..Report::default()
@@ -40,19 +41,22 @@ type Defect = (&'static str, fn(&mut Voter));
 /// From the mildest to the worst. Those of one group are equally bad.
 const DEFECTS: [&[Defect]; 5] = [
     &[
-        ("a slow disk", |voter| voter.report.speed = Some(SLOW_DISK)),
-        ("throttled", |voter| voter.report.speed = Some(THROTTLED)),
+        ("a slow disk", |voter| voter.report.speed = SLOW_DISK),
+        ("throttled", |voter| voter.report.speed = THROTTLED),
         ("not ready", |voter| voter.report.is_ready = false),
         ("without the source", |voter| voter.report.lacks_source = true),
         ("no link to the leader", |voter| voter.report.unlinked = vec![LEADER]),
     ],
     &[("behind", |voter| voter.replication.is_caught_up = false)],
+    &[("failed", |voter| voter.replication.failed_at_ms = Some(5))],
     &[
         ("unfit", |voter| voter.report.is_unfit = true),
         ("full", |voter| voter.replication.lacks_space = true),
     ],
-    &[("failed", |voter| voter.replication.failed_at_ms = Some(5))],
-    &[("silent", |voter| voter.replication.is_active = false)],
+    &[
+        ("inactive", |voter| voter.replication.is_active = false),
+        ("silent", |voter| voter.report.is_silent = true),
+    ],
 ];
 
 #[test]
@@ -102,15 +106,19 @@ fn voters_that_have_failed_take_turns() {
 #[test]
 fn only_a_member_that_is_slower_than_another_one_is_degraded() {
     let mut voters = [sound(2, 0, 1), sound(3, 0, 1)];
-    voters.iter_mut().for_each(|voter| voter.report.speed = Some(SLOW_DISK));
+    voters.iter_mut().for_each(|voter| voter.report.speed = SLOW_DISK);
     assert_eq!(sound_ids(SLOW_DISK, &voters), [2, 3]);
     assert_eq!(sound_ids(FAST, &voters), []);
-    voters[1].report.speed = Some(Speed::default());
+    voters[1].report.speed = Speed { sync_us: 0, ..FAST };
     assert_eq!(sound_ids(SLOW_DISK, &voters), [3]);
-    voters[1].replication.is_caught_up = false;
-    assert_eq!(sound_ids(SLOW_DISK, &voters), [2], "a stalled voter makes no syncs");
-    voters[0].report.speed = Some(Speed { sync_us: 90_000, throttled_permille: 400 });
-    assert_eq!(sound_ids(FAST, &voters), [2], "below the thresholds of the findings");
+    for just_started in [Speed { sync_us: 0, ..SLOW_DISK }, Speed::default()] {
+        voters[1].report.speed = just_started;
+        assert_eq!(sound_ids(SLOW_DISK, &voters), [2, 3]);
+    }
+    voters[0].report.speed = THROTTLED;
+    assert_eq!(sound_ids(THROTTLED, &voters), [2, 3], "the other's throttling is not known");
+    voters[0].report.speed = Speed { sync_us: 90_000, throttled_permille: Some(400), ..FAST };
+    assert_eq!(sound_ids(FAST, &voters), [2, 3], "below the thresholds of the findings");
 }
 
 #[test]

@@ -28,9 +28,20 @@ pub struct Transfer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
     Stay,
-    /// The transfer is due, but the backoff lasts for this time.
-    Postpone(Transfer, i64),
+    Postpone(Transfer, Obstacle),
     Transfer(Transfer),
+}
+
+/// Why a transfer that is due has to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    Backoff {
+        remaining_ms: i64,
+    },
+    TakeOver,
+    ChangeOfMembers,
+    /// A follower takes over only when it has applied the delete.
+    LargeDelete,
 }
 
 /// What the leader knows at one moment.
@@ -41,8 +52,9 @@ pub struct Facts<'a> {
     /// The result of [`super::rank`].
     pub candidates: &'a [Candidate],
     pub backoff: Backoff,
-    /// The setting forbids voluntary transfers, or work is under way that one would disturb.
-    pub is_suspended: bool,
+    pub is_enabled: bool,
+    /// Work that is under way, and that a transfer would disturb.
+    pub work: Option<Obstacle>,
 }
 
 /// The observations of one leadership.
@@ -63,14 +75,16 @@ impl Policy {
     /// To be called about once a second.
     pub fn decide(&mut self, facts: &Facts<'_>, now_ms: i64) -> Decision {
         self.observe(facts, now_ms);
-        if facts.is_suspended {
+        if !facts.is_enabled {
             return Decision::Stay;
         }
         let due = self.for_slowness(facts, now_ms).or_else(|| self.for_priority(facts, now_ms));
-        match (due, facts.backoff.remaining_ms(now_ms, self.minute_ms)) {
-            (None, _) => Decision::Stay,
-            (Some(transfer), 0) => Decision::Transfer(transfer),
-            (Some(transfer), remaining_ms) => Decision::Postpone(transfer, remaining_ms),
+        let Some(transfer) = due else { return Decision::Stay };
+        let remaining_ms = facts.backoff.remaining_ms(now_ms, self.minute_ms);
+        let backoff = (remaining_ms > 0).then_some(Obstacle::Backoff { remaining_ms });
+        match facts.work.or(backoff) {
+            Some(obstacle) => Decision::Postpone(transfer, obstacle),
+            None => Decision::Transfer(transfer),
         }
     }
 
@@ -79,7 +93,7 @@ impl Policy {
         let since_ms = |id| self.sound_since_ms.get(&id).copied().unwrap_or(now_ms);
         self.sound_since_ms = sound.map(|voter| (voter.id, since_ms(voter.id))).collect();
         // The other voter need not be sound all the time: a starved leader makes all of them lag.
-        let mut speeds = facts.candidates.iter().filter_map(|candidate| candidate.report.speed);
+        let mut speeds = facts.candidates.iter().map(|candidate| candidate.report.speed);
         let is_slow = speeds.any(|other| facts.speed.is_far_slower(other));
         self.slow_since_ms = is_slow.then(|| self.slow_since_ms.unwrap_or(now_ms));
     }
@@ -90,7 +104,7 @@ impl Policy {
         }
         let mut sound = facts.candidates.iter().filter(|candidate| candidate.is_sound);
         sound.find_map(|candidate| {
-            let other = candidate.report.speed?;
+            let other = candidate.report.speed;
             // Throttling also pauses syncs, so it is the likelier cause if both figures are high.
             let reason = if facts.speed.is_more_throttled(other) {
                 Reason::CpuThrottled

@@ -3,7 +3,9 @@
 use proptest::prelude::*;
 
 use super::ranking_tests::{FAST, SLOW_DISK, THROTTLED, sound};
-use super::{Backoff, Decision, Facts, LastTransfer, MINUTE_MS, Policy, Reason, Speed, rank};
+use super::{
+    Backoff, Decision, Facts, LastTransfer, MINUTE_MS, Obstacle, Policy, Reason, Speed, rank,
+};
 use crate::cluster::sustained::Sustained;
 
 const MINUTE: i64 = 60;
@@ -25,7 +27,7 @@ struct Cluster {
     members: [Member; 3],
     leader: usize,
     policy: Policy,
-    is_suspended: bool,
+    work: Option<Obstacle>,
     second: i64,
     /// The second, the successor and the reason of each transfer.
     transfers: Vec<(i64, usize, Reason)>,
@@ -41,7 +43,7 @@ impl Cluster {
             members: priorities.map(|priority| Member { priority, ..Member::default() }),
             leader: 0,
             policy: Policy::new(MINUTE_MS),
-            is_suspended: false,
+            work: None,
             second: 0,
             transfers: Vec::new(),
         }
@@ -66,10 +68,11 @@ impl Cluster {
         for (index, member) in self.members.iter_mut().enumerate() {
             let speed = load(index, index == self.leader, self.second);
             member.sync_us.add(now_ms, speed.sync_us, 1);
-            member.throttled_permille.add(now_ms, speed.throttled_permille, 1);
+            member.throttled_permille.add(now_ms, speed.throttled_permille.unwrap(), 1);
             speeds.push(Speed {
                 sync_us: member.sync_us.level(now_ms),
-                throttled_permille: member.throttled_permille.level(now_ms),
+                newest_sync_us: speed.sync_us,
+                throttled_permille: member.throttled_permille.known_level(now_ms),
             });
             for backoff in backoffs {
                 member.backoff.merge(backoff);
@@ -78,7 +81,7 @@ impl Cluster {
         let voter = |index: usize| {
             let mut voter = sound(index as u64, self.members[index].priority, 1);
             voter.replication.is_active = !self.members[index].is_down;
-            voter.report.speed = voter.replication.is_active.then_some(speeds[index]);
+            voter.report.speed = speeds[index];
             voter
         };
         let voters: Vec<_> = (0..3).filter(|index| *index != self.leader).map(voter).collect();
@@ -88,7 +91,8 @@ impl Cluster {
             speed: speeds[self.leader],
             candidates: &rank(self.leader as u64, speeds[self.leader], &voters),
             backoff: leader.backoff,
-            is_suspended: self.is_suspended,
+            is_enabled: true,
+            work: self.work,
         };
         if let Decision::Transfer(transfer) = self.policy.decide(&facts, now_ms) {
             leader.backoff.record_transfer(now_ms, MINUTE_MS);
@@ -166,6 +170,19 @@ fn members_that_are_equally_slow_only_follow_the_priorities() {
 }
 
 #[test]
+fn a_member_that_has_just_started_does_not_pass_for_a_fast_one() {
+    for slow in [SLOW_DISK, THROTTLED] {
+        let mut cluster = Cluster::new([0, 0, 0]);
+        cluster.run(2 * MINUTE, &|_, _, _| slow);
+        for index in [1, 2, 1, 2, 1, 2] {
+            cluster.members[index] = Member::default();
+            cluster.run(26, &|_, _, _| slow);
+        }
+        assert_eq!(cluster.transfers, []);
+    }
+}
+
+#[test]
 fn slowness_that_follows_the_leadership_causes_ever_fewer_transfers() {
     for priorities in [[0, 0, 0], [2, 1, 0], [0, 5, 5]] {
         let mut cluster = Cluster::new(priorities);
@@ -197,9 +214,9 @@ fn a_request_and_a_suspension_postpone_a_transfer() {
     requested.run(HOUR, &healthy);
     assert_eq!(requested.seconds(), [5 * MINUTE + 4]);
 
-    let mut suspended = Cluster { is_suspended: true, ..Cluster::new([0, 0, 1]) };
+    let mut suspended = Cluster { work: Some(Obstacle::TakeOver), ..Cluster::new([0, 0, 1]) };
     suspended.run(HOUR, &healthy);
-    suspended.is_suspended = false;
+    suspended.work = None;
     suspended.run(HOUR, &healthy);
     assert_eq!(suspended.seconds(), [HOUR]);
 }

@@ -240,7 +240,7 @@ pub enum Limit {
     SnapshotPartBytes,
     /// The memory limit by which core sizes itself, as if its cgroup had it.
     MemoryBytes,
-    /// Milliseconds in a minute of the waits and the backoff of voluntary leadership transfers.
+    /// Milliseconds in a minute of the waits and the backoff of leadership transfers.
     LeadershipMinuteMs,
 }
 
@@ -282,7 +282,7 @@ impl Limit {
             Self::JobEntries => 2,
             Self::SnapshotPartBytes => 16 << 10,
             Self::MemoryBytes => 320 << 20,
-            Self::LeadershipMinuteMs => 500,
+            Self::LeadershipMinuteMs => 100,
         }
     }
 

@@ -49,9 +49,12 @@ pub(crate) async fn refresh(context: &Context) {
 
 fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
     let facts = response.facts.clone().unwrap_or_default();
+    // Such a member does not say whether it starts or stops, and reports only its newest sync. That
+    // sync may be old, unless the writes are steady.
+    let is_older = !response.has_facts;
+    let has_steady_writes = context.replica.status.candidates.own_speed().sync_us > 0;
     let speed = Speed {
-        // Releases before the facts report only their newest sync.
-        sync_us: if response.has_facts { facts.sync_us } else { response.sync_us },
+        sync_us: if is_older && has_steady_writes { response.sync_us } else { facts.sync_us },
         newest_sync_us: response.sync_us,
         throttled_permille: facts.knows_throttling.then_some(facts.throttled_permille),
     };
@@ -67,11 +70,11 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
         unlinked: unlinked.map(|member| member.id).collect(),
         // `unready` does not count, because a starved leader makes reads fail at all members.
         is_ready: !response.is_unavailable && !is_lagging,
-        is_silent: false,
+        hangs: facts.disk_hangs,
         is_unfit: response.is_damaged
             || response.is_waiting_to_stop
             || facts.is_stopping
-            || facts.disk_hangs
+            || is_older && response.is_unavailable
             || is_scaled_away(context, peer),
         lacks_source: facts.lacks_source,
     }

@@ -32,7 +32,12 @@ pub async fn transfer_to_best(context: &Context) -> Result<(), RequestError> {
     if context.replica.status.role() != Role::Leader {
         return Ok(());
     }
-    transfer(context, best.ok_or(RequestError::Unhealthy)?).await
+    // An earlier transfer to another voter may still succeed.
+    let own_id = context.identity.member_id;
+    tokio::select! {
+        transferred = transfer(context, best.ok_or(RequestError::Unhealthy)?) => transferred,
+        () = context.until(|state| ![0, own_id].contains(&state.leader)) => Ok(()),
+    }
 }
 
 /// Transfers the leadership at the request of an operator, and suspends the voluntary transfers.

@@ -1,16 +1,12 @@
 //! This member's copy of the backoff of voluntary leadership transfers, and its form in
 //! `Introduction`. It travels as ages, because the members' clocks may differ.
 
-use metastore_domain::cluster::leadership::{Backoff, LastTransfer, MINUTE_MS};
+use metastore_domain::cluster::leadership::{Backoff, LastTransfer};
 use metastore_messages::admin::VoluntaryTransfer;
-use metastore_messages::failpoints::Limit;
 use metastore_messages::peer as pb;
 use parking_lot::Mutex;
 
-/// The unit of all waits that concern voluntary transfers.
-pub(crate) fn minute_ms() -> i64 {
-    Limit::LeadershipMinuteMs.or(MINUTE_MS as usize) as i64
-}
+use crate::replica::minute_ms;
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedBackoff(Mutex<Known>);
@@ -94,7 +90,7 @@ mod tests {
         let backoff = SharedBackoff::default();
         let last = Some(VoluntaryTransfer { age_ms: u64::MAX, ..<_>::default() });
         backoff.merge(pb::Backoff { last, count: u32::MAX, requested_age_ms: Some(u64::MAX) }, 5);
-        assert_eq!(backoff.get().remaining_ms(10, MINUTE_MS), 0);
+        assert_eq!(backoff.get().remaining_ms(10, minute_ms()), 0);
         backoff.merge(backoff.to_wire(10), 10);
         backoff.record_transfer(VoluntaryTransfer::default(), 20);
         assert_eq!(backoff.to_wire(20).count, 1);

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use metastore_domain::cluster::leadership::Replication;
+use metastore_domain::cluster::leadership::{MINUTE_MS, Replication};
+use metastore_messages::failpoints::Limit;
 
 use crate::raft::Follower;
 
-/// A failed transfer ranks its target last for this time.
-const FAILURE_MS: i64 = 60_000;
+/// The unit of the waits and the backoff of leadership transfers. A test may shorten it.
+pub fn minute_ms() -> i64 {
+    Limit::LeadershipMinuteMs.or(MINUTE_MS as usize) as i64
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Successors {
@@ -19,6 +22,7 @@ pub(crate) struct Successors {
     /// The next value of `required`, and when it was the commit index.
     next_required: u64,
     next_at_ms: i64,
+    /// The failures of the last minute.
     failed_at_ms: BTreeMap<u64, i64>,
 }
 
@@ -33,7 +37,7 @@ impl Successors {
             self.required = std::mem::replace(&mut self.next_required, commit);
             self.next_at_ms = now_ms;
         }
-        self.failed_at_ms.retain(|_id, at_ms| now_ms - *at_ms < FAILURE_MS);
+        self.failed_at_ms.retain(|_id, at_ms| now_ms - *at_ms < minute_ms());
         self.failed_at_ms.extend(failed.map(|id| (id, now_ms)));
     }
 

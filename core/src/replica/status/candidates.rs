@@ -56,6 +56,6 @@ impl Candidates {
     pub fn record_silence(&self, id: u64, now_ms: i64) {
         let mut inputs = self.0.lock();
         let (report, _) = inputs.reports.entry(id).or_insert((Report::default(), now_ms));
-        report.is_silent = true;
+        report.hangs = true;
     }
 }

@@ -1,6 +1,7 @@
 //! Makes the voluntary leadership transfers: to a voter with a higher priority, and away from a
 //! degraded leader. `domain/src/cluster/leadership/` has the rules.
 
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +12,8 @@ use tokio::time::sleep;
 
 use crate::api::Context;
 use crate::api::leader::{candidates, transfers};
-use crate::api::transport::backoff::minute_ms;
 use crate::clock;
-use crate::replica::{MemberState, Phase, Role};
+use crate::replica::{MemberState, Phase, Role, minute_ms};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A transfer may be postponed for hours.
@@ -42,15 +42,20 @@ pub(crate) async fn transfer_voluntarily(context: Arc<Context>) {
 /// Observes the voters during one leadership.
 async fn until_due(context: &Context) -> Transfer {
     let mut policy = Policy::new(minute_ms());
-    let mut next_log_ms = 0;
+    // The kind of the obstacle in the last line, and the time of that line.
+    let mut logged = None;
     loop {
         sleep(INTERVAL).await;
         match decide(context, &mut policy) {
             Decision::Stay => {}
             Decision::Postpone(transfer, obstacle) => {
                 let now_ms = clock::monotonic_ms();
-                if now_ms >= next_log_ms {
-                    next_log_ms = now_ms + LOG_INTERVAL_MINUTES * minute_ms();
+                let is_logged = logged.is_some_and(|(kind, at_ms)| {
+                    kind == discriminant(&obstacle)
+                        && now_ms - at_ms < LOG_INTERVAL_MINUTES * minute_ms()
+                });
+                if !is_logged {
+                    logged = Some((discriminant(&obstacle), now_ms));
                     log_postponement(context, transfer, obstacle);
                 }
             }
@@ -128,7 +133,7 @@ async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
 fn log_postponement(context: &Context, Transfer { to, reason }: Transfer, obstacle: Obstacle) {
     let until = match obstacle {
         Obstacle::Backoff { remaining_ms } => {
-            format!("the backoff ends in {}", milliseconds(remaining_ms.unsigned_abs()))
+            format!("the backoff has ended, in {}", milliseconds(remaining_ms.unsigned_abs()))
         }
         Obstacle::TakeOver => "the take-over has ended".to_owned(),
         Obstacle::ChangeOfMembers => "every added member has joined, or was removed".to_owned(),

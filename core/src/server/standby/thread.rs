@@ -17,7 +17,7 @@ use crate::api::leader::transfers;
 use crate::api::standby::{self, Task};
 use crate::api::{AS_MEMBER, Context, Worker};
 use crate::clock;
-use crate::replica::{MemberState, Phase, Role};
+use crate::replica::{MemberState, Phase, Role, minute_ms};
 use crate::server::threads;
 use crate::source::Connected;
 
@@ -25,7 +25,8 @@ use crate::source::Connected;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader keeps its role while it cannot reach the source.
 const TRANSFER_AFTER: Duration = Duration::from_secs(10);
-/// The least time between two transfers by one member, in case the source fails only for leaders.
+/// The least time between two transfers by a member that has not followed for a minute in between.
+/// The source may fail for every leader, for example if the copying saturates the network.
 const TRANSFER_INTERVAL_MS: i64 = 3_600_000;
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,7 +147,11 @@ async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
 /// report the same. `last_ms` is the time of the last transfer.
 async fn transfer_if_cut_off(context: &Context, last_ms: &mut Option<i64>) -> Infallible {
     loop {
+        let works_since_ms = clock::monotonic_ms();
         context.following.until_failing_is(Task::Lag, true).await;
+        if clock::monotonic_ms() - works_since_ms >= minute_ms() {
+            *last_ms = None;
+        }
         let recovered = context.following.until_failing_is(Task::Lag, false);
         let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
         let now_ms = clock::monotonic_ms();

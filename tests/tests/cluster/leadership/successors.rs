@@ -101,6 +101,7 @@ async fn a_voter_that_has_just_frozen_ranks_last() {
     assert!(site.members.cores[0].stop().await.success());
     site.members.cores[2].resume();
     assert!(!site.members.cores[0].output().contains("the leadership transfer failed"));
+    assert_eq!(site.successor_of(0).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

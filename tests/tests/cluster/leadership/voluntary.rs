@@ -42,18 +42,19 @@ async fn a_near_member_leads_within_two_minutes_of_a_killed_leaders_return() {
     site.relays.set(2, FAR);
     site.configure("METASTORE_LEADER_PRIORITY=m0=10,m1=10").await;
     let mut leader = site.members.leader().await;
-    loop {
+    let killed = loop {
+        let killed = Instant::now();
         site.members.cores[leader].kill();
         let successor = site.successor_of(leader).await;
         site.members.cores[leader].restart().await;
         site.members.assert_same_history().await;
         if successor == 2 {
-            break;
+            break killed;
         }
         leader = successor;
-    }
+    };
     let returned = Instant::now();
-    site.assert_stays(2, MINUTE * 3 / 4).await;
+    site.assert_stays(2, (MINUTE * 3 / 4).saturating_sub(killed.elapsed())).await;
     let traffic = Traffic::start(&site.members).await;
     let near = async || Some(site.members.leader().await).filter(|leader| *leader != 2);
     let near = eventually("a near member leads", 2 * MINUTE - returned.elapsed(), near).await;
@@ -160,6 +161,9 @@ async fn the_backoff_holds_in_the_whole_cluster_and_doubles() {
         })
         .await;
         assert!(Instant::now() >= earliest, "{:?} too early", earliest - Instant::now());
+        if minutes == 0 {
+            logged(&site.members.cores[leader], "is postponed until the backoff has ended").await;
+        }
         // The backoff begins with the transfer, which lasts at most an election timeout.
         earliest = last_seen + minutes * FAST_MINUTE - Duration::from_secs(1);
         site.members.cores[leader].kill();
@@ -180,7 +184,6 @@ async fn a_requested_transfer_stays_for_five_minutes_although_the_old_leader_is_
     site.members.cores[preferred].restart().await;
     site.until_leads(preferred, LIMIT).await;
     assert!(requested.elapsed() >= 5 * FAST_MINUTE, "{:?}", requested.elapsed());
-    logged(&site.members.cores[other], "transfer is postponed until the backoff ends in").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -48,9 +48,9 @@ pub struct Report {
     pub unlinked: Vec<u64>,
     /// It serves clients, and applies entries promptly.
     pub is_ready: bool,
-    /// It has not responded to a later ping in time.
-    pub is_silent: bool,
-    /// It is damaged, stopping or scaled away, or its disk hangs.
+    /// Its disk hangs, or it has not responded to a later ping in time.
+    pub hangs: bool,
+    /// It is damaged, stopping or scaled away.
     pub is_unfit: bool,
     /// It belongs to a standby, and cannot reach the source.
     pub lacks_source: bool,
@@ -88,7 +88,7 @@ pub struct Candidate {
 /// The fields are compared in this order, and a greater value is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Even the last in all other respects can take over, but a silent voter cannot.
+    /// A voter that is silent or hangs cannot take over, whereas an unfit one can.
     responds: bool,
     is_fit: bool,
     /// After several failures the oldest comes first, so the voters take turns.
@@ -110,10 +110,12 @@ enum Log {
 
 /// Orders the voters other than the leader, the best first.
 pub fn rank(leader_id: u64, leader_speed: Speed, voters: &[Voter]) -> Vec<Candidate> {
-    let speeds: Vec<_> = voters.iter().map(|it| it.report.speed).chain([leader_speed]).collect();
+    // A voter that receives no entries makes no syncs, so its figures are old.
+    let working = voters.iter().filter(|voter| voter.replication.is_caught_up);
+    let speeds: Vec<_> = working.map(|voter| voter.report.speed).chain([leader_speed]).collect();
     let assess = |voter: &Voter| {
         let Voter { replication, report } = voter;
-        let responds = replication.is_active && !report.is_silent;
+        let responds = replication.is_active && !report.hangs;
         let is_fit = !report.is_unfit && !replication.lacks_space;
         let is_degraded = speeds.iter().any(|other| report.speed.is_far_slower(*other));
         let is_sound = responds

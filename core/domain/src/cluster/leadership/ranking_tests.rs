@@ -55,7 +55,7 @@ const DEFECTS: [&[Defect]; 5] = [
     ],
     &[
         ("inactive", |voter| voter.replication.is_active = false),
-        ("silent", |voter| voter.report.is_silent = true),
+        ("hung", |voter| voter.report.hangs = true),
     ],
 ];
 
@@ -111,6 +111,9 @@ fn only_a_member_that_is_slower_than_another_one_is_degraded() {
     assert_eq!(sound_ids(FAST, &voters), []);
     voters[1].report.speed = Speed { sync_us: 0, ..FAST };
     assert_eq!(sound_ids(SLOW_DISK, &voters), [3]);
+    voters[1].replication.is_caught_up = false;
+    assert_eq!(sound_ids(SLOW_DISK, &voters), [2], "the figures of a stalled voter are old");
+    voters[1].replication.is_caught_up = true;
     for just_started in [Speed { sync_us: 0, ..SLOW_DISK }, Speed::default()] {
         voters[1].report.speed = just_started;
         assert_eq!(sound_ids(SLOW_DISK, &voters), [2, 3]);

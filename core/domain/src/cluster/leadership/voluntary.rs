@@ -82,7 +82,7 @@ impl Policy {
         let Some(transfer) = due else { return Decision::Stay };
         let remaining_ms = facts.backoff.remaining_ms(now_ms, self.minute_ms);
         let backoff = (remaining_ms > 0).then_some(Obstacle::Backoff { remaining_ms });
-        match facts.work.or(backoff) {
+        match backoff.or(facts.work) {
             Some(obstacle) => Decision::Postpone(transfer, obstacle),
             None => Decision::Transfer(transfer),
         }

@@ -95,6 +95,12 @@ impl Members {
         .await
     }
 
+    /// Waits until all members follow the one at `index`.
+    pub async fn until_leads(&self, index: usize, limit: Duration) {
+        let leads = async || (self.leader().await == index).then_some(());
+        eventually(&format!("m{index} leads"), limit, leads).await;
+    }
+
     /// Waits until every member has started and votes.
     pub async fn all_vote(&self) {
         let client = self.client(0);

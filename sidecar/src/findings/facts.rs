@@ -16,6 +16,7 @@ use crate::tunable::Tunable;
 const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
 /// Every write waits for a sync. A network volume takes a few milliseconds.
 pub(super) const SYNC_SLOW_US: u64 = 100_000;
+/// Core ranks the voters with the same two thresholds (`core/domain/src/cluster/leadership/`).
 const THROTTLED_PERMILLE: u64 = 500;
 
 pub struct Facts<'a> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use metastore_messages::failpoints::{self, Action, Failpoint, Limit};
 use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::etcd::site::{Ended, Site};
-use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, free_port};
 use metastore_tests::operator::{logged, make_leader};
 use metastore_tests::relay::{Network, Relays};
@@ -29,11 +28,6 @@ async fn standby_with(site: &Site, source: &Core, priorities: &str) -> (Members,
     (three_on(&copy(site, &url, &[]).await, &variables).await, points)
 }
 
-async fn until_leads(standby: &Members, index: usize) {
-    let leads = async || (standby.leader().await == index).then_some(());
-    eventually(&format!("m{index} leads"), LIMIT, leads).await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_member_that_reaches_the_source_leads_in_spite_of_its_priority() {
     let Some(site) = Site::new() else { return };
@@ -46,7 +40,7 @@ async fn the_only_member_that_reaches_the_source_leads_in_spite_of_its_priority(
     }
     make_leader(&standby, 0).await;
     logged(&standby.cores[0], "cannot reach the source, and transfers the leadership").await;
-    until_leads(&standby, 2).await;
+    standby.until_leads(2, LIMIT).await;
     assert!(!standby.cores[1].output().contains("cannot reach the source, and transfers"));
     sleep(12 * MINUTE).await;
     reaches(&standby.cores[0], source.client().set("a", "1").await).await;
@@ -64,7 +58,7 @@ async fn a_preferred_member_gives_way_each_time_that_it_loses_the_source() {
     standby.cores[0].restart().await;
     for _outage in 0..2 {
         relays.set(0, Network::WHOLE);
-        until_leads(&standby, 0).await;
+        standby.until_leads(0, LIMIT).await;
         relays.set(0, Network::CUT);
         shows(&standby.cores[0], "etcd_server_is_leader", 0).await;
         reaches(&standby.cores[0], source.client().set("a", "1").await).await;
@@ -77,11 +71,11 @@ async fn a_take_over_keeps_the_leadership_until_it_has_ended() {
     let Some(site) = Site::new() else { return };
     let source = Core::start().await;
     let (standby, points) = standby_with(&site, &source, "m0=1").await;
-    until_leads(&standby, 0).await;
+    standby.until_leads(0, LIMIT).await;
     Failpoint::TakeOverBegun.arm(points.path(), Action::Pause(16 * MINUTE)).unwrap();
     let source_id = cluster_id(&source.client()).await;
     Ended::of(take_over(&standby.cores[1], &site, source_id)).await.assert(0, "has taken over");
     assert!(Failpoint::TakeOverBegun.take_reached(points.path()));
-    until_leads(&standby, 0).await;
+    standby.until_leads(0, LIMIT).await;
     assert!(!standby.cores[0].output().contains("continues an interrupted take-over"));
 }

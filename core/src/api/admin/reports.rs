@@ -157,6 +157,23 @@ pub fn wrong_peer_url(context: &Context) -> Option<String> {
     })
 }
 
+/// A warning if `METASTORE_LEADER_PRIORITY` has names that no member has.
+pub(super) fn unknown_priority_names(context: &Context) -> Option<String> {
+    let members = context.replica.status.members();
+    let settings = context.settings();
+    let is_unknown = |name: &&str| members.iter().all(|member| member.name != *name);
+    let unknown: Vec<_> = settings.leader.priority.names().filter(is_unknown).take(5).collect();
+    // A member that has not started may have one of the names.
+    let are_all_named = members.iter().all(|member| member.has_started());
+    (are_all_named && !unknown.is_empty()).then(|| {
+        format!(
+            "METASTORE_LEADER_PRIORITY contains names that no member has, which have no effect: {}; \
+             use the names of etcdctl member list",
+            unknown.join(", ")
+        )
+    })
+}
+
 /// What a member waits for; empty: nothing. `peer` is `None` for this member itself.
 fn waits_for(peer: Option<&Peer>, progress: Option<&Progress>) -> String {
     if let Some(why) = peer.and_then(Peer::trouble) {

@@ -18,7 +18,6 @@ use super::requests::Requests;
 use super::stopping;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
-use crate::api::leader::candidates::unknown_names;
 use crate::api::status;
 use crate::api::usage::quotas;
 use crate::api::worker::state::{AS_MEMBER, Worker};
@@ -105,7 +104,7 @@ impl Admin for AdminService {
             report.quotas = quotas::report(&self.status);
             report.standby = context.standby_report();
             report.warnings.extend(wrong_peer_url(context));
-            report.warnings.extend(unknown_names(context));
+            report.warnings.extend(reports::unknown_priority_names(context));
             report.warnings.extend(context.open_peer_port().map(str::to_owned));
             report.warnings.extend(context.readiness.refusal_warning().map(str::to_owned));
             let data_dir = context.settings().member.absolute_data_dir();

@@ -11,12 +11,14 @@ use crate::api::transport::{Peer, call_with_timeout};
 use crate::api::worker::context::Context;
 use crate::clock;
 
-/// Records another member's response to a ping that began at `sent_ms`.
-pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, sent_ms: i64) {
+/// Records another member's response to a ping that began at `sent`.
+pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, sent: Instant) {
+    peer.facts.lock().record_response(sent.elapsed());
     // The address may belong to another member by now.
     if response.member_id != peer.id || response.cluster_id != context.identity.cluster_id {
         return;
     }
+    let sent_ms = clock::monotonic_ms_at(sent.into_std());
     context.peers.backoff.merge(response.backoff.unwrap_or_default(), sent_ms);
     let report = report(context, peer, response);
     context.replica.status.candidates.record_report(peer.id, report, clock::monotonic_ms());
@@ -40,8 +42,7 @@ pub(crate) async fn refresh(context: &Context) {
             context.replica.status.candidates.record_silence(id, sent_ms);
             return None;
         };
-        peer.facts.lock().record_response(sent.elapsed());
-        record(context, &peer, &response, sent_ms);
+        record(context, &peer, &response, sent);
         Some(())
     };
     join_all(context.voter_ids().into_iter().map(ping)).await;
@@ -83,21 +84,4 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
 fn is_scaled_away(context: &Context, peer: &Peer) -> bool {
     let ordinal = context.settings().pod.as_ref().and_then(|pod| pod.ordinal_at(&peer.urls));
     ordinal.is_some_and(|ordinal| context.replica.status.scale.is_scaled_away(ordinal))
-}
-
-/// A warning if `METASTORE_LEADER_PRIORITY` has names that no member has.
-pub(crate) fn unknown_names(context: &Context) -> Option<String> {
-    let members = context.replica.status.members();
-    let settings = context.settings();
-    let is_unknown = |name: &&str| members.iter().all(|member| member.name != *name);
-    let unknown: Vec<_> = settings.leader.priority.names().filter(is_unknown).take(5).collect();
-    // A member that has not started may have one of the names.
-    let are_all_named = members.iter().all(|member| member.has_started());
-    (are_all_named && !unknown.is_empty()).then(|| {
-        format!(
-            "METASTORE_LEADER_PRIORITY contains names that no member has, which have no effect: {}; \
-             use the names of etcdctl member list",
-            unknown.join(", ")
-        )
-    })
 }

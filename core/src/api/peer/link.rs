@@ -142,8 +142,7 @@ async fn measure(
                 return Status::unavailable("the member has started since the connection was made");
             }
             record(context, peer, &response);
-            peer.facts.lock().record_response(since.elapsed());
-            candidates::record(context, peer, &response, clock::monotonic_ms_at(since.into_std()));
+            candidates::record(context, peer, &response, since);
             if let Some(facts) = &response.facts {
                 peer.facts.lock().record_clock(facts.unix_ms, sent_unix_ms..=clock::unix_ms());
             }

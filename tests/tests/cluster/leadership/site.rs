@@ -74,14 +74,6 @@ impl Site {
         }
     }
 
-    /// Returns the time until all members follow `index`.
-    pub(super) async fn until_leads(&self, index: usize, limit: Duration) -> Duration {
-        let began = Instant::now();
-        let leads = async || (self.members.leader().await == index).then_some(());
-        eventually(&format!("m{index} leads"), limit, leads).await;
-        began.elapsed()
-    }
-
     pub(super) async fn assert_stays(&self, index: usize, time: Duration) {
         let until = Instant::now() + time;
         while Instant::now() < until {

@@ -156,5 +156,5 @@ async fn a_member_of_an_older_release_has_the_priority_0() {
     older.set_program(&released_binary());
     older.unset("METASTORE_ENV_FILE");
     older.restart().await;
-    site.until_leads(2, LIMIT).await;
+    site.members.until_leads(2, LIMIT).await;
 }

@@ -70,8 +70,10 @@ async fn a_near_member_leads_within_two_minutes_of_a_killed_leaders_return() {
 /// `m0` leads, has the highest priority, and becomes slow now. The far member is no better.
 async fn steps_aside(site: &Site, reason: &str, because: &str) {
     let writer = Writer::start(site.members.client(1), "key");
+    let began = Instant::now();
     site.assert_stays(0, MINUTE).await;
-    eprintln!("m1 leads after {:.0?}", MINUTE + site.until_leads(1, MINUTE).await);
+    site.members.until_leads(1, MINUTE).await;
+    eprintln!("m1 leads after {:.0?}", began.elapsed());
     eprintln!("writes, and the longest: {:.0?}", writer.stop().await);
     assert_eq!(site.transfers(0, reason).await, 1);
     assert_event(site, &format!("m0 asked m1 to lead, because {because}")).await;
@@ -116,7 +118,7 @@ async fn priorities_work_if_all_disks_are_slow() {
     // By then all members have sustained their figures.
     site.assert_stays(leader, MINUTE * 3 / 4).await;
     site.configure(&prefer((leader + 1) % 3)).await;
-    site.until_leads((leader + 1) % 3, LIMIT).await;
+    site.members.until_leads((leader + 1) % 3, LIMIT).await;
     traffic.stop().await;
 }
 
@@ -140,7 +142,7 @@ async fn a_reloaded_priority_moves_the_leadership() {
     let mut site = Site::start_fast(3).await;
     let preferred = (site.members.leader().await + 1) % 3;
     site.configure(&prefer(preferred)).await;
-    site.until_leads(preferred, LIMIT).await;
+    site.members.until_leads(preferred, LIMIT).await;
 }
 
 /// Each transfer is begun by another member, which knows of the one before only from the others.
@@ -182,7 +184,7 @@ async fn a_requested_transfer_stays_for_five_minutes_although_the_old_leader_is_
     make_leader(&site.members, other).await;
     site.members.cores[preferred].kill();
     site.members.cores[preferred].restart().await;
-    site.until_leads(preferred, LIMIT).await;
+    site.members.until_leads(preferred, LIMIT).await;
     assert!(requested.elapsed() >= 5 * FAST_MINUTE, "{:?}", requested.elapsed());
 }
 
@@ -211,7 +213,7 @@ async fn the_setting_and_a_change_of_members_suspend_the_transfers() {
 
     let id = added.unwrap().member.unwrap().id;
     client.member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
-    site.until_leads(preferred, LIMIT).await;
+    site.members.until_leads(preferred, LIMIT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,7 +224,7 @@ async fn a_misspelt_name_is_reported_and_a_wrong_number_keeps_the_old_settings()
     let advice = "names that no member has, which have no effect: m9;";
     let is_shown = async || report(&sidecar).await.to_string().contains(advice).then_some(());
     eventually(advice, LIMIT, is_shown).await;
-    site.until_leads(0, LIMIT).await;
+    site.members.until_leads(0, LIMIT).await;
 
     site.write_settings("METASTORE_LEADER_PRIORITY=m0=high,m1=5");
     logged(&site.members.cores[1], "the old ones stay in effect").await;

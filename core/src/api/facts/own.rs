@@ -53,7 +53,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
 fn majority_round_trip(context: &Context) -> Option<Duration> {
     let voters = context.voter_ids();
     let linked = voters.iter().filter_map(|id| context.peers.get(*id)).filter(|it| it.is_linked());
-    let measured: Option<_> = linked.map(|peer| peer.facts.lock().recent_round_trip()).collect();
+    let measured: Option<_> = linked.map(|peer| peer.distance()).collect();
     leadership::majority_round_trip(voters.len(), measured?)
 }
 

@@ -67,7 +67,7 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
     Report {
         priority: facts.leader_priority,
         speed,
-        majority_round_trip: reported_round_trip.or_else(|| peer.facts.lock().recent_round_trip()),
+        majority_round_trip: reported_round_trip.or_else(|| peer.distance()),
         unlinked: unlinked.map(|member| member.id).collect(),
         // `unready` does not count, because a starved leader makes reads fail at all members.
         is_ready: !response.is_unavailable && !is_lagging,

@@ -154,6 +154,17 @@ impl Peer {
         *self.round_trip.lock()
     }
 
+    /// The round trip of the network, for the ranking of voters. `None`: it was not measured yet.
+    pub(crate) fn distance(&self) -> Option<Duration> {
+        let shortest = self.round_trip();
+        let known = self.facts.lock();
+        let recent = known.recent_round_trip()?;
+        // Most pings to a throttled member include a pause, which would hide that it is near.
+        let is_throttled =
+            known.reported.as_ref().is_some_and(|(facts, _)| facts.throttled_permille > 0);
+        Some(if is_throttled && !shortest.is_zero() { recent.min(shortest) } else { recent })
+    }
+
     pub(crate) fn set_round_trip(&self, shortest: Duration) {
         *self.round_trip.lock() = shortest;
     }
@@ -523,6 +534,20 @@ mod tests {
         assert_eq!(follow(&peers, "new"), 0);
         peers.get(2).unwrap().outbox.close();
         assert_eq!(follow(&peers, "new"), 1);
+    }
+
+    #[test]
+    fn the_pauses_of_a_throttled_member_do_not_make_it_distant() {
+        let peer = Peer::new(2, Vec::new(), None);
+        peer.set_round_trip(Duration::from_millis(1));
+        assert_eq!(peer.distance(), None);
+        peer.facts.lock().record_response(Duration::from_millis(98));
+        for (throttled_permille, expected_ms) in [(0, 98), (900, 1)] {
+            let facts =
+                metastore_messages::admin::MemberFacts { throttled_permille, ..<_>::default() };
+            peer.facts.lock().reported = Some((facts, 0));
+            assert_eq!(peer.distance(), Some(Duration::from_millis(expected_ms)));
+        }
     }
 
     #[test]

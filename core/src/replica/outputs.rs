@@ -87,7 +87,7 @@ pub enum Unavailable {
 #[derive(Debug)]
 pub struct EventBatch {
     pub events: Vec<Event>,
-    /// The memory of the log entries, of which the events' keys and values may be slices.
+    /// The memory of the log entries. The events' keys are slices of them, and the values copies.
     pub entry_bytes: usize,
     /// The store's revision after these events.
     pub revision: i64,

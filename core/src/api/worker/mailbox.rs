@@ -61,7 +61,7 @@ impl<'e> NewEvents<'e> {
 }
 
 pub(super) fn memory_of(batch: &EventBatch) -> usize {
-    batch.entry_bytes.max(batch.events.iter().map(Event::weight).sum())
+    batch.entry_bytes + batch.events.iter().map(Event::weight).sum::<usize>()
 }
 
 pub(super) fn event_bytes_max() -> usize {

@@ -45,7 +45,7 @@ pub(super) struct ConnectionLimit {
     memory_limit: Option<u64>,
     overcommitted: Connections,
     has_overcommitted: Notify,
-    /// The connections beyond the limit, before and after their first bytes.
+    /// The connections beyond the limit, before and after their admission as probes.
     before_request: Stage,
     probes: Connections,
     probes_max: usize,

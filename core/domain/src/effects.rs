@@ -7,6 +7,7 @@ use super::auth::{Evictions, Row};
 use super::cluster::member::Member;
 use super::command::Range;
 use super::kv::footprint::Footprint;
+use super::kv::key::detached;
 use super::kv::tally::Tally;
 use super::{Fault, KeyValue, Rejection, Revision, Version};
 use crate::role::{HandOver, Standby, TakeOver};
@@ -60,6 +61,18 @@ pub enum Response {
     /// A token was issued, and its user has too many.
     Evictions(Evictions),
     Follow,
+}
+
+impl Response {
+    /// Copies the keys out of the command's log entry. A response can wait long for a read, and a
+    /// slice would keep the whole entry in memory.
+    pub fn detach_keys(&mut self) {
+        if let Self::Put { previous: Some(previous) } = self {
+            previous.key = detached(&previous.key);
+        } else if let Self::Txn(txn) = self {
+            txn.detach_keys();
+        }
+    }
 }
 
 /// What a delete removed.
@@ -126,6 +139,19 @@ impl TxnResponse {
             OperationResponse::Txn(nested) => nested.stored_rows(),
         });
         rows.max().unwrap_or(StoredRows::None)
+    }
+
+    fn detach_keys(&mut self) {
+        for result in &mut self.results {
+            match &mut result.response {
+                OperationResponse::Range(at) => at.query.range = at.query.range.detached(),
+                OperationResponse::Put { previous: Some(previous) } => {
+                    previous.key = detached(&previous.key);
+                }
+                OperationResponse::Txn(nested) => nested.detach_keys(),
+                OperationResponse::Put { previous: None } | OperationResponse::DeleteRange(_) => {}
+            }
+        }
     }
 }
 
@@ -352,4 +378,40 @@ pub struct LoggedEvent {
     pub dead_bytes: i64,
     /// The version that was live until then; `None` if there was none. Its value may lie apart.
     pub ended: Option<Version>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::KeyRange;
+
+    fn txn(responses: Vec<OperationResponse>) -> TxnResponse {
+        let results =
+            responses.into_iter().map(|response| OperationOutcome { revision: 2, response });
+        TxnResponse { succeeded: true, results: results.collect() }
+    }
+
+    #[test]
+    fn a_detached_response_is_equal_and_does_not_keep_its_entry() {
+        let responses_to = |entry: &Bytes| {
+            let at = Revision::start_of(2);
+            let version = Version::encode(2, at, 1, b"value", 0);
+            let previous = Some(KeyValue { key: entry.slice(..1), version });
+            let range =
+                |range| OperationResponse::Range(RangeAt { query: Range::of(range), before: at });
+            let nested = txn(vec![
+                OperationResponse::Put { previous: previous.clone() },
+                range(KeyRange::single(entry.slice(..1))),
+                range(KeyRange::between(entry.slice(..1), Some(entry.slice(1..2)))),
+                range(KeyRange::between(entry.slice(..1), None)),
+            ]);
+            [Response::Put { previous }, Response::Txn(txn(vec![OperationResponse::Txn(nested)]))]
+        };
+        let entry = Bytes::from(b"ab and a long value".to_vec());
+        let mut responses = responses_to(&entry);
+        assert!(!entry.is_unique());
+        responses.iter_mut().for_each(Response::detach_keys);
+        assert!(entry.is_unique());
+        assert_eq!(responses, responses_to(&entry));
+    }
 }

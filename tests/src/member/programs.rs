@@ -49,10 +49,17 @@ impl Core {
     /// A core that sizes itself as in a container with this memory limit. Does not wait until it
     /// serves.
     pub fn launch_with_memory(mib: usize, variables: &[(&str, &str)]) -> Self {
+        Self::launch_with_limits(&[(Limit::MemoryBytes, mib << 20)], variables)
+    }
+
+    /// A core with smaller limits than usual. Does not wait until it serves.
+    pub fn launch_with_limits(shrunk: &[(Limit, usize)], variables: &[(&str, &str)]) -> Self {
         let sandbox = Sandbox::new();
         let limits = sandbox.output.with_file_name("limits");
         std::fs::create_dir(&limits).expect("a directory");
-        Limit::MemoryBytes.shrink(&limits, mib << 20).expect("a file");
+        for (limit, value) in shrunk {
+            limit.shrink(&limits, *value).expect("a file");
+        }
         let directory = (failpoints::DIRECTORY, limits.to_str().expect("a path in UTF-8"));
         Self::launch_in(sandbox, free_port(), &[&[directory], variables].concat())
     }

@@ -390,6 +390,20 @@ async fn a_put_may_return_and_keep_what_was_there() {
 }
 
 #[tokio::test]
+async fn a_put_that_keeps_a_large_value_also_returns_it() {
+    let store = Store::start().await;
+    let value = vec![7; 100_000];
+    store.client.set("a", &value).await;
+    let keeping = PutRequest { prev_kv: true, ignore_value: true, ..put("a", "") };
+    for version in 1..=2 {
+        let previous = store.client.put(keeping.clone()).await.unwrap().prev_kv.unwrap();
+        assert_eq!(previous.version, version);
+        assert!(previous.value == value, "the previous value of version {version}");
+    }
+    assert!(store.client.get("a").await.unwrap().value == value);
+}
+
+#[tokio::test]
 async fn keys_and_values_are_any_bytes() {
     let store = Store::start().await;
     let odd: [&[u8]; 5] = [b"\0", b"\0\0", b"\xff", b"\xff\xff", b"a\0b"];

@@ -63,6 +63,15 @@ impl KeyRange {
         Self { start, end: self.end.clone() }
     }
 
+    /// The same keys, with bounds that are [`detached`] from their buffer.
+    pub fn detached(&self) -> Self {
+        let end = match &self.end {
+            End::Before(end) => End::Before(detached(end)),
+            End::Single | End::Unbounded => self.end.clone(),
+        };
+        Self { start: detached(&self.start), end }
+    }
+
     /// The key, if the range is a single key.
     pub fn as_single(&self) -> Option<&Bytes> {
         match self.end {

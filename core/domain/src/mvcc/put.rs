@@ -49,7 +49,7 @@ pub fn write<V: View>(writer: &mut Writer<'_, '_, V>, put: Put) -> Result<Option
         Some(version) if put.ignore_value => Some(writer.view().whole(version.clone())?),
         _ => None,
     };
-    let previous = if put.prev_kv { kept.as_ref().or(old.as_ref()).cloned() } else { None };
+    let previous = if put.prev_kv { old.clone() } else { None };
     let value = kept.as_ref().map_or(put.value.as_ref(), |version| version.fields().value);
     let Fields { create, version, lease, .. } =
         old.as_ref().map(Version::fields).unwrap_or_default();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metastore_domain::command::Range;
 use metastore_domain::effects::{Deleted, RangeAt};
-use metastore_domain::kv::key::{detached, successor};
+use metastore_domain::kv::key::successor;
 use metastore_domain::mvcc::compact;
 use metastore_domain::mvcc::range::{self, Summary};
 use metastore_domain::view::Detail;
@@ -25,7 +25,7 @@ pub trait Slices: Clone + Send + 'static {
     fn has_more(&self) -> bool;
 
     /// Makes the cursor ready to be kept until a client reads. It sorts, which each clone would
-    /// repeat, and copies its keys, which may be slices of a long entry of the log.
+    /// repeat, and copies its keys, which may be slices of a long request.
     fn prepare(&mut self) -> Result<(), Unreadable> {
         Ok(())
     }
@@ -37,13 +37,6 @@ pub trait Slices: Clone + Send + 'static {
 
     /// Reads the next rows, until `take` stops it.
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable>;
-}
-
-fn detached_range(range: &KeyRange) -> KeyRange {
-    match range.as_single() {
-        Some(key) => KeyRange::single(detached(key)),
-        None => KeyRange::between(detached(range.start()), range.end().map(detached)),
-    }
 }
 
 fn row_bytes(kv: &KeyValue) -> usize {
@@ -256,8 +249,8 @@ impl Listing {
 
 impl Slices for Listing {
     fn prepare(&mut self) -> Result<(), Unreadable> {
-        self.query.range = detached_range(&self.query.range);
-        self.rest = detached_range(&self.rest);
+        self.query.range = self.query.range.detached();
+        self.rest = self.rest.detached();
         if range::is_by_key(&self.query) { Ok(()) } else { self.sorted().map(drop) }
     }
 
@@ -341,11 +334,6 @@ pub struct Replaced {
 }
 
 impl Slices for Replaced {
-    fn prepare(&mut self) -> Result<(), Unreadable> {
-        self.previous = self.previous.as_ref().map(|kv| RowRef::to_owned(&kv.as_row()));
-        Ok(())
-    }
-
     fn held_bytes(&self) -> usize {
         self.previous.as_ref().map_or(0, row_bytes)
     }

@@ -95,9 +95,12 @@ pub(crate) struct Decided {
 impl Decisions {
     /// Frees `effects` at once, so that the next entry finds that memory in the processor's cache.
     fn add(&mut self, id: ProposalId, trace: Option<TraceContext>, effects: Effects) {
-        let Effects { outcome: result, revision, mutations, events, is_spilled, footprint, tally } =
+        let Effects { mut outcome, revision, mutations, events, is_spilled, footprint, tally } =
             effects;
-        self.entries.push(Decided { id, trace, result, revision, tally });
+        if let Ok(response) = &mut outcome {
+            response.detach_keys();
+        }
+        self.entries.push(Decided { id, trace, result: outcome, revision, tally });
         self.events.extend(events);
         if is_spilled {
             // Such an entry is a group by itself.

@@ -85,6 +85,11 @@ async fn crowds_are_served_by_a_follower_with_tls() {
     run_all(&Target::follower_with_tls().await, selected).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn crowds_are_served_while_reads_miss_the_page_cache() {
+    run_all(&Target::member_with_cache_misses().await, "Grpc, Fast;txn, Grpc;mixed").await;
+}
+
 /// Runs the crowds whose names contain one of the `selected` texts, which `METASTORE_TESTS_CROWDS`
 /// overrides.
 async fn run_all(target: &Target, selected: &str) {

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 use std::time::Duration;
 
+use metastore_messages::failpoints::Limit;
 use metastore_tests::client::gateway::Gateway;
 use metastore_tests::client::{TIMEOUT, http};
 use metastore_tests::cluster::{self, Members};
@@ -39,7 +40,16 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) async fn single_member() -> Self {
-        let mut core = Core::launch_with_memory(512, &[QUOTA]);
+        Self::alone(Core::launch_with_memory(512, &[QUOTA])).await
+    }
+
+    /// The member behaves as if its reads missed the page cache, so they wait for pool threads.
+    pub(super) async fn member_with_cache_misses() -> Self {
+        let limits = [(Limit::MemoryBytes, 512 << 20), (Limit::MissIntervalSeconds, 1)];
+        Self::alone(Core::launch_with_limits(&limits, &[QUOTA])).await
+    }
+
+    async fn alone(mut core: Core) -> Self {
         core.ready().await;
         Self { core, others: Vec::new(), tls: None }
     }

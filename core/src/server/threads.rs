@@ -2,9 +2,13 @@
 
 use std::sync::mpsc::sync_channel;
 use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
 
 use metastore_domain::Fault;
 use tokio::runtime::Runtime;
+
+/// How long an idle pool thread stays. mimalloc keeps about 1 MiB for each until it ends.
+const POOL_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 pub(super) fn spawn(
     name: String,
@@ -54,8 +58,8 @@ pub(super) fn runtime(pool_threads: usize) -> Result<Runtime, Fault> {
 }
 
 fn build(mut builder: tokio::runtime::Builder, pool_threads: usize) -> Result<Runtime, Fault> {
-    let runtime = builder.enable_all().max_blocking_threads(pool_threads).build();
-    runtime.map_err(|error| {
+    builder.enable_all().max_blocking_threads(pool_threads).thread_keep_alive(POOL_KEEP_ALIVE);
+    builder.build().map_err(|error| {
         Fault::system(format!(
             "a thread cannot wait for the network: {error}; allow core more open files"
         ))

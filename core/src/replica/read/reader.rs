@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metastore_domain::command::{Compare, Txn};
 use metastore_domain::effects::TxnResponse;
-use metastore_domain::kv::key::{detached, successor};
+use metastore_domain::kv::key::successor;
 use metastore_domain::lease::Leases;
 use metastore_domain::mvcc::{Writer, compact, range};
 use metastore_domain::quota::{Growth, Prefixes, growth_in};
@@ -275,7 +275,7 @@ impl PageCounts {
         if range.start().len() + range.end().map_or(0, |end| end.len()) > BOUNDS_BYTES_MAX {
             return;
         }
-        let range = KeyRange::between(detached(range.start()), range.end().map(detached));
+        let range = range.detached();
         let mut counts = self.0.lock();
         if counts.len() == LISTS_MAX {
             counts.pop_front();

@@ -74,7 +74,7 @@ then wins.
   only once. If core restarts itself to repair its data, it therefore cannot read its settings again: it exits with code
   64, and you must start it again.
 * **Pods of the Helm chart** ignore `ETCD_` variables; use
-  [chart values](../deploy/migrate.md#translate-bitnamis-values) instead. Each `ETCD_` variable causes a warning. If the
+  [chart values](../deploy/bitnami.md#translate-bitnamis-values) instead. Each `ETCD_` variable causes a warning. If the
   variable configures TLS, a password or other members, and the corresponding `METASTORE_` variable is not set, it
   causes an error instead.
 

@@ -14,7 +14,6 @@ KUBERNETES = "it requires Kubernetes"
 LEFT_OUT = {
     (INSTALL, "Install with cargo", 0): "it compiles; `make test-builds` runs it",
     (INSTALL, "Publish a release", 0): "it publishes",
-    (MIGRATE, "Move in from Bitnami's chart", 0): KUBERNETES,
     (BACKUP, "With the chart", 0): KUBERNETES,
     (BACKUP, "Encrypt", 0): KUBERNETES,
     (BACKUP, "Verify backups", 1): KUBERNETES,

@@ -40,6 +40,9 @@ pub(crate) struct Restore {
     /// Create a read-only standby of a running source, which follows it with METASTORE_FOLLOW
     #[arg(long, conflicts_with = "bump_revision")]
     follow: bool,
+    /// The --wal-dir of etcd, if the source is its data directory
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
     #[command(flatten)]
     access: AccessArguments,
 }
@@ -105,6 +108,7 @@ impl SourceArguments {
             until: until.unwrap_or_default(),
             identity_file: identity_file(self.identity)?,
             skip_hash_check: self.skip_hash_check,
+            wal_dir: None,
             command: Command::Line { before, rest },
         })
     }
@@ -138,10 +142,11 @@ fn settings(variable: &str) -> Result<Settings, Fault> {
 impl Restore {
     pub(crate) fn execute(self) -> ExitCode {
         finish("restore", || {
-            let Self { source, data_dir, bump_revision, follow, access } = self;
+            let Self { source, data_dir, bump_revision, follow, wal_dir, access } = self;
             let mut rest = Vec::from(option("--data-dir", data_dir.display()));
             rest.extend(bump_revision.iter().flat_map(|it| option("--bump-revision", it)));
             let mut source = source.into_source(vec!["restore".to_owned()], rest)?;
+            source.wal_dir = wal_dir;
             access.apply(&mut source)?;
             let request = Request { source, bump_revision, follows: follow };
             let restored = shown(|progress| restore::run(&request, &data_dir, progress));

@@ -23,6 +23,8 @@ pub struct RestoreSource {
     pub identity_file: Option<PathBuf>,
     /// Accepts a snapshot file without a hash, or with a wrong one.
     pub skip_hash_check: bool,
+    /// The directory with the log of a stopped etcd, if that is not in its data directory.
+    pub wal_dir: Option<PathBuf>,
     /// How the operator restores a revision of a source, if `until` may mean several.
     pub command: Command,
     /// The credentials for a running source.

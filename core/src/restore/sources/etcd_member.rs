@@ -1,7 +1,8 @@
 //! The data directory of a stopped etcd as the source. It is only read.
 //!
 //! etcd writes its database every 100 ms, and after a crash applies its log again. This program
-//! reads only the database, so it refuses one that lacks a change which etcd may have acknowledged.
+//! applies only the revocations of leases, so it refuses a database that lacks any other change
+//! which etcd may have acknowledged.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
 
-use super::etcd_requests::{always_changes, would_change};
+use super::etcd_requests::{Revocations, always_changes, lacks_changes};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::snapshot;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
@@ -21,8 +22,17 @@ const DATABASE: &str = "snap/db";
 /// A larger file `*.snap` is not read. It contains little besides the keys of the v2 API.
 const SNAP_BYTES_MAX: u64 = 64 << 20;
 const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
-    back first, or etcd starts empty), and then either save a snapshot with \
-    `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
+    back first, or etcd starts empty) and on a majority of its members, and then either save a \
+    snapshot with `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
+
+/// Where a member keeps its files.
+#[derive(Clone, Copy)]
+pub(super) struct Files<'f> {
+    /// The directory `member`.
+    pub member: &'f Path,
+    /// etcd's `--wal-dir`, or else `wal` in `member`.
+    pub log: &'f Path,
+}
 
 /// The directory `member` of etcd, if `path` is that or its parent.
 pub(super) fn find(path: &Path) -> Option<PathBuf> {
@@ -36,17 +46,22 @@ pub(super) fn find(path: &Path) -> Option<PathBuf> {
 }
 
 /// Warns if other members may have later writes.
-pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
+pub(super) fn load(
+    files: Files<'_>,
+    purpose: Purpose,
+    scratch: Scratch<'_>,
+) -> Result<Loaded, Fault> {
+    let member = files.member;
     let path = member.join(DATABASE);
     let file = open_stopped(&path, "etcd")?;
     let len = file.metadata().map_err(|error| unreadable(&path, &error))?.len();
     let bolt = Bolt::open(&file, len, &path.display().to_string())?;
     let contents = snapshot::check(&bolt, scratch)?;
     if purpose == Purpose::Inspection {
-        return inspect(member, &bolt, &contents, scratch);
+        return inspect(files, &bolt, &contents, scratch);
     }
     let applied = contents.applied_index;
-    let tail = read_log(member, applied)?;
+    let tail = read_log(files.log, applied)?;
     let last = last_entry(member, &tail)?;
     let lacks = || {
         Fault::corrupt(format!(
@@ -58,10 +73,11 @@ pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Res
     };
     let entries = unapplied(&tail, applied, last).ok_or_else(lacks)?;
     let store = snapshot::write(&bolt, &contents, purpose, scratch)?;
-    if would_change(entries, &store, contents.compacted)? {
+    if lacks_changes(entries, &store, contents.compacted, Revocations::Apply)? {
         return Err(lacks());
     }
-    let etcd_members = count_members(member, &contents, &tail);
+    let etcd_members = count_members(files, &contents, &tail);
+    let revision = store.recover()?.machine.revision;
     let warning = (etcd_members > 1).then(|| {
         format!(
             "{} is one of {} members, and has revision {}; a member that stopped before the others \
@@ -69,7 +85,7 @@ pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Res
              temporary directories, and use the member with the highest revision",
             member.display(),
             etcd_members,
-            contents.revision
+            revision
         )
     });
     let origin = Origin { etcd_members, ..OriginKind::EtcdDirectory.into() };
@@ -77,12 +93,12 @@ pub(super) fn load(member: &Path, purpose: Purpose, scratch: Scratch<'_>) -> Res
 }
 
 /// The size of the member's cluster, with the member itself even if it was removed.
-fn count_members(member: &Path, contents: &Contents, tail: &Tail) -> usize {
+fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
     let mut ids = contents.members.clone();
     // etcd 3.6 removes the stale rows itself.
     if ids.len() > 1
         && !contents.has_storage_version
-        && let Some(known) = known_to_raft(member)
+        && let Some(known) = known_to_raft(files)
     {
         ids.retain(|id| known.contains(id));
     }
@@ -93,12 +109,12 @@ fn count_members(member: &Path, contents: &Contents, tail: &Tail) -> usize {
 
 /// The members of the newest Raft snapshot, and those that the log adds to them. `None` if the
 /// files do not tell.
-fn known_to_raft(member: &Path) -> Option<BTreeSet<u64>> {
-    let files = numbered(&member.join("snap"), ".snap").ok()?;
+fn known_to_raft(files: Files<'_>) -> Option<BTreeSet<u64>> {
+    let snapshots = numbered(&files.member.join("snap"), ".snap").ok()?;
     let mut bytes = Vec::new();
-    File::open(&files.last()?.0).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    File::open(&snapshots.last()?.0).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     let (index, mut ids) = members::in_snap_file(bytes.into())?;
-    let log = read_log(member, index).ok()?;
+    let log = read_log(files.log, index).ok()?;
     let continues = log.last <= index || !log.entries.is_empty();
     ids.extend(log.added);
     continues.then_some(ids)
@@ -106,17 +122,22 @@ fn known_to_raft(member: &Path) -> Option<BTreeSet<u64>> {
 
 /// An inspection shows the database also if the log is ahead of it, or cannot be read.
 fn inspect(
-    member: &Path,
+    files: Files<'_>,
     bolt: &Bolt<'_>,
     contents: &Contents,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
     let etcd = Some(Description::read(bolt)?);
     let store = snapshot::write(bolt, contents, Purpose::Inspection, scratch)?;
-    let (applied, tail) = (contents.applied_index, read_log(member, contents.applied_index).ok());
-    let entries = tail.as_ref().and_then(|it| unapplied(it, applied, last_entry(member, it).ok()?));
-    let lacks_writes =
-        entries.map_or(Ok(true), |it| would_change(it, &store, contents.compacted))?;
+    let applied = contents.applied_index;
+    let tail = read_log(files.log, applied).ok();
+    let entries = tail
+        .as_ref()
+        .and_then(|tail| unapplied(tail, applied, last_entry(files.member, tail).ok()?));
+    let lacks_writes = match entries {
+        Some(entries) => lacks_changes(entries, &store, contents.compacted, Revocations::Report)?,
+        None => true,
+    };
     let warning = lacks_writes
         .then(|| "only etcd's database is shown, and its log may contain later writes".to_owned());
     let ids = tail.and_then(|it| it.ids);
@@ -136,15 +157,13 @@ fn unapplied(tail: &Tail, applied: u64, last: u64) -> Option<&[Entry]> {
     (!entries.iter().any(always_changes)).then_some(entries)
 }
 
-fn read_log(member: &Path, applied: u64) -> Result<Tail, Fault> {
-    let directory = member.join("wal");
-    let files = if directory.exists() { numbered(&directory, ".wal")? } else { Vec::new() };
+fn read_log(directory: &Path, applied: u64) -> Result<Tail, Fault> {
+    let files = if directory.exists() { numbered(directory, ".wal")? } else { Vec::new() };
     if files.is_empty() {
         return Err(Fault::corrupt(format!(
-            "{}: etcd's log is missing, so its db may lack writes; {CLEAN_COPY}. If etcd has a \
-             --wal-dir and has stopped cleanly, restore the file {} with --skip-hash-check",
-            directory.display(),
-            member.join(DATABASE).display()
+            "{}: etcd's log is missing, so its db may lack writes; if etcd has a --wal-dir, give \
+             `restore` the same option. Otherwise, restore a snapshot",
+            directory.display()
         )));
     }
     // The name of a file has the index that its entries begin with.

@@ -1,8 +1,13 @@
-//! Whether entries of etcd's log change the data that its database has.
+//! The entries at the end of etcd's log, which its database may lack.
 //!
-//! The index in the database does not tell. etcd 3.4 stores it only with a change of keys or users,
-//! so after a clean stop the log may go on with leases, failed transactions and reads, all of them
-//! applied. So the entries are decided here, and must leave keys and leases as they are.
+//! The index in the database does not tell whether it lacks them. etcd 3.4 stores that index only
+//! with a change of keys or users, so after a clean stop the log may go on with leases, failed
+//! transactions and reads, all of them applied. So the entries are decided here.
+//!
+//! Leases expire while etcd is being stopped, also without a quorum, and no operator can prevent
+//! that. Revocations are therefore applied. Any other change is reported.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use metastore_domain::auth::Caller;
@@ -13,6 +18,8 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::api::etcd::convert;
+use crate::raft::{Committed, Proposal, ProposalId, payload};
+use crate::replica::Replay;
 use crate::store::Store;
 use crate::store::etcd::read::wal::Entry;
 
@@ -33,6 +40,11 @@ enum Effect {
     Change,
     /// It depends on the data.
     Command(Command),
+    Revocation {
+        id: i64,
+        /// etcd revokes an expired lease as this user. It may have refused any other user.
+        is_by_root: bool,
+    },
     Auth {
         is_enabled: bool,
     },
@@ -43,35 +55,86 @@ pub(super) fn always_changes(entry: &Entry) -> bool {
     matches!(effect(entry), Effect::Change)
 }
 
-/// Whether `entries` would change keys, leases or users of `store`. Writes nothing. `compacted` is
-/// etcd's compacted revision.
-pub(super) fn would_change(
+/// What happens to a revocation that the database lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Revocations {
+    Apply,
+    /// It counts like any other change, and nothing is written.
+    Report,
+}
+
+/// Whether `entries` contain a change of keys, leases or users that `store` still lacks afterwards.
+/// `compacted` is etcd's compacted revision.
+pub(super) fn lacks_changes(
     entries: &[Entry],
     store: &Store,
     compacted: i64,
+    revocations: Revocations,
 ) -> Result<bool, Fault> {
     if entries.is_empty() {
         return Ok(false);
     }
-    let before = Machine { compacted, ..store.recover()?.machine };
-    let (mut machine, rows) = (before.clone(), store.newest());
-    let mut has_auth = before.auth.tables.is_enabled();
+    let mut stored = Replay::open(store)?;
+    let mut machine = Machine { compacted, ..stored.machine().clone() };
+    let had_auth = machine.auth.tables.is_enabled();
+    let mut has_auth = had_auth;
+    let mut revoked = BTreeSet::new();
     for entry in entries {
-        match effect(entry) {
-            Effect::Nothing => {}
+        let mut applicable = None;
+        let command = match effect(entry) {
+            Effect::Nothing => continue,
             Effect::Change => return Ok(true),
-            Effect::Auth { is_enabled } => has_auth = is_enabled,
-            Effect::Command(command) => {
-                let mut overlay = Overlay::new(&rows).with_spill(&Discard);
-                machine.apply(&mut overlay, 0, &Caller::Member, command)?;
-                if machine.revision != before.revision {
-                    return Ok(true);
-                }
+            Effect::Auth { is_enabled } => {
+                has_auth = is_enabled;
+                continue;
             }
+            Effect::Command(command) => command,
+            Effect::Revocation { id, is_by_root } => {
+                if revocations == Revocations::Apply && (is_by_root || !has_auth) {
+                    applicable = Some(id);
+                    revoked.insert(id);
+                }
+                Command::LeaseRevoke { id, limit: 0 }
+            }
+        };
+        let rows = store.newest();
+        machine.apply(
+            &mut Overlay::new(&rows).with_spill(&Discard),
+            0,
+            &Caller::Member,
+            command,
+        )?;
+        if machine.revision != stored.machine().revision {
+            // At once, because later entries must not find the deleted keys.
+            let Some(id) = applicable else { return Ok(true) };
+            revoke(&mut stored, id)?;
         }
     }
-    let ids = |machine: &Machine| machine.leases.iter().map(|(id, _ttl)| id).collect::<Vec<_>>();
-    Ok(ids(&machine) != ids(&before) || has_auth != before.auth.tables.is_enabled())
+    // A lease without keys stays until here, because a later entry may grant its id again.
+    let remaining = lease_ids(&machine);
+    for id in lease_ids(stored.machine()).intersection(&revoked) {
+        if !remaining.contains(id) {
+            revoke(&mut stored, *id)?;
+        }
+    }
+    Ok(remaining != lease_ids(stored.machine()) || has_auth != had_auth)
+}
+
+fn lease_ids(machine: &Machine) -> BTreeSet<i64> {
+    machine.leases.iter().map(|(id, _ttl)| id).collect()
+}
+
+fn revoke(stored: &mut Replay, id: i64) -> Result<(), Fault> {
+    let proposal = Proposal {
+        id: ProposalId::default(),
+        proposed_at: 0,
+        trace: None,
+        caller: Caller::Member,
+        command: Command::LeaseRevoke { id, limit: 0 },
+    };
+    let applied = stored.applied();
+    let payload = payload::encode(&proposal).into();
+    stored.apply(vec![Committed { index: applied.index + 1, term: applied.term, payload }])
 }
 
 /// Keeps a delete of many keys from filling the memory.
@@ -96,7 +159,20 @@ fn effect(entry: &Entry) -> Effect {
     }
 }
 
+#[derive(Message)]
+struct Header {
+    #[prost(string, tag = "2")]
+    user: String,
+}
+
+#[derive(Message)]
+struct Attributed {
+    #[prost(message, optional, tag = "100")]
+    header: Option<Header>,
+}
+
 fn decode(mut request: Bytes) -> Option<Effect> {
+    let whole = request.clone();
     while !request.is_empty() {
         let (field, kind) = decode_key(&mut request).ok()?;
         let number = decode_varint(&mut request).ok()?;
@@ -120,7 +196,10 @@ fn decode(mut request: Bytes) -> Option<Effect> {
                 Command::LeaseGrant { id, ttl: ttl.max(1) }
             }
             LEASE_REVOKE => {
-                Command::LeaseRevoke { id: LeaseRevokeRequest::decode(body).ok()?.id, limit: 0 }
+                let id = LeaseRevokeRequest::decode(body).ok()?.id;
+                let header = Attributed::decode(whole).ok()?.header;
+                let is_by_root = header.is_some_and(|header| header.user == "root");
+                return Some(Effect::Revocation { id, is_by_root });
             }
             AUTH_ENABLE | AUTH_DISABLE => {
                 return Some(Effect::Auth { is_enabled: field == AUTH_ENABLE });

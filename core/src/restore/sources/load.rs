@@ -152,10 +152,16 @@ fn load_kind(
     purpose: Purpose,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
-    let RestoreSource { location, until, identity_file, skip_hash_check, command, access } =
+    let RestoreSource { location, until, identity_file, skip_hash_check, wal_dir, command, access } =
         source.clone();
     let reading = Reading { name: &location, skip_hash_check, purpose };
-    match kind(source, scratch.progress)? {
+    let kind = kind(source, scratch.progress)?;
+    if wal_dir.is_some() && !matches!(kind, Kind::Etcd(_)) {
+        return Err(Fault::setting(format!(
+            "{location} is not the data directory of etcd; omit --wal-dir"
+        )));
+    }
+    match kind {
         Kind::Backups => {
             let source = BackupSource { location, identity_file };
             let mode =
@@ -185,7 +191,10 @@ fn load_kind(
             loaded.origin.bump = bump.or(loaded.origin.bump);
             Ok(loaded)
         }
-        Kind::Etcd(member) => etcd_member::load(&member, purpose, scratch),
+        Kind::Etcd(member) => {
+            let log = wal_dir.unwrap_or_else(|| member.join("wal"));
+            etcd_member::load(etcd_member::Files { member: &member, log: &log }, purpose, scratch)
+        }
         Kind::Stopped(path) => stopped::load(&path, scratch),
     }
 }

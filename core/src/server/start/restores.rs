@@ -116,6 +116,7 @@ fn source(opening: &Opening, location: String) -> RestoreSource {
         until: Until::Newest,
         identity_file: None,
         skip_hash_check: false,
+        wal_dir: None,
         command: Command::Chart,
         access: Access::of(&opening.settings),
     }

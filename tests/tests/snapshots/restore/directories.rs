@@ -6,8 +6,10 @@ use std::path::PathBuf;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
-use metastore_tests::client::requests::{Operation, branches, delete, missing, put, txn};
-use metastore_tests::etcd::site::{MOVE, Site, files_below};
+use metastore_tests::client::requests::{
+    Operation, branches, delete, everything, missing, put, txn,
+};
+use metastore_tests::etcd::site::{MOVE, Site, files_below, text};
 use metastore_tests::member::Core;
 
 const LACKS: &str = "so writes would be lost; start etcd on this directory";
@@ -73,6 +75,87 @@ async fn a_database_that_lacks_committed_changes_is_refused() {
         fs::write(database(&site), new).unwrap();
     }
     assert_eq!(site.serve(&site.path("etcd"), MOVE).await.client().value("c").await, "1");
+}
+
+/// Leases expire while etcd is being stopped.
+#[tokio::test]
+async fn revocations_at_the_end_of_the_log_are_applied() {
+    let Some(site) = Site::new() else { return };
+    let mut etcd = site.etcd().await;
+    let client = etcd.client();
+    let mut leases = Vec::new();
+    for key_count in [1, 0, 2500, 1] {
+        let lease = client.granted(600).await;
+        let keys: Vec<_> = (0..key_count).map(|number| format!("{lease}/{number}")).collect();
+        for part in keys.chunks(100) {
+            let puts = part.iter().map(|key| pb::PutRequest { lease, ..put(key, "1") }.op());
+            client.txn(txn(puts)).await.unwrap();
+        }
+        leases.push(lease);
+    }
+    etcd.process.stop().await;
+    let kept = leases.pop().unwrap();
+    let mut expected = None;
+    with_old_database(&site, async |client| {
+        for id in &leases {
+            client.revoke(pb::LeaseRevokeRequest { id: *id }).await.unwrap();
+        }
+        expected = Some(client.hash_kv(pb::HashKvRequest::default()).await.unwrap());
+    })
+    .await;
+
+    let expected = expected.unwrap();
+    for options in [MOVE, &[]] {
+        let core = site.serve(&site.path("etcd"), options).await;
+        let client = core.client();
+        let left = client.leases(pb::LeaseLeasesRequest {}).await.unwrap().leases;
+        assert_eq!(left, [pb::LeaseStatus { id: kept }]);
+        assert_eq!(client.range(everything()).await.unwrap().count, 1);
+        if options == MOVE {
+            let found = client.hash_kv(pb::HashKvRequest::default()).await.unwrap();
+            assert_eq!(found.hash, expected.hash);
+            assert_eq!(found.header.unwrap().revision, expected.header.unwrap().revision);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_depends_on_a_revocation_is_refused() {
+    let Some(site) = Site::new() else { return };
+    let mut etcd = site.etcd().await;
+    let lease = etcd.client().granted(600).await;
+    etcd.client().put(pb::PutRequest { lease, ..put("lock", "first") }).await.unwrap();
+    etcd.process.stop().await;
+    with_old_database(&site, async |client| {
+        client.revoke(pb::LeaseRevokeRequest { id: lease }).await.unwrap();
+        client.txn(branches([missing("lock")], [put("lock", "second").op()], [])).await.unwrap();
+    })
+    .await;
+    site.assert_refused(&site.path("etcd"), &[], 65, LACKS).await;
+}
+
+#[tokio::test]
+async fn a_separate_log_is_read_in_place_of_an_old_one_in_the_data_directory() {
+    let Some(site) = Site::new() else { return };
+    stopped_with_a_key(&site).await;
+    let data = site.path("etcd");
+    let log = site.path("log");
+    let first = "0000000000000000-0000000000000000.wal";
+    let old_log = fs::read(data.join("member/wal").join(first)).unwrap();
+    let new = with_old_database(&site, async |client| {
+        client.set("b", "1").await;
+    })
+    .await;
+    fs::rename(data.join("member/wal"), &log).unwrap();
+    site.assert_refused(&data, &[], 65, "give `restore` the same option").await;
+    fs::create_dir(data.join("member/wal")).unwrap();
+    fs::write(data.join("member/wal").join(first), old_log).unwrap();
+
+    let option = ["--wal-dir", text(&log)];
+    site.assert_refused(&data, &option, 65, LACKS).await;
+    fs::write(database(&site), new).unwrap();
+    assert_eq!(site.serve(&data, &option).await.client().value("b").await, "1");
+    site.assert_refused(&database(&site), &option, 64, "omit --wal-dir").await;
 }
 
 /// etcd 3.4 stores its index only when keys or users change, also at a clean stop.

@@ -67,6 +67,19 @@ def with_port(address: str, port: int) -> str:
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
+def link_commands(families: list[Stack]) -> str:
+    """The input of `ip -batch` that creates the node's link, with its addresses and routes."""
+    lines = ["link add eth0 type veth peer name nowhere", *(f"link set {it} up" for it in ("lo", "eth0", "nowhere"))]
+    for stack in families:
+        own = [stack.node, *stack.name_servers, stack.upstream, stack.stranger]
+        # Even with accept_dad=0, a new address is tentative for a moment, and cannot be the source of a route.
+        flags = "nodad" if stack.version == 6 else ""
+        lines += [f"address add {it}/{ip_network(stack.hosts).prefixlen} dev eth0 {flags}" for it in own]
+        # The addresses of Services need a route before kube-proxy's rules can translate them.
+        lines.append(f"route add {stack.services} via {stack.host(254)} src {stack.node}")
+    return "\n".join(lines)
+
+
 def create(family: str) -> list[Stack]:
     (paths.HOME / "family").write_text(family)
     if 6 in FAMILIES[family]:
@@ -74,13 +87,7 @@ def create(family: str) -> list[Stack]:
             for links in ("all", "default"):
                 Path("/proc/sys/net/ipv6/conf", links, setting).write_text(str(value))
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-    lines = ["link add eth0 type veth peer name nowhere", *(f"link set {it} up" for it in ("lo", "eth0", "nowhere"))]
-    for stack in stacks():
-        own = [stack.node, *stack.name_servers, stack.upstream, stack.stranger]
-        lines += [f"address add {it}/{ip_network(stack.hosts).prefixlen} dev eth0" for it in own]
-        # The addresses of Services need a route before kube-proxy's rules can translate them.
-        lines.append(f"route add {stack.services} via {stack.host(254)} src {stack.node}")
-    command("ip", "-batch", "-", stdin="\n".join(lines))
+    command("ip", "-batch", "-", stdin=link_commands(stacks()))
     mounts.cover(Path("/etc/hosts"), f"127.0.0.1 localhost\n{stacks()[0].node} {mounts.NAME}\n")
     mounts.cover(Path("/etc/resolv.conf"), f"nameserver {stacks()[0].dns_service}\nsearch svc.cluster.local\n")
     return stacks()

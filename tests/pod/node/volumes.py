@@ -23,7 +23,7 @@ def quantity(text: str) -> int:
 
 def directory(claim: dict) -> Path:
     """Where the claim's volume is mounted in the node."""
-    return paths.VOLUMES / f"pvc-{claim['metadata']['uid']}"
+    return paths.VOLUMES / (claim["spec"].get("volumeName") or f"pvc-{claim['metadata']['uid']}")
 
 
 class Provisioner:
@@ -46,7 +46,8 @@ class Provisioner:
             if is_ours and not claim["spec"].get("volumeName") and directory(claim).name not in volumes:
                 self.provide(claim)
         for name, volume in volumes.items():
-            if volume["status"].get("phase") == "Released":
+            is_retained = volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+            if volume["status"].get("phase") == "Released" and not is_retained:
                 self.remove(name)
         return True
 
@@ -60,11 +61,14 @@ class Provisioner:
             "capacity": {"storage": size},
             "accessModes": spec["accessModes"],
             "storageClassName": spec["storageClassName"],
+            "persistentVolumeReclaimPolicy": "Delete",
             "claimRef": {it: claim["metadata"][it] for it in ("namespace", "name", "uid")},
             "local": {"path": str(mount)},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
         }
-        self.api.post("/api/v1/persistentvolumes", {"metadata": {"name": mount.name}, "spec": volume})
+        # With this annotation, Kubernetes leaves the deletion to the provisioner.
+        metadata = {"name": mount.name, "annotations": {"pv.kubernetes.io/provisioned-by": PROVISIONER}}
+        self.api.post("/api/v1/persistentvolumes", {"metadata": metadata, "spec": volume})
 
     def remove(self, name: str) -> None:
         mount = paths.VOLUMES / name

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import yaml
 from cluster.certificates import Certificates
+from harness import manual
 from harness.checks import fails, no_restart, same_members
 from harness.load import Load
 from harness.registry import scenario
@@ -27,13 +28,6 @@ def block(words: str) -> str:
     """The page's block that contains these words."""
     (found,) = [it for it in re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL) if words in it]
     return found
-
-
-def shell(at: Release, commands: str) -> str:
-    """Runs commands in the release's directory, in which `helm/metastore` is the chart."""
-    if not (at.directory / "helm").exists():
-        (at.directory / "helm").symlink_to(ROOT / "helm")
-    return at.namespace.run("bash", "-euc", f"cd {at.directory}\n{commands}")
 
 
 def sites(at: Release) -> tuple[Release, Release]:
@@ -60,8 +54,8 @@ def until_it_follows(standby: Release, source: Release) -> None:
 
 def take_over(at: Release, flags: str = "") -> None:
     check, command = (block(it).replace("second-", f"{at.name}-").strip() for it in ("--check", "--cluster-id"))
-    (source_id,) = re.findall(r"--cluster-id (\w+)", shell(at, check).strip().splitlines()[-1])
-    shell(at, f"id={source_id}\n{command} {flags}")
+    (source_id,) = re.findall(r"--cluster-id (\w+)", manual.run(at, check).strip().splitlines()[-1])
+    manual.run(at, f"id={source_id}\n{command} {flags}")
 
 
 def assert_has(at: Release, *loads: Load) -> None:
@@ -105,13 +99,13 @@ def two_sites(at: Release) -> None:
     with second.step("`helm install` with `follow.*`: the first copy"):
         second.values, second.replicas = merged(second.values, yaml.safe_load(block("replicaCount: 3"))), 3
         (second.directory / "second.yaml").write_text(yaml.safe_dump(second.values))
-        shell(second, block("helm install"))
+        manual.run(second, block("helm install"))
     until_it_follows(second, first)
     second.start_load()
     second.test()
 
     with second.step("first gets `follow.*`: clients of second"), first.step("first gets `follow.*`: its own clients"):
-        shell(first, block("helm upgrade first"))
+        manual.run(first, block("helm upgrade first"))
     change_roles(first, second)
     change_roles(second, first)
 
@@ -126,7 +120,7 @@ def two_sites(at: Release) -> None:
         copied = second.ask(0, "get", "a", "--consistency=s")["header"]["revision"]
         assert "and pods exist" in second.refusal({"follow": {"urls": [], "promote": f"{standby_id:x}"}})
         second.cluster_id = None
-        shell(second, block("follow.promote="))
+        manual.run(second, block("follow.promote="))
     assert second.cluster_id != standby_id and not any(standbys(second))
     assert revision(second) >= copied + BUMP
     assert_has(second, of_first, second.load)

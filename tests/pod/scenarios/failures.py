@@ -1,16 +1,21 @@
 """Processes, pods, networks and volumes of three members fail."""
 
+import contextlib
+import shutil
 import signal
 import time
+from pathlib import Path
 
 from cluster.api import Refused
-from harness import faults
-from harness.checks import no_restart, same_members
+from harness import faults, manual
+from harness.checks import fails, no_restart, same_members
 from harness.etcdctl import etcdctl
 from harness.pods import Pod
 from harness.registry import scenario
 from harness.release import Release
 from lib.commands import command
+from lib.core import Core
+from lib.pages import Page
 from lib.waiting import throughout, until
 from node.volumes import IN_MEMORY
 
@@ -181,3 +186,32 @@ def lose_majority(at: Release) -> None:
         at.delete(1)
     with no_restart(at, 0, 1, 2), at.step("the value is removed"):
         at.apply({"recoverFrom": ""})
+
+
+@scenario()
+def lost_pods_return(at: Release) -> None:
+    """Follows docs/operations/recovery.md. The lost pods' volumes are intact, and have a write that pod 0 lacks."""
+    at.apply({"replicaCount": 3})
+    at.settle()
+    lost_volume = at.disk(1)
+    with at.step("two pods return after `recoverFrom`, while the survivor is down"), contextlib.ExitStack() as lost:
+        with faults.down(at, 0):
+            at.ask(1, "put", "newer", "only on the lost volumes")
+            lost.enter_context(faults.unschedulable(at, 1, 2))
+            at.delete(1, 2)
+        until(lambda: at.pod(0)["core"].starts, "the survivor runs")
+        for block in Page("operations/recovery.md").blocks("When most volumes are lost"):
+            manual.run(at, block)
+        at.ask(0, "put", "recovered", "only on the survivor")
+        with faults.down(at, 0):
+            lost.close()
+            until(lambda: all(at.pod(it)["core"].starts for it in (1, 2)), "the lost pods run again")
+            # It outlasts the cache of the cluster's DNS.
+            throughout(45, lambda: not any(it.is_ready for it in at.pods().values()), "no pod is ready")
+            for ordinal in (1, 2):
+                fails(lambda ordinal=ordinal: at.etcdctl(ordinal, "put", "second", "store"))
+    for ordinal in range(3):
+        assert at.etcdctl(ordinal, "get", "", "--prefix", "--keys-only").split() == ["recovered"]
+    at.namespace.run("metastore-core", "restore", lost_volume / "data", "--data-dir", at.directory / "data")
+    with Core(Path(shutil.which("metastore-core")), at.directory) as dropped:
+        assert "only on the lost volumes" in command("etcdctl", f"--endpoints={dropped.url}", "get", "newer")

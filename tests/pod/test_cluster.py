@@ -10,13 +10,18 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from helm import HELMS
+from helm import HELMS, release
 from values_yaml import CHART
 
 APPS = {"name": "statefulsets", "singularName": "statefulset", "namespaced": True, "kind": "StatefulSet", "verbs": ["get"]}
+CORE = [
+    {"name": f"{it.lower()}s", "singularName": it.lower(), "namespaced": True, "kind": it, "verbs": ["get"]}
+    for it in ("PersistentVolumeClaim", "Pod")
+]
 ANSWERS = {
     "/version": {"major": "1", "minor": "36", "gitVersion": "v1.36.0"},
-    "/api": {"kind": "APIVersions", "versions": []},
+    "/api": {"kind": "APIVersions", "versions": ["v1"]},
+    "/api/v1": {"kind": "APIResourceList", "groupVersion": "v1", "resources": CORE},
     "/apis": {
         "kind": "APIGroupList",
         "apiVersion": "v1",
@@ -33,8 +38,7 @@ ANSWERS = {
 
 
 def stateful_set(size: str) -> dict:
-    template = {"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": size}}}}
-    return {"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"volumeClaimTemplates": [template]}, "status": {"replicas": 1}}
+    return {**release({"persistence": {"size": size}}).one("StatefulSet"), "status": {"replicas": 1}}
 
 
 class Answer(BaseHTTPRequestHandler):

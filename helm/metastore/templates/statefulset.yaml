@@ -31,34 +31,9 @@ spec:
       {{- include "metastore.selector" . | nindent 6 }}
   template:
     {{- include "metastore.podTemplate" . | nindent 4 }}
-  {{- if and .Values.persistence.enabled (not .Values.persistence.existingClaim) }}
+  {{- with include "metastore.claimTemplate" . }}
   volumeClaimTemplates:
     # Kubernetes refuses any change below, so there are no labels with the chart's version.
     # The API server's defaults are spelled out, or GitOps tools would report them as a difference.
-    - apiVersion: v1
-      kind: PersistentVolumeClaim
-      status:
-        phase: Pending
-      metadata:
-        name: data
-        labels:
-          {{- merge (include "metastore.selector" . | fromYaml) .Values.persistence.labels | toYaml | nindent 10 }}
-        {{- with .Values.persistence.annotations }}
-        annotations:
-          {{- toYaml . | nindent 10 }}
-        {{- end }}
-      spec:
-        volumeMode: Filesystem
-        accessModes:
-          {{- toYaml .Values.persistence.accessModes | nindent 10 }}
-        {{- with coalesce .Values.persistence.storageClass .Values.global.storageClass .Values.global.defaultStorageClass }}
-        storageClassName: {{ ternary "" . (eq . "-") | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ coalesce .Values.persistence.claimTemplateSize .Values.persistence.size | include "metastore.text" | quote }}
-        {{- with .Values.persistence.selector }}
-        selector:
-          {{- toYaml . | nindent 10 }}
-        {{- end }}
+    - {{ . | nindent 6 | trim }}
   {{- end }}

@@ -18,7 +18,7 @@ from node.packages import Unavailable
 # In the order in which their scenarios start.
 MODULES = (
     "acceptance single single_disk rollouts rollout_waits rollout_commands failures scaling security backups sites "
-    "prefixes upgrades lifecycle network"
+    "prefixes upgrades dependency lifecycle network"
 ).split()
 RESULTS = paths.HOME / "results"
 

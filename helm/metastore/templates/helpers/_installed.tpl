@@ -1,7 +1,25 @@
 {{/* What the release has in the cluster. All of it is empty where `lookup` does not work, as in `helm template` and Argo CD. */}}
 
-{{- define "metastore.installed" -}}
+{{/* The StatefulSet that has the name of this release's, whichever chart has created it. */}}
+{{- define "metastore.existingStatefulSet" -}}
 {{- lookup "apps/v1" "StatefulSet" (include "metastore.namespace" .) (include "metastore.fullname" .) | default dict | toJson -}}
+{{- end }}
+
+{{/* That StatefulSet, if the chart can upgrade it. A post-renderer may have added labels to its selector. */}}
+{{- define "metastore.installed" -}}
+{{- $found := include "metastore.existingStatefulSet" . | fromJson -}}
+{{- $spec := $found.spec | default dict -}}
+{{- $isOwn := and (eq (toString $spec.serviceName) (include "metastore.headless" .)) (eq (toString $spec.podManagementPolicy) "Parallel") -}}
+{{- range $label, $text := include "metastore.selector" . | fromYaml -}}
+{{- if ne (dig "selector" "matchLabels" $label "" $spec) $text }}{{ $isOwn = false }}{{ end -}}
+{{- end -}}
+{{- ternary $found dict $isOwn | toJson -}}
+{{- end }}
+
+{{/* Takes (list root name). */}}
+{{- define "metastore.installedClaim" -}}
+{{- $namespace := include "metastore.namespace" (index . 0) -}}
+{{- lookup "v1" "PersistentVolumeClaim" $namespace (index . 1) | default dict | toJson -}}
 {{- end }}
 
 {{/* The installed pod template, and the pods. */}}

@@ -2,7 +2,7 @@
 
 {{- define "metastore.refuse" -}}
 {{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Quotas" "Variables" "Ports" "Users" "NewKeys" "PeerJump" "Backup" "Restore"
-  "Source" "SourceAccess" "Promotion" -}}
+  "Source" "SourceAccess" "Promotion" "StatefulSet" "ClaimTemplate" "EtcdClaims" -}}
 {{- range include (print "metastore.refuse" .) $ | fromYamlArray }}{{ include "metastore.note" (list $ "reasons" .) }}{{ end -}}
 {{- end -}}
 {{- end }}
@@ -78,7 +78,7 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Memory, the ballast, and the size of a claim that exists. */}}
+{{/* Memory and the ballast. */}}
 {{- define "metastore.refuseSizes" -}}
 {{- $no := list -}}
 {{/* Core warns below its cache and 256 MiB (core/src/server/limits.rs), and so does NOTES.txt. Only less than its cache and
@@ -93,15 +93,6 @@
 {{- $ballast := include "metastore.text" .Values.core.ballastBytes | trim | default "128MiB" -}}
 {{- if ge (include "metastore.number" (list $ballast "bytes") | float64) (include "metastore.bytes" .Values.persistence.size | float64) -}}
 {{- $no = append $no (printf "core.ballastBytes is %s, and persistence.size is only %s: no space is left for data; write a smaller ballast or a larger size" $ballast (include "metastore.text" .Values.persistence.size)) -}}
-{{- end -}}
-{{- end -}}
-{{/* Empty without a cluster, as in `helm template`: then Kubernetes itself refuses the change. */}}
-{{- $installed := include "metastore.installed" . | fromJson -}}
-{{- $is := coalesce .Values.persistence.claimTemplateSize .Values.persistence.size | include "metastore.text" -}}
-{{- range dig "spec" "volumeClaimTemplates" list $installed -}}
-{{- $was := .spec.resources.requests.storage -}}
-{{- if and (eq .metadata.name "data") (ne (include "metastore.bytes" $was) (include "metastore.bytes" $is)) -}}
-{{- $no = append $no (printf "persistence.size is %s, and the claim template of the StatefulSet has %s, which cannot change: expand the claim itself and set persistence.claimTemplateSize to %s" $is $was $was) -}}
 {{- end -}}
 {{- end -}}
 {{- toYaml $no -}}

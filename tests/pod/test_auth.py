@@ -315,6 +315,17 @@ def test_a_step_waits_for_the_rollout_of_the_one_before(tmp_path: Path) -> None:
     assert "upgrade with auth.peer.migration=listen first, and wait for the rollout" in reason
 
 
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize(("pods", "ready", "is_refused"), [(3, 0, False), (3, 1, True), (3, 3, True), (0, 0, True)])
+def test_a_reinstallation_that_forgot_auth_can_be_corrected_while_no_pod_is_ready(
+    helm: str, pods: int, ready: int, is_refused: bool, tmp_path: Path
+) -> None:
+    status = {"replicas": pods} | ({"readyReplicas": ready} if ready else {})
+    forgot = {**release({"replicaCount": pods}).one("StatefulSet"), "status": status}
+    found = reasons(release(ON, helm=helm, chart=cluster_of(tmp_path, once(ON), forgot)))
+    assert ["auth.peer.migration=listen first" in it for it in found] == [True] * is_refused
+
+
 def test_a_single_member_needs_no_steps(tmp_path: Path) -> None:
     assert reasons(release({**MANAGED, "replicaCount": 1}, chart=cluster_of(tmp_path, release()))) == []
 

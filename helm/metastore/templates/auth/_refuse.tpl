@@ -85,14 +85,19 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* A new pod must be able to talk to every pod that runs, also to those of a rollout that has not ended. */}}
+{{/* A new pod must be able to talk to every pod that runs, also to those of a rollout that has not ended.
+
+If pods exist and none is ready, their step may not be that of their data, as after a reinstallation that forgot auth.enabled. The
+upgrade that corrects it must pass. A release that is scaled to 0 is treated as a working one. */}}
 {{- define "metastore.refusePeerJump" -}}
 {{- $no := list -}}
 {{- $steps := dict "plain" 0 "listen" 1 "advertise" 2 "complete" 3 -}}
 {{- $advice := list "auth.peer.secureTransport=false and no auth.peer.migration" "auth.peer.migration=listen" "auth.peer.migration=advertise" "an empty auth.peer.migration" -}}
 {{- $wanted := include "metastore.peerStep" . -}}
 {{- $to := get $steps $wanted -}}
-{{- if gt (max (dig "spec" "replicas" 0 (include "metastore.installed" . | fromJson)) .Values.replicaCount) 1 -}}
+{{- $installed := include "metastore.installed" . | fromJson -}}
+{{- $isDown := and (dig "status" "replicas" 0 $installed) (not (dig "status" "readyReplicas" 0 $installed)) -}}
+{{- if and (not $isDown) (gt (max (dig "spec" "replicas" 0 $installed) .Values.replicaCount) 1) -}}
 {{- range include "metastore.installedPods" . | fromJsonArray -}}
 {{- $step := dig "metadata" "annotations" "metastore/peer-tls" "plain" . -}}
 {{- $from := get $steps $step | default 0 -}}

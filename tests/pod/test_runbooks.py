@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 from values_yaml import CHART
 
 from helm import HELMS
@@ -17,12 +18,13 @@ def blocks(page: str, word: str) -> list[str]:
 
 BLOCKS = [*blocks("operations/restore.md", "kubectl"), *blocks("operations/recovery.md", "kubectl")]
 BLOCKS += blocks("deploy/sites.md", "delete pvc") + blocks("operations/undo.md", "kubectl")
+BLOCKS += blocks("deploy/bitnami.md", "delete pvc") + blocks("deploy/bitnami.md", "rollout status")
 
 
 def calls(block: str, helm: str, directory: Path, failing: int = 0) -> list[str]:
     """Runs a block as if it were pasted into a shell, with stand-ins of which the call with this number fails."""
     prelude = f"""
-        from=a to= token=a snapshot=a size=1Gi
+        from=a to=b token=a snapshot=a size=1Gi
         : >calls
         reply() {{ echo cluster a; [[ $* != *" status" ]] || echo STANDBY; }}
         call() {{ echo "$*" >>calls; reply "$@"; [ "$(wc -l <calls)" != {failing} ]; }}
@@ -45,6 +47,17 @@ def test_a_block_stops_at_its_first_error(block: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("helm", HELMS)
 @pytest.mark.parametrize(("value", "count"), [("restore.from=", 2), ("follow.promote=", 3)])
 def test_the_steps_override_kubectl_scale_with_either_helm(value: str, count: int, helm: str, tmp_path: Path) -> None:
-    (block,) = [it for it in BLOCKS if value in it]
+    (block,) = [it for it in BLOCKS if value in it and "helm/metastore" in it]
     upgrades = [it for it in calls(block, helm, tmp_path) if it.startswith("helm upgrade")]
     assert ["--server-side=true --force-conflicts" in it for it in upgrades] == [helm == "helm4"] * count
+
+
+@pytest.mark.parametrize("helm", HELMS)
+def test_the_command_for_kubectl_apply_renders_no_pod(helm: str, tmp_path: Path) -> None:
+    (block,) = blocks("deploy/kubernetes.md", "helm template")
+    (tmp_path / "yours.yaml").write_text("{}")
+    (tmp_path / "helm").symlink_to(CHART.parent)
+    prelude = f'helm() {{ {helm} "$@" --kube-version=1.36.0; }}; kubectl() {{ cat; }}'
+    applied = subprocess.check_output(["bash", "-c", f"{prelude}\n{block}"], cwd=tmp_path, text=True, timeout=60)
+    kinds = {it["kind"] for it in yaml.safe_load_all(applied) if it}
+    assert "StatefulSet" in kinds and "Pod" not in kinds

@@ -17,7 +17,7 @@ def upgrade(namespace: Namespace, name: str, chart: Path, values: Path) -> None:
 
 
 def render(namespace: Namespace, name: str, chart: Path, values: Path, *flags: str) -> str:
-    words = ["template", name, chart, f"--values={values}", f"--kube-version={KUBERNETES}", "--no-hooks", *flags]
+    words = ["template", name, chart, f"--values={values}", f"--kube-version={KUBERNETES}", "--skip-tests", *flags]
     return namespace.run("helm", *words)
 
 

@@ -3,12 +3,13 @@
 import yaml
 from cluster.api import names
 from cluster.stories import missing
-from harness import installers
+from harness import installers, manual
 from harness.checks import no_restart, same_members
 from harness.registry import scenario
 from harness.release import Release
 from lib.commands import Failed
-from lib.waiting import until
+from lib.pages import Page, filled
+from lib.waiting import throughout, until
 from node.images import CHART
 
 
@@ -34,6 +35,46 @@ def reinstall(at: Release) -> None:
         at.helm("uninstall", at.name)
         until(lambda: not at.pods(), "the pods have ended")
         at.apply(same_address)
+
+
+@scenario()
+def reinstall_without_auth(at: Release) -> None:
+    at.install(3, {"auth": {"enabled": True}})
+    same_address = {"service": {"clusterIP": at.service_address()}}
+    with same_members(at), at.step("`helm install` on the kept volumes forgets `auth.enabled`; an upgrade corrects it"):
+        at.helm("uninstall", at.name)
+        until(lambda: not at.pods(), "the pods have ended")
+        at.apply({**same_address, "auth": {"enabled": False}})
+        until(lambda: all(at.pod(it)["core"].starts for it in range(3)), "the pods run")
+        throughout(20, lambda: not any(it.is_ready for it in at.pods().values()), "no pod is ready")
+        at.apply({"auth": {"enabled": True}})
+
+
+@scenario()
+def immutable_claim_template(at: Release) -> None:
+    """The chart compares its claim template with the one that the API server has stored."""
+    selector = {"matchLabels": {}, "matchExpressions": [{"key": "a", "operator": "Exists", "values": []}]}
+    persistence = {"storageClass": "-", "labels": {"a": "1"}, "annotations": {"b": ""}, "selector": selector}
+    at.apply({"replicaCount": 0, "persistence": persistence})
+    at.apply({"logLevel": "debug"})
+    services = at.kubectl("get", "services", "--output=json")
+    for key, value in {"storageClass": "", "labels": {"a": "2"}, "accessModes": ["ReadWriteMany"]}.items():
+        refusal = at.refusal({"persistence": {key: value}, "service": {"ports": {"client": 7379}}})
+        assert f"- persistence.{key} is" in refusal, refusal
+    assert at.kubectl("get", "services", "--output=json") == services
+
+
+@scenario()
+def template_and_apply(at: Release) -> None:
+    """The second apply changes what the pod of `helm test` mounts, which Kubernetes would refuse."""
+    block = Page("deploy/kubernetes.md").block("GitOps tools")
+    at.kubectl("create", "secret", "generic", "root", "--from-literal=etcd-root-password=word")
+    at.replicas = 1
+    for values in ({}, {"auth": {"rbac": {"existingSecret": "root"}}}):
+        manual.run(at, filled(block, {"yours.yaml": at.values_file(values)}))
+        at.rollout_status()
+    at.etcdctl(0, "--user=root:word", "put", "a", "b")
+    assert at.namespace.pods.every() == at.history(), "there is a pod that is no member"
 
 
 def life(at: Release, helm: str) -> None:

@@ -39,6 +39,7 @@ COPY .cargo .cargo
 COPY .ci/choose-rocksdb .ci/env .ci/need .ci/release-env .ci/rocksdb .ci/target-dir .ci/
 COPY core/Cargo.toml core/
 COPY core/domain/Cargo.toml core/domain/
+COPY core/migrate/Cargo.toml core/migrate/
 COPY proto/backups/Cargo.toml proto/backups/
 COPY proto/messages/Cargo.toml proto/messages/
 COPY proto/settings/Cargo.toml proto/settings/
@@ -50,7 +51,8 @@ COPY tests/workspace/Cargo.toml tests/workspace/
 RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
     find . -mindepth 2 -name Cargo.toml -printf '%h/src/lib.rs\n' >/tmp/stubs \
  && xargs -n 1 install -D -m 644 /dev/null </tmp/stubs \
- && for main in proto/messages/build.rs core/build.rs core/src/main.rs sidecar/src/main.rs tests/bench/load/main.rs; do \
+ && for main in proto/messages/build.rs core/build.rs core/migrate/build.rs core/src/main.rs \
+      core/migrate/src/main.rs sidecar/src/main.rs tests/bench/load/main.rs; do \
       echo 'fn main() {}' >"$main"; \
     done \
  && bash -euc '. .ci/release-env; cargo build --profile "$PROFILE" --locked --bin metastore-core --bin metastore-sidecar' \

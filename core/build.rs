@@ -61,7 +61,7 @@ fn link_shared(link: &Path) -> Result<()> {
     // The library may bring its own libstdc++, which is newer than the one that the linker sees.
     let argument = format!("-Wl,--allow-shlib-undefined,-rpath,{}", directory.display());
     println!("cargo::rustc-link-arg={argument}");
-    // Cargo applies that only to this package. `tests/internal/build.rs` repeats it.
+    // Cargo applies that only to this package. `migrate/build.rs` repeats it.
     println!("cargo::metadata=link_arg={argument}");
     Ok(())
 }

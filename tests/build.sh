@@ -68,7 +68,8 @@ build_tests() {
 build_all() {
   build_tests
   echo "step: compile the optimised programs"
-  .ci/optimised cargo build --workspace --locked --bin metastore-core --bin metastore-sidecar "${simulations[@]}"
+  .ci/optimised cargo build --workspace --locked --bin metastore-core --bin metastore-sidecar --bin metastore-migrate \
+    "${simulations[@]}"
   use_programs "$CARGO_TARGET_DIR/optimised/debug"
 }
 

@@ -25,7 +25,7 @@ fn main() -> ExitCode {
     }
     match command {
         None => serve::execute(),
-        Some(Command::Validate { explain }) => validate::execute(explain),
+        Some(Command::Validate { explain, json }) => validate::execute(explain, json),
         Some(Command::Probe { probe }) => probe::execute(probe),
         Some(Command::Prestop { seconds, quorum_seconds, .. }) => {
             prestop::execute(seconds.as_deref(), quorum_seconds.as_deref())

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import notices
-from serving import NAMES, ROOT, Store, run, skip
+from serving import NAMES, PACKED, ROOT, Store, run, skip
 
 # The tools of dpkg and of systemd are here.
 PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin"
@@ -25,7 +25,7 @@ def check_the_packing(work: Path) -> None:
     """With small programs in place of ours, because this packs three times."""
     programs = work / "programs"
     programs.mkdir(parents=True)
-    for name in NAMES:
+    for name in PACKED:
         shutil.copy("/bin/echo", programs / name)
     sums = []
     for number, mask in enumerate((0o022, 0o077)):
@@ -33,7 +33,7 @@ def check_the_packing(work: Path) -> None:
         pack(programs, work / str(number))
         os.umask(before)
         sums.append(one(work / str(number), "*.sha256").read_text())
-        for name in NAMES:
+        for name in PACKED:
             os.utime(programs / name, (1, 1))
     assert sums[0] == sums[1], f"the same programs give other packages: {sums}"
 
@@ -83,8 +83,8 @@ def check_the_files(prefix: Path, zsh: str, licence: str) -> None:
     documents = prefix / "share/doc/metastore"
     assert {it.name for it in documents.iterdir()} == {"CHANGELOG.md", "THIRD-PARTY-NOTICES", licence}
     assert (documents / licence).read_text().endswith((ROOT / "LICENSE").read_text())
-    notices.check((documents / "THIRD-PARTY-NOTICES").read_text(), [prefix / "bin" / it for it in NAMES])
-    for name in NAMES:
+    notices.check((documents / "THIRD-PARTY-NOTICES").read_text(), [prefix / "bin" / it for it in PACKED])
+    for name in PACKED:
         assert "libstdc++" not in run("ldd", prefix / "bin" / name)
         bash = prefix / "share/bash-completion/completions" / name
         assert name in run("bash", "-c", f'. "$0" && complete -p {name}', bash)

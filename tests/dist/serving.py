@@ -20,6 +20,7 @@ sys.path.insert(0, str(ROOT / "tests/clients/etcdctl"))
 from servers import free_port  # noqa: E402
 
 NAMES = ("metastore-core", "metastore-sidecar")
+PACKED = (*NAMES, "metastore-migrate")
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 SECONDS = 120
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))

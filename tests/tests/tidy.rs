@@ -147,10 +147,11 @@ fn no_file_is_too_long() {
 }
 
 /// The Rust files of each crate, with their paths below its `src`.
-fn crates() -> [(&'static str, Vec<(String, String)>); 7] {
+fn crates() -> [(&'static str, Vec<(String, String)>); 8] {
     [
         "core/src",
         "core/domain/src",
+        "core/migrate/src",
         "sidecar/src",
         "proto/backups/src",
         "proto/messages/src",

@@ -47,11 +47,14 @@ struct Arguments {
 pub(crate) enum Command {
     /// Check the settings without serving
     #[command(after_help = "Exit code: 0 without errors, 64 with errors.")]
-    #[command(override_usage = "metastore-core validate [--explain] [ETCD FLAGS]")]
+    #[command(override_usage = "metastore-core validate [--explain | --json] [ETCD FLAGS]")]
     Validate {
         /// Also print each setting with its value and source, and what a start would do
         #[arg(long)]
         explain: bool,
+        /// Print the errors and the warnings as JSON
+        #[arg(long, conflicts_with = "explain")]
+        json: bool,
     },
     /// Probe the sidecar, or core if the sidecar does not respond
     #[command(after_help = "Exit code: 0 if the probe succeeds, otherwise 1.")]
@@ -125,7 +128,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     let stands_for_etcd = words.next_if(is_etcd).is_some() || is_etcd(&program);
     let (mut flags, mut words) =
         metastore_settings::divide(words.collect(), |command, name| match command {
-            "validate" => !["explain", "help", "h"].contains(&name),
+            "validate" => !["explain", "json", "help", "h"].contains(&name),
             "probe" | "prestop" | "root-password" | "take-over" | "undo" => {
                 metastore_settings::is_flag(name)
             }

@@ -16,26 +16,26 @@ use metastore_settings::{ConfigError, LogOutput, Process, Review, Settings, envi
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::getuid;
+use serde_json::json;
 
 use crate::cli::admin_call;
 use crate::cli::output::{EX_USAGE, print_line};
 
 const CORE_DEADLINE: Duration = Duration::from_secs(2);
 
-pub(crate) fn execute(explain: bool) -> ExitCode {
+pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
     let Review { settings, mut errors, mut warnings } = environment::review(None);
     let explains_start = explain && errors.is_empty();
     if errors.is_empty() {
         warnings.extend(server::start_warnings(&settings));
         let of_follow = server::follow_warnings(&settings, || running_role(&settings));
         warnings.extend(of_follow.unwrap_or_default());
-        errors.extend(missing_addresses(&settings).chain(missing_directories(&settings)));
+        errors.extend(missing_addresses(&settings));
         errors.extend(metastore_settings::refused_by_directory(&settings));
-        match unwritable(&settings) {
-            Some((finding, true)) => errors.push(finding),
-            Some((finding, false)) => warnings.push(finding),
-            None => {}
-        }
+    }
+    errors.extend(missing_directories(&settings));
+    for Unwritable { finding, is_certain } in unwritable(&settings) {
+        if is_certain { &mut errors } else { &mut warnings }.push(finding);
     }
     errors.extend(metastore_settings::other_address(&settings, Duration::ZERO));
     errors.extend(metastore_settings::wrong_store(&settings));
@@ -51,6 +51,12 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     }
     warnings.extend(metastore_settings::unit_warnings(&settings, Process::Core));
     warnings.retain(|warning| !warning.is_among(&errors));
+    let code = if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) };
+    if json {
+        let valid = errors.is_empty();
+        print_line(&json!({ "valid": valid, "errors": errors, "warnings": warnings }).to_string());
+        return code;
+    }
     if explain {
         for effective in &settings.effective {
             let meaning = settings.meaning(effective).map(|it| format!(": {it}"));
@@ -67,7 +73,7 @@ pub(crate) fn execute(explain: bool) -> ExitCode {
     let counts =
         [counted(errors.len(), "error", "errors"), counted(warnings.len(), "warning", "warnings")];
     print_line(&counts.join(", "));
-    if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) }
+    code
 }
 
 /// Whether core is a standby, and its revision. `None` unless it runs, and has opened its store.
@@ -77,19 +83,49 @@ fn running_role(settings: &Settings) -> Option<(bool, i64)> {
     Some((observed.standby.is_some(), observed.history?.revision))
 }
 
-/// Why this user cannot write to the data directory, and whether that is certain to stop core. It
-/// is not if the directory belongs to another user, as whom core may run.
-fn unwritable(settings: &Settings) -> Option<(ConfigError, bool)> {
-    let directory = &settings.member.data_dir;
-    let owner = directory.metadata().ok().filter(Metadata::is_dir)?.uid();
-    let error = access(directory, Access::WRITE_OK | Access::EXEC_OK).err()?;
-    let reason = format!("the directory is not writable: {error}");
-    let remedy = match error {
-        Errno::ROFS => "check the volume for errors, and mount it read-write",
-        _ => "allow the user of core to write to it",
+struct Unwritable {
+    finding: ConfigError,
+    /// It stops core, unless the data directory belongs to another user, as whom core may run.
+    is_certain: bool,
+}
+
+/// The data directory, the log files and the Unix sockets to which this user cannot write.
+fn unwritable(settings: &Settings) -> Vec<Unwritable> {
+    let directory = settings.member.data_dir.as_path();
+    let about = directory.metadata().ok().filter(Metadata::is_dir);
+    let is_cores_user = about.as_ref().is_some_and(|about| about.uid() == getuid().as_raw());
+    let mut paths = Vec::from_iter(about.map(|_| ("METASTORE_DATA_DIR", directory)));
+    for (variable, url) in settings.listened() {
+        paths.extend(url.socket_path().and_then(Path::parent).map(|parent| (variable, parent)));
+    }
+    for output in &settings.log.outputs {
+        let LogOutput::File(file) = output else { continue };
+        // A path such as /dev/stdout names a different file in each process.
+        if file.starts_with("/dev") {
+            continue;
+        }
+        paths.push(("METASTORE_LOG_OUTPUTS", file));
+        if settings.log.rotation.is_some() || !file.exists() {
+            paths.extend(file.parent().map(|parent| ("METASTORE_LOG_OUTPUTS", parent)));
+        }
+    }
+    let check = |(variable, path): (&str, &Path)| {
+        let search = if path.is_dir() { Access::EXEC_OK } else { Access::empty() };
+        let error = access(path, Access::WRITE_OK | search).err()?;
+        let remedy = match error {
+            Errno::NOENT => return None,
+            Errno::ROFS => "check the volume for errors, and mount it read-write",
+            _ => "allow the user of core to write to it",
+        };
+        let what = match path == directory {
+            true => "the directory".to_owned(),
+            false => path.display().to_string(),
+        };
+        let finding =
+            settings.finding(variable, format!("{what} is not writable: {error}"), remedy);
+        Some(Unwritable { finding, is_certain: error != Errno::ACCESS || is_cores_user })
     };
-    let is_certain = error != Errno::ACCESS || owner == getuid().as_raw();
-    Some((settings.finding("METASTORE_DATA_DIR", reason, remedy), is_certain))
+    paths.into_iter().filter_map(check).collect()
 }
 
 /// Listen URLs with an address that this machine does not have.

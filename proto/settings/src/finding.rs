@@ -3,13 +3,13 @@
 
 use std::fmt;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::shown::{self, harmless};
 
 /// One thing that an operator should change. Prints as a line. Neither the line nor its JSON can
 /// control a terminal, whatever the environment holds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// The name of the variable, or of the machine's limit, that the finding is about.
     #[serde(serialize_with = "shown::serialize")]

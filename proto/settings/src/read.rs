@@ -70,11 +70,15 @@ impl Input {
         let mut known = environment.known();
         let Environment { findings, file: Lines { refused, lacks_data_dir, .. }, .. } =
             &mut environment;
-        let way = Merge { known: &mut known, findings, refused, lacks_data_dir }
-            .run(flags, variables, file);
+        let mut wal_dir = None;
+        let way =
+            Merge { known: &mut known, findings, refused, lacks_data_dir, wal_dir: &mut wal_dir }
+                .run(flags, variables, file);
         let given = fields_of(&known);
         defaults::add(&mut known, &given, way);
-        environment.into_review(&known, way)
+        let mut review = environment.into_review(&known, way);
+        review.settings.etcd_wal_dir = wal_dir;
+        review
     }
 }
 

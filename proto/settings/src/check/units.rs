@@ -190,6 +190,11 @@ fn command(program: Process) -> String {
     )
 }
 
+/// Every file and directory that a given setting names.
+pub fn paths_in(settings: &Settings) -> Vec<PathBuf> {
+    named_paths(settings).into_iter().map(|named| named.path).collect()
+}
+
 fn named_paths(settings: &Settings) -> Vec<Named> {
     let named = |variable, path: &Path, used_for| Named { variable, path: path.into(), used_for };
     let mut paths = Vec::new();

@@ -3,7 +3,7 @@
 //! overrides all but a flag.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::entry::Entry;
 use super::yaml;
@@ -21,6 +21,8 @@ pub(crate) struct Merge<'m> {
     pub(crate) refused: &'m mut Vec<&'static str>,
     /// Why a file seems to have lost its data directory.
     pub(crate) lacks_data_dir: &'m mut Option<Finding>,
+    /// etcd's `--wal-dir`.
+    pub(crate) wal_dir: &'m mut Option<PathBuf>,
 }
 
 impl Merge<'_> {
@@ -156,6 +158,9 @@ impl Merge<'_> {
     /// Reports a setting that metastore does not have.
     fn add_unread(&mut self, entry: &Entry) {
         let text = entry.text.as_deref().unwrap_or_default();
+        if entry.flag.name == "wal-dir" && !text.is_empty() {
+            *self.wal_dir = Some(text.into());
+        }
         let as_written = |it: Finding| entry.written.finding(it.reason, it.remedy);
         match unknown::classify(&entry.flag.with_prefix(ETCD_PREFIX), text) {
             Verdict::Silence => {}

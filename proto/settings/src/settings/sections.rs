@@ -76,6 +76,8 @@ pub struct Settings {
     pub env_file: Option<PathBuf>,
     /// etcd's YAML file.
     pub config_file: Option<PathBuf>,
+    /// etcd's `--wal-dir`. Core ignores it, but a migration must find that log.
+    pub etcd_wal_dir: Option<PathBuf>,
     /// Every variable with its effective text and where it comes from, in the table's order.
     pub effective: Vec<Effective>,
     pub suspects: Suspects,
@@ -323,6 +325,7 @@ impl Settings {
             env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
             config_file: fields.config_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
+            etcd_wal_dir: None,
             suspects: Suspects::default(),
             way,
         };

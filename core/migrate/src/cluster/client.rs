@@ -1,0 +1,201 @@
+//! The client of this host's member. It takes the URLs and the certificates from the member's own
+//! settings, unless etcdctl's variables give others.
+
+use std::fs::File;
+use std::path::Path;
+
+use metastore_core::disk::volume::check_space;
+use metastore_core::source::{Access, SourceClient, SourceError};
+use metastore_messages::etcdserverpb as pb;
+use metastore_messages::words;
+use metastore_settings::{ListenHost, ListenUrl, Login, Password, PortTlsSettings, TlsFile};
+use tokio::runtime::Runtime;
+
+use super::runtime::runtime;
+use crate::failure::{OnPath, Result, fail};
+use crate::host::Service;
+use crate::rules::{Member, Refusal, View};
+
+const VARIABLES: &str = "If this member requires other credentials, export ETCDCTL_ENDPOINTS, \
+    ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_USER and ETCDCTL_PASSWORD as for etcdctl";
+
+pub(crate) struct Client {
+    client: SourceClient,
+    runtime: Runtime,
+}
+
+impl From<SourceError> for Refusal {
+    fn from(error: SourceError) -> Self {
+        match error {
+            SourceError::Refused(_) => Self::new(format!("{}\n{VARIABLES}", worded(&error))),
+            _ => Self::new(worded(&error)),
+        }
+    }
+}
+
+/// Core's client calls the other side "the source", which is unclear on the way out.
+fn worded(error: &SourceError) -> String {
+    error.to_string().replace("the source ", "the member at ")
+}
+
+impl Client {
+    /// The first URL at which the member with the service's name responds.
+    pub(crate) fn connect(service: &Service) -> Result<Self> {
+        let runtime = runtime()?;
+        let name = &service.settings.member.name;
+        let login = login()?;
+        let mut causes = Vec::new();
+        for url in Self::urls(service) {
+            let mut first_cause = None;
+            for files in tls_choices(service, &url) {
+                let mut access = Access::of(&service.settings);
+                access.files = files;
+                access.login.clone_from(&login);
+                match runtime.block_on(connect_to(name, &url, &access)) {
+                    Ok(client) => return Ok(Self { client, runtime }),
+                    Err(cause) => first_cause.get_or_insert(cause),
+                };
+            }
+            causes.extend(first_cause);
+        }
+        fail!("cannot connect to the member {name}:\n  {}\n{VARIABLES}", causes.join("\n  "))
+    }
+
+    fn urls(service: &Service) -> Vec<String> {
+        let has_tls = variable("CACERT").or(variable("CERT")).is_some();
+        let with_scheme = |url: &str| match url.contains("://") {
+            true => url.to_owned(),
+            false => format!("{}://{url}", if has_tls { "https" } else { "http" }),
+        };
+        let given = variable("ENDPOINTS").unwrap_or_default();
+        let mut urls: Vec<_> = given.split_terminator(',').map(with_scheme).collect();
+        urls.extend(Self::own_urls(service));
+        urls.extend(service.settings.member.advertise_client_urls.iter().cloned());
+        let mut known = std::collections::BTreeSet::new();
+        urls.retain(|url| url.starts_with("http") && known.insert(url.clone()));
+        urls
+    }
+
+    /// The TCP URLs at which the member listens for clients.
+    pub(crate) fn own_urls(service: &Service) -> Vec<String> {
+        let dialled = |url: &ListenUrl| match url.host {
+            ListenHost::Unix => None,
+            ListenHost::Ip(address) if address.is_unspecified() => {
+                let scheme = if url.has_tls() { "https" } else { "http" };
+                Some(format!("{scheme}://127.0.0.1:{}", url.port))
+            }
+            _ => Some(url.text.clone()),
+        };
+        service.settings.listen.client_urls.iter().filter_map(dialled).collect()
+    }
+
+    /// The members as this one knows them. That requires no quorum.
+    pub(crate) fn members(&self) -> Result<View> {
+        let listed = self.runtime.block_on(self.client.report())?.members;
+        let name = |member: &pb::Member| match member.name.as_str() {
+            "" => words::id(member.id),
+            name => name.to_owned(),
+        };
+        let member = |member: &pb::Member| {
+            let mut peer_urls = member.peer_ur_ls.clone();
+            peer_urls.sort();
+            Member { name: name(member), peer_urls }
+        };
+        let mut members: Vec<_> = listed.iter().map(member).collect();
+        members.sort();
+        let not_voting = listed.iter().filter(|member| member.is_learner || member.name.is_empty());
+        Ok(View { members, not_voting: not_voting.map(name).collect() })
+    }
+
+    /// A linearizable read, and then the members.
+    pub(crate) fn view(&self) -> Result<View> {
+        // The stop of a leader causes an election, during which a read may fail.
+        let read = || self.runtime.block_on(self.client.revision());
+        read().or_else(|_error| read()).or_else(|_error| read())?;
+        self.members()
+    }
+
+    /// The texts of the alarms.
+    pub(crate) fn alarms(&self) -> Result<Vec<String>> {
+        Ok(self.runtime.block_on(self.client.status())?.errors)
+    }
+
+    pub(crate) fn may_have_v2_keys(&self) -> bool {
+        self.runtime.block_on(self.client.may_have_v2_keys())
+    }
+
+    /// Returns the size of the file.
+    pub(crate) fn save_snapshot(&self, path: &Path) -> Result<u64> {
+        self.runtime.block_on(async {
+            let download = self.client.snapshot().await?;
+            // The running member needs its disk, and a restore follows.
+            check_space(path.parent().unwrap_or(path), download.bytes.saturating_mul(2))?;
+            let file = File::create_new(path).on("create", path)?;
+            Ok(download.save(&file, path, &|_done| {}).await?)
+        })
+    }
+}
+
+async fn connect_to(name: &str, url: &str, access: &Access) -> Result<SourceClient, String> {
+    let client = SourceClient::connect(url, access).await.map_err(|error| worded(&error))?;
+    let members = client.report().await.map_err(|error| worded(&error))?.members;
+    if !members.iter().any(|member| member.id == client.member_id && member.name == name) {
+        return Err(format!("another member responds at {url}"));
+    }
+    Ok(client)
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(format!("ETCDCTL_{name}")).ok().filter(|value| !value.is_empty())
+}
+
+fn login() -> Result<Option<Login>> {
+    let Some(given) = variable("USER") else { return Ok(None) };
+    let (user, password) = match (variable("PASSWORD"), given.split_once(':')) {
+        (Some(password), _) => (given.as_str(), password),
+        (None, Some((user, password))) => (user, password.to_owned()),
+        (None, None) => fail!("ETCDCTL_USER has no password; export ETCDCTL_PASSWORD"),
+    };
+    Ok(Some(Login { user: user.to_owned(), password: Password::Text(password.into()) }))
+}
+
+/// The files to try. A member's certificates often are valid for clients too.
+fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
+    if !url.starts_with("https://") {
+        return vec![PortTlsSettings::default()];
+    }
+    let tls = &service.settings.tls;
+    let given =
+        |name, label| variable(name).map(|path| TlsFile { variable: label, path: path.into() });
+    let own = |file: &Option<TlsFile>| {
+        file.as_ref().map(|file| TlsFile { path: service.absolute(&file.path), ..*file })
+    };
+    let skips_verification = tls.client.auto_tls
+        || variable("INSECURE_SKIP_TLS_VERIFY")
+            .is_some_and(|value| value == "true" || value == "1");
+    let mut authorities = match given("CACERT", "ETCDCTL_CACERT") {
+        _ if skips_verification => vec![None],
+        Some(file) => vec![Some(file)],
+        None => vec![own(&tls.client.trusted_ca_file), own(&tls.client.cert_file)],
+    };
+    authorities.retain(|file| file.is_some() || skips_verification);
+    let identities = match given("CERT", "ETCDCTL_CERT").zip(given("KEY", "ETCDCTL_KEY")) {
+        Some(pair) => vec![Some(pair)],
+        None if tls.client.trusted_ca_file.is_none() && !tls.client.client_cert_auth => vec![None],
+        None => [&tls.client, &tls.peer]
+            .map(|port| own(&port.cert_file).zip(own(&port.key_file)))
+            .into(),
+    };
+    let choice = |authority: &Option<TlsFile>, identity: &Option<(TlsFile, TlsFile)>| {
+        let (client_cert_file, client_key_file) = identity.clone().unzip();
+        PortTlsSettings {
+            trusted_ca_file: authority.clone(),
+            client_cert_file,
+            client_key_file,
+            auto_tls: skips_verification,
+            ..PortTlsSettings::default()
+        }
+    };
+    let with = |authority| identities.iter().map(move |identity| choice(authority, identity));
+    authorities.iter().flat_map(with).collect()
+}

@@ -1,0 +1,8 @@
+//! Calls over the network: `client.rs` reaches this host's member, and `probe.rs` the others.
+
+mod client;
+mod probe;
+mod runtime;
+
+pub(crate) use client::Client;
+pub(crate) use probe::{etcd_cluster_id, look_at_members, look_at_port, look_at_self};

@@ -1,0 +1,216 @@
+//! Finds out what runs at the peer URL of a member. That requires neither a quorum nor a login, and
+//! a member opens its peer port before it serves clients.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use metastore_core::tls::{Connection, Outgoing, Socket, reason};
+use metastore_settings::{PortTlsSettings, TlsFile};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use url::Url;
+
+use super::runtime::runtime;
+use crate::host::Service;
+use crate::rules::{Member, Other, Seen, Server};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// An HTTP/2 server begins with a frame of this type. metastore's peer port speaks only HTTP/2.
+const SETTINGS_FRAME: u8 = 4;
+
+enum Response {
+    Refused,
+    Etcd { cluster_id: u64 },
+    Metastore,
+}
+
+/// `services` have the certificates with which this host calls its peers.
+pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec<Other> {
+    let look = |member: &Member| {
+        let all: Vec<_> = member.peer_urls.iter().map(|url| ask(url, services, false)).collect();
+        Other { name: member.name.clone(), seen: verdict(all) }
+    };
+    std::thread::scope(|threads| {
+        let looking: Vec<_> = members.iter().map(|member| threads.spawn(|| look(member))).collect();
+        let joined = looking.into_iter().map(|thread| thread.join());
+        joined.map(|other| other.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
+}
+
+/// What responds at this host's own peer URLs.
+pub(crate) fn look_at_self(member: &Member, service: &Service) -> Seen {
+    verdict(member.peer_urls.iter().map(|url| ask(url, &[service], true)).collect())
+}
+
+/// A member is stopped only if all of its URLs refuse the connection.
+fn verdict(responses: Vec<Result<Response, String>>) -> Seen {
+    let mut seen = Seen::Stopped;
+    for response in responses {
+        match response {
+            Ok(Response::Etcd { .. }) => return Seen::Runs(Server::Etcd),
+            Ok(Response::Metastore) => return Seen::Runs(Server::Metastore),
+            Ok(Response::Refused) => {}
+            Err(cause) => seen = Seen::Unknown(cause),
+        }
+    }
+    seen
+}
+
+/// The id of the etcd cluster that this member belongs to, if it responds.
+pub(crate) fn etcd_cluster_id(member: &Member, services: &[&Service]) -> Option<u64> {
+    member.peer_urls.iter().find_map(|url| match ask(url, services, false) {
+        Ok(Response::Etcd { cluster_id }) => Some(cluster_id),
+        _ => None,
+    })
+}
+
+/// Whether the host of `url` accepts a connection, at `port` if that is given.
+pub(crate) fn look_at_port(url: &str, port: Option<u16>) -> Seen {
+    let connected = addresses(url).and_then(|(_url, mut addresses)| {
+        for address in &mut addresses {
+            address.set_port(port.unwrap_or(address.port()));
+        }
+        connect(&addresses)
+    });
+    match connected {
+        Ok(Some(_stream)) => Seen::Open,
+        Ok(None) => Seen::Stopped,
+        Err(cause) => Seen::Unknown(cause),
+    }
+}
+
+fn addresses(url: &str) -> Result<(Url, Vec<SocketAddr>), String> {
+    let parsed = Url::parse(url).map_err(|error| format!("{url} is not a URL: {error}"))?;
+    let found = parsed.socket_addrs(|| None);
+    Ok((parsed, found.map_err(|error| format!("{url} does not resolve: {error}"))?))
+}
+
+/// `None` if the host refuses the connection at every address that this host can use.
+fn connect(addresses: &[SocketAddr]) -> Result<Option<TcpStream>, String> {
+    let mut is_refused = false;
+    let mut unusable = None;
+    let mut failure = None;
+    for address in addresses {
+        let error = match TcpStream::connect_timeout(address, TIMEOUT) {
+            Ok(stream) => return Ok(Some(stream)),
+            Err(error) => error,
+        };
+        let cause = Some(format!("cannot connect to {address}: {error}"));
+        match error.kind() {
+            ErrorKind::ConnectionRefused => is_refused = true,
+            ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => unusable = cause,
+            _ => failure = cause,
+        }
+    }
+    match failure {
+        Some(cause) => Err(cause),
+        None if is_refused => Ok(None),
+        None => Err(unusable.unwrap_or_else(|| "its name has no address".to_owned())),
+    }
+}
+
+fn ask(url: &str, services: &[&Service], is_own: bool) -> Result<Response, String> {
+    let (parsed, addresses) = addresses(url)?;
+    if !is_own && addresses.iter().any(|address| address.ip().to_canonical().is_loopback()) {
+        return Err(format!("{url} leads to this host, and not to that member"));
+    }
+    let attempt = |service: Option<&Service>| {
+        let Some(stream) = connect(&addresses)? else { return Ok(Response::Refused) };
+        let tls = (parsed.scheme() == "https").then(|| peer_tls(service)).transpose()?;
+        runtime().map_err(|refusal| refusal.reason)?.block_on(async {
+            let identified = tokio::time::timeout(2 * TIMEOUT, identify(stream, &parsed, tls));
+            identified.await.unwrap_or_else(|_late| Err("timeout".to_owned()))
+        })
+    };
+    let mut outcome = attempt(services.first().copied());
+    if parsed.scheme() == "https" && outcome.is_err() && services.len() > 1 {
+        outcome = attempt(services.last().copied()).or(outcome);
+    }
+    outcome.map_err(|cause| format!("{url}: {cause}"))
+}
+
+fn peer_tls(service: Option<&Service>) -> Result<Outgoing, String> {
+    let service = service.ok_or("the certificates of this host are unknown")?;
+    let peer = &service.settings.tls.peer;
+    let absolute = |file: &Option<TlsFile>| {
+        file.as_ref().map(|file| TlsFile { path: service.absolute(&file.path), ..*file })
+    };
+    let files = PortTlsSettings {
+        cert_file: absolute(&peer.cert_file),
+        key_file: absolute(&peer.key_file),
+        client_cert_file: absolute(&peer.client_cert_file),
+        client_key_file: absolute(&peer.client_key_file),
+        trusted_ca_file: absolute(&peer.trusted_ca_file),
+        auto_tls: peer.auto_tls,
+        ..PortTlsSettings::default()
+    };
+    Outgoing::load(&files, &service.settings.tls).map_err(|error| error.to_string())
+}
+
+async fn identify(stream: TcpStream, url: &Url, tls: Option<Outgoing>) -> Result<Response, String> {
+    let failed = |error: std::io::Error| reason(&error);
+    let address = stream.peer_addr().map_err(failed)?;
+    stream.set_nonblocking(true).map_err(failed)?;
+    let socket = Socket::new(tokio::net::TcpStream::from_std(stream).map_err(failed)?, address);
+    let mut connection = match tls {
+        Some(tls) => tls.connect(url.host_str().unwrap_or_default(), socket).await?,
+        None => Connection::plain(socket),
+    };
+    let request = format!("GET /members HTTP/1.1\r\nHost: {}\r\n\r\n", url.authority());
+    connection.write_all(request.as_bytes()).await.map_err(failed)?;
+    connection.flush().await.map_err(failed)?;
+    let mut head = Vec::new();
+    while head.len() < HEAD_BYTES_MAX && connection.read_buf(&mut head).await.map_err(failed)? > 0 {
+        if let Some(response) = recognised(&head) {
+            return Ok(response);
+        }
+    }
+    Err("it responds neither like etcd nor like metastore".to_owned())
+}
+
+fn recognised(head: &[u8]) -> Option<Response> {
+    if let [0, _, _, SETTINGS_FRAME, _, 0, 0, 0, 0, ..] = head {
+        return Some(Response::Metastore);
+    }
+    let text = String::from_utf8_lossy(head).to_ascii_lowercase();
+    let (id, _rest) = text.split_once("\r\nx-etcd-cluster-id:")?.1.split_once("\r\n")?;
+    Some(Response::Etcd { cluster_id: u64::from_str_radix(id.trim(), 16).ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    fn seen_with(reply: &'static [u8]) -> Seen {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            let (mut stream, _address) = listener.accept().unwrap();
+            assert!(stream.read(&mut [0; 512]).unwrap() > 0);
+            stream.write_all(reply).unwrap();
+        });
+        verdict(vec![ask(&url, &[], true)])
+    }
+
+    #[test]
+    fn only_a_known_response_names_a_server() {
+        let etcd = b"HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 1f\r\n\r\n";
+        assert_eq!(seen_with(etcd), Seen::Runs(Server::Etcd));
+        assert_eq!(seen_with(&[0, 0, 0, 4, 0, 0, 0, 0, 0]), Seen::Runs(Server::Metastore));
+        for other in [&b"HTTP/1.1 503 Unavailable\r\n\r\n"[..], b""] {
+            assert!(matches!(seen_with(other), Seen::Unknown(_)));
+        }
+    }
+
+    #[test]
+    fn a_member_is_stopped_only_if_every_real_address_refuses() {
+        let refused = || Ok(Response::Refused);
+        assert_eq!(verdict(vec![refused(), refused()]), Seen::Stopped);
+        assert!(matches!(verdict(vec![Err("timeout".to_owned()), refused()]), Seen::Unknown(_)));
+        assert!(matches!(verdict(vec![ask("http://127.0.0.1:1", &[], false)]), Seen::Unknown(_)));
+    }
+}

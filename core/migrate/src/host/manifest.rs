@@ -1,0 +1,131 @@
+//! The manifests of kubeadm's static Pods. A stopped Pod has its manifest one directory higher.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use crate::failure::{OnPath, Result, fail};
+
+pub(crate) const ETCD: &str = "etcd";
+pub(crate) const API_SERVER: &str = "kube-apiserver";
+/// etcd's manifest as it was before the move in.
+pub(crate) const ETCD_BEFORE: &str = "/etc/kubernetes/etcd.yaml.before";
+
+pub(crate) fn active_path(pod: &str) -> PathBuf {
+    format!("/etc/kubernetes/manifests/{pod}.yaml").into()
+}
+
+pub(crate) fn stopped_path(pod: &str) -> PathBuf {
+    format!("/etc/kubernetes/{pod}.yaml").into()
+}
+
+pub(crate) fn path(pod: &str) -> Option<PathBuf> {
+    [active_path(pod), stopped_path(pod)].into_iter().find(|path| path.exists())
+}
+
+#[derive(Deserialize)]
+struct Pod {
+    spec: Spec,
+}
+
+#[derive(Deserialize)]
+struct Spec {
+    containers: Vec<Container>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Container {
+    pub image: String,
+    command: Vec<String>,
+    args: Vec<String>,
+    pub env: Vec<Variable>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Variable {
+    pub name: String,
+    pub value: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Manifest {
+    pub path: PathBuf,
+    pub text: String,
+    pub container: Container,
+}
+
+impl Manifest {
+    pub(crate) fn of(pod: &str) -> Result<Self> {
+        Self::read(&path(pod).unwrap_or_else(|| active_path(pod)))
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        Self::parse(path, fs::read_to_string(path).on("read", path)?)
+    }
+
+    fn parse(path: &Path, text: String) -> Result<Self> {
+        let pod: Pod = serde_saphyr::from_str(&text).on("read", path)?;
+        let Ok([container]) = <[Container; 1]>::try_from(pod.spec.containers) else {
+            fail!("{} must have exactly one container", path.display());
+        };
+        Ok(Self { path: path.to_owned(), text, container })
+    }
+
+    /// The command line without the program.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        self.container.command.iter().chain(&self.container.args).skip(1).cloned().collect()
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Option<String> {
+        let start = format!("--{name}=");
+        self.arguments().iter().rev().find_map(|word| word.strip_prefix(&start).map(str::to_owned))
+    }
+
+    pub(crate) fn with_image(&self, image: &str) -> Result<Self> {
+        let is_image = |line: &str| line.trim_start_matches([' ', '-']).starts_with("image:");
+        let changed = self.replacing(is_image, &self.container.image, image)?;
+        if changed.container.image != image {
+            fail!("cannot change the image in {}; write it on one line", self.path.display());
+        }
+        Ok(changed)
+    }
+
+    pub(crate) fn with_flag(&self, name: &str, value: &str) -> Result<Self> {
+        let old = format!("--{name}={}", self.flag(name).unwrap_or_default());
+        let changed = self.replacing(|_line| true, &old, &format!("--{name}={value}"))?;
+        if changed.flag(name).as_deref() != Some(value) {
+            fail!("cannot change --{name} in {}; write it as --{name}=VALUE", self.path.display());
+        }
+        Ok(changed)
+    }
+
+    /// Edits the text, so that comments and unknown fields stay.
+    fn replacing(&self, is_chosen: impl Fn(&str) -> bool, old: &str, new: &str) -> Result<Self> {
+        let edited = |line: &str| match line.rsplit_once(old).filter(|_| is_chosen(line)) {
+            Some((before, after)) => format!("{before}{new}{after}"),
+            None => line.to_owned(),
+        };
+        Self::parse(&self.path, self.text.split_inclusive('\n').map(edited).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_changes_only_the_image_and_the_flag() {
+        let text = "spec:\n  containers:\n  - command:\n    - etcd\n    # ours\n    \
+                    - '--initial-cluster=a=http://a:1'\n    - --initial-cluster-state=existing\n    \
+                    image: etcd\n    name: etcd\n";
+        let manifest = Manifest::parse(Path::new("etcd.yaml"), text.to_owned()).unwrap();
+        let list = "a=http://a:1,b=http://b:1";
+        let changed = manifest.with_image("r/etcd:1").unwrap().with_flag("initial-cluster", list);
+        let expected = text.replace("a=http://a:1", list).replace("image: etcd", "image: r/etcd:1");
+        assert_eq!(changed.unwrap().text, expected);
+        assert!(manifest.with_flag("name", "a").is_err());
+    }
+}

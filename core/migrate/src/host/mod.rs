@@ -1,0 +1,19 @@
+//! This host: its files, its programs, and whatever supervises its servers.
+//!
+//! `service.rs` reads the settings of a server from a unit (`systemd.rs`) or from the manifest of a
+//! static Pod (`manifest.rs`). `servers.rs` finds out which servers run, and stops and starts them,
+//! on a kubeadm node through `pods.rs`. `records.rs` stores the record of the migration.
+
+pub(crate) mod files;
+pub(crate) mod manifest;
+pub(crate) mod pods;
+pub(crate) mod programs;
+pub(crate) mod records;
+mod servers;
+mod service;
+pub(crate) mod systemd;
+
+pub(crate) use servers::Host;
+pub(crate) use service::{Invocation, Service};
+
+pub(crate) const SETTINGS_FILE: &str = "/etc/default/metastore";

@@ -1,0 +1,85 @@
+//! Stops and starts kubeadm's static Pods, and calls the Kubernetes API of this node.
+
+use std::process::Command;
+
+use super::files;
+use super::manifest::{self, API_SERVER, Manifest};
+use super::programs::{self, Progress, output, output_of, wait_until};
+use crate::failure::{Result, fail};
+
+/// The ids of the Pod's sandboxes that are ready.
+pub(crate) fn sandboxes(pod: &str) -> Result<String> {
+    let component = format!("component={pod}");
+    let ready = ["pods", "--quiet", "--state=ready", "--namespace=kube-system"];
+    let labels = ["--label", "tier=control-plane", "--label", &component];
+    Ok(output_of("crictl", &[ready, labels].concat())?.trim().to_owned())
+}
+
+/// A Pod that the kubelet is about to start counts.
+pub(crate) fn is_running(pod: &str) -> Result<bool> {
+    Ok(manifest::active_path(pod).exists() || !sandboxes(pod)?.is_empty())
+}
+
+pub(crate) fn stop(pod: &str) -> Result<()> {
+    // Nothing moves if crictl does not work.
+    sandboxes(pod)?;
+    let active = manifest::active_path(pod);
+    let stopped = manifest::stopped_path(pod);
+    if active.exists() {
+        if stopped.exists() {
+            files::rename(&stopped, &stopped.with_extension("yaml~"))?;
+        }
+        files::rename(&active, &stopped)?;
+    }
+    wait_until(|| {
+        Ok(match sandboxes(pod)?.is_empty() {
+            true => Progress::Done,
+            false => Progress::Waiting(format!("the kubelet has not stopped the Pod {pod}")),
+        })
+    })
+}
+
+pub(crate) fn start(pod: &str) -> Result<()> {
+    let active = manifest::active_path(pod);
+    if active.exists() {
+        return Ok(());
+    }
+    files::rename(&manifest::stopped_path(pod), &active)
+}
+
+pub(crate) fn pull(image: &str) -> Result<()> {
+    programs::find("crictl")?;
+    if output_of("crictl", &["inspecti", image]).is_err()
+        && let Err(error) = output_of("crictl", &["pull", image])
+    {
+        fail!("cannot pull the image {image}; load it on this node. {}", error.reason);
+    }
+    Ok(())
+}
+
+pub(crate) fn kubectl(arguments: &[&str]) -> Result<Command> {
+    let config = "--kubeconfig=/etc/kubernetes/admin.conf";
+    let mut command = programs::command(
+        "kubectl",
+        &[config, "--namespace=kube-system", "--request-timeout=30s"],
+    )?;
+    command.args(arguments);
+    Ok(command)
+}
+
+/// The address and the port of this node's API server.
+pub(crate) fn api_server() -> Result<(String, String)> {
+    let manifest = Manifest::of(API_SERVER)?;
+    let Some(address) = manifest.flag("advertise-address") else {
+        fail!("{} lacks --advertise-address", manifest.path.display());
+    };
+    Ok((address, manifest.flag("secure-port").unwrap_or_else(|| "6443".to_owned())))
+}
+
+pub(crate) fn wait_for_api_server() -> Result<()> {
+    let (address, port) = api_server()?;
+    let host = if address.contains(':') { format!("[{address}]") } else { address };
+    let server = format!("--server=https://{host}:{port}");
+    let mut readiness = kubectl(&[&server, "get", "--raw", "/readyz"])?;
+    wait_until(|| Ok(Progress::of(output(&mut readiness))))
+}

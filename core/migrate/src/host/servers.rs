@@ -1,0 +1,174 @@
+//! Which servers run on this host, and how each route stops and starts them.
+
+use std::cell::OnceCell;
+use std::fs;
+use std::path::Path;
+
+use super::files::{self, OLD_MEMBER, has_database, has_store};
+use super::manifest::{self, Manifest};
+use super::pods;
+use super::service::Service;
+use super::systemd::{self, CORE, DROP_IN, ETCD, RETIRED, SIDECAR, Unit, systemctl};
+use crate::failure::{Result, fail};
+use crate::rules::{Local, Record, Route, Server, Stage};
+
+/// It reads the settings of each server once, when they are first needed.
+pub(crate) struct Host {
+    pub route: Route,
+    /// Core's image, if the record names one.
+    image: Option<String>,
+    etcd: OnceCell<Result<Service>>,
+    own_units: OnceCell<Result<Service>>,
+}
+
+impl Host {
+    pub(crate) fn new(route: Route, image: Option<String>) -> Self {
+        Self { route, image, etcd: OnceCell::new(), own_units: OnceCell::new() }
+    }
+
+    /// A finished record may be outdated, because a host can also move without this program.
+    pub(crate) fn detect(record: Option<&Record>) -> Self {
+        let image = record.and_then(|record| record.details.image.clone());
+        let is_current = |record: &&Record| !matches!(record.stage, Stage::Idle | Stage::Started);
+        if let Some(record) = record.filter(is_current) {
+            return Self::new(record.route, image);
+        }
+        if Path::new(DROP_IN).exists() {
+            return Self::new(Route::EtcdUnit, image);
+        }
+        let own = Self::new(Route::OwnUnits, image.clone());
+        let local = own.local(Server::Metastore).unwrap_or_default();
+        match record {
+            _ if local.runs || local.has_data => own,
+            _ if manifest::path(manifest::ETCD).is_some() => Self::new(Route::Kubeadm, image),
+            Some(record) => Self::new(record.route, image),
+            None => own,
+        }
+    }
+
+    /// Both servers have the same one, unless metastore runs in its own units.
+    pub(crate) fn service(&self, server: Server) -> Result<&Service> {
+        let read = match (self.route, server) {
+            (Route::OwnUnits, Server::Metastore) => {
+                self.own_units.get_or_init(|| Unit::read(SIDECAR).and(Service::of_unit(CORE)))
+            }
+            (Route::Kubeadm, _) => {
+                self.etcd.get_or_init(|| Service::of_manifest(&Manifest::of(manifest::ETCD)?))
+            }
+            _ => self.etcd.get_or_init(|| Service::of_unit(ETCD)),
+        };
+        read.as_ref().map_err(Clone::clone)
+    }
+
+    /// Those whose certificates may be valid at the other members.
+    pub(crate) fn services(&self) -> Vec<&Service> {
+        let both = [Server::Etcd, Server::Metastore].into_iter();
+        both.filter_map(|server| self.service(server).ok()).collect()
+    }
+
+    pub(crate) fn is_cores(&self, manifest: &Manifest) -> bool {
+        let image = &manifest.container.image;
+        let name = image.rsplit('/').next().unwrap_or_default();
+        self.image.as_ref() == Some(image)
+            || name.contains("metastore")
+            || self.service(Server::Metastore).is_ok_and(|service| has_store(&service.data))
+                && manifest.path == manifest::active_path(manifest::ETCD)
+    }
+
+    /// A server whose settings cannot be read has no known data.
+    pub(crate) fn local(&self, server: Server) -> Result<Local> {
+        let has_data = self.service(server).is_ok_and(|service| match server {
+            Server::Metastore => has_store(&service.data),
+            Server::Etcd => {
+                has_database(&service.member_directory())
+                    || self.route != Route::OwnUnits && has_database(&service.data.join(OLD_MEMBER))
+            }
+        });
+        let is_retired = Path::new(RETIRED).exists();
+        let (runs, may_start) = match (self.route, server) {
+            (Route::OwnUnits, Server::Metastore) => {
+                (systemd::is_running(CORE)?, systemd::is_enabled(CORE)?)
+            }
+            (Route::OwnUnits, Server::Etcd) => (systemd::is_running(ETCD)?, !is_retired),
+            _ if self.occupant()? != server => (false, false),
+            (Route::EtcdUnit, _) => (systemd::is_running(ETCD)?, !is_retired),
+            (Route::Kubeadm, _) => {
+                (pods::is_running(manifest::ETCD)?, manifest::active_path(manifest::ETCD).exists())
+            }
+        };
+        Ok(Local { runs, may_start, has_data })
+    }
+
+    /// The server that runs, or would run, in etcd's unit or Pod.
+    fn occupant(&self) -> Result<Server> {
+        let is_core = if self.route == Route::Kubeadm {
+            self.is_cores(&Manifest::of(manifest::ETCD)?)
+        } else {
+            // The drop-in may have been saved while etcd runs.
+            match fs::read_link(format!("/proc/{}/exe", systemd::property(ETCD, "MainPID")?)) {
+                Ok(program) if program.to_string_lossy().contains("metastore-core") => true,
+                Ok(program) if program.to_string_lossy().contains("etcd") => false,
+                _ => Path::new(DROP_IN).exists(),
+            }
+        };
+        Ok(if is_core { Server::Metastore } else { Server::Etcd })
+    }
+
+    /// Also keeps the server from starting again.
+    pub(crate) fn stop(&self, server: Server) -> Result<()> {
+        match (self.route, server) {
+            (Route::OwnUnits, Server::Metastore) => {
+                for unit in [SIDECAR, CORE] {
+                    if systemd::is_loaded(unit)? {
+                        systemctl(&["disable", "--now", unit])?;
+                    }
+                }
+                Ok(())
+            }
+            (Route::OwnUnits, Server::Etcd) => {
+                systemd::retire_etcd()?;
+                systemctl(&["disable", "--now", ETCD])
+            }
+            (Route::EtcdUnit, _) => {
+                systemd::retire_etcd()?;
+                systemctl(&["stop", ETCD])
+            }
+            (Route::Kubeadm, _) => pods::stop(manifest::ETCD),
+        }
+    }
+
+    /// It does not wait, because a member is not ready without the others.
+    pub(crate) fn start(&self, server: Server) -> Result<()> {
+        match (self.route, server) {
+            (Route::OwnUnits, Server::Metastore) => {
+                systemctl(&["enable", "--now", "--no-block", CORE, SIDECAR])
+            }
+            (Route::Kubeadm, _) => pods::start(manifest::ETCD),
+            (route, _) => {
+                files::remove(Path::new(RETIRED))?;
+                systemctl(&["daemon-reload"])?;
+                if route == Route::OwnUnits {
+                    systemctl(&["enable", ETCD])?;
+                }
+                systemctl(&["start", "--no-block", ETCD])
+            }
+        }
+    }
+
+    /// Fails if the server has ended since its start.
+    pub(crate) fn require_running(&self, server: Server) -> Result<()> {
+        let unit = match (self.route, server) {
+            (Route::Kubeadm, _) => return Ok(()),
+            (Route::OwnUnits, Server::Metastore) => CORE,
+            _ => ETCD,
+        };
+        if !systemd::is_running(unit)? {
+            fail!(
+                "{server} has exited with status {}; read `journalctl --unit {unit}`, correct the \
+                 cause, and repeat the command",
+                systemd::property(unit, "ExecMainStatus")?
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! The settings of a server, as its unit or its manifest gives them to it.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use metastore_messages::data_dir::Name;
+use metastore_settings::{Finding, Input, Review, Settings, read_file};
+use serde::{Deserialize, Serialize};
+
+use super::manifest::Manifest;
+use super::programs::{self, output, output_of};
+use super::systemd::Unit;
+use crate::failure::{OnPath, Result, fail};
+
+const DATA_DIR: &str = "METASTORE_DATA_DIR";
+
+/// What a process is started with. It has no `Debug`, because a value may be a secret.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Invocation {
+    arguments: Vec<OsString>,
+    variables: Vec<(OsString, OsString)>,
+    directory: PathBuf,
+}
+
+impl Invocation {
+    /// The hidden command with which a unit's arguments and variables are read. systemd itself
+    /// expands them.
+    pub(crate) const COMMAND: &str = "print-invocation";
+
+    pub(crate) fn of_this_process() -> Self {
+        Self {
+            arguments: std::env::args_os().skip(2).collect(),
+            variables: std::env::vars_os().collect(),
+            directory: std::env::current_dir().unwrap_or_else(|_gone| "/".into()),
+        }
+    }
+}
+
+/// What `metastore-core validate` finds.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Validation {
+    pub errors: Vec<Finding>,
+    pub warnings: Vec<Finding>,
+}
+
+impl Validation {
+    /// The errors that remain when the data is in place.
+    pub(crate) fn errors_of_settings(&self) -> impl Iterator<Item = &Finding> {
+        self.errors.iter().filter(|error| {
+            error.variable != DATA_DIR && error.variable != "METASTORE_INITIAL_CLUSTER_STATE"
+        })
+    }
+
+    pub(crate) fn errors_of_data(&self) -> impl Iterator<Item = &Finding> {
+        self.errors.iter().filter(|error| error.variable == DATA_DIR)
+    }
+}
+
+pub(crate) struct Service {
+    /// The name of the unit, or the path of the manifest.
+    pub label: String,
+    pub unit: Option<Unit>,
+    pub settings: Settings,
+    /// The errors and the warnings that the text of the settings has.
+    pub errors: Vec<Finding>,
+    pub warnings: Vec<Finding>,
+    pub data: PathBuf,
+    invocation: Invocation,
+}
+
+impl Service {
+    pub(crate) fn of_unit(name: &'static str) -> Result<Self> {
+        let unit = Unit::read(name)?;
+        if !unit.program.ends_with("etcd") && !unit.program.ends_with("metastore-core") {
+            let program = unit.program.display();
+            fail!(
+                "{name} runs {program}, whose settings are unknown; make its ExecStart= name etcd"
+            );
+        }
+        let own = std::env::current_exe().on("find", "metastore-migrate")?;
+        let mut command = unit.command(&own, false)?;
+        let printed = output(command.arg(Invocation::COMMAND).args(&unit.arguments))?;
+        let invocation = serde_json::from_str(&printed).on("read the settings of", name)?;
+        Self::new(name.to_owned(), Some(unit), invocation)
+    }
+
+    pub(crate) fn of_manifest(manifest: &Manifest) -> Result<Self> {
+        let variables = manifest.container.env.iter();
+        let invocation = Invocation {
+            arguments: manifest.arguments().into_iter().map(OsString::from).collect(),
+            variables: variables
+                .map(|entry| ((&entry.name).into(), (&entry.value).into()))
+                .collect(),
+            directory: "/".into(),
+        };
+        Self::new(manifest.path.display().to_string(), None, invocation)
+    }
+
+    fn new(label: String, unit: Option<Unit>, invocation: Invocation) -> Result<Self> {
+        let input = Input {
+            flags: invocation.arguments.clone(),
+            vars: invocation.variables.clone(),
+            lines: None,
+        };
+        let Review { settings, errors, warnings } =
+            input.review(|path| read_file(&invocation.directory.join(path)));
+        let is_about_the_place = |error: &&Finding| {
+            ["METASTORE_CONFIG_FILE", "METASTORE_ENV_FILE", DATA_DIR].contains(&&*error.variable)
+        };
+        if let Some(error) = errors.iter().find(is_about_the_place) {
+            fail!("cannot determine the data directory of {label}: {error}");
+        }
+        let data = invocation.directory.join(&settings.member.data_dir);
+        let data = data.canonicalize().unwrap_or(data);
+        Ok(Self { label, unit, settings, errors, warnings, data, invocation })
+    }
+
+    pub(crate) fn absolute(&self, path: impl AsRef<Path>) -> PathBuf {
+        self.invocation.directory.join(path)
+    }
+
+    pub(crate) fn member_directory(&self) -> PathBuf {
+        self.data.join(Name::EtcdMember)
+    }
+
+    /// The directory of etcd's log, unless that is in `member`.
+    pub(crate) fn wal_dir(&self) -> Option<PathBuf> {
+        let path = self.absolute(self.settings.etcd_wal_dir.as_ref()?);
+        // The usual place moves with `member`. The directory itself may be gone by now.
+        let data = path.ancestors().nth(2).and_then(|data| data.canonicalize().ok());
+        let is_usual = path.ends_with("member/wal") && data.as_ref() == Some(&self.data);
+        (!is_usual).then_some(path)
+    }
+
+    /// Runs core with this service's user and variables, and in its sandbox.
+    pub(crate) fn core(&self) -> Result<Command> {
+        let core = programs::find("metastore-core")?;
+        if let Some(unit) = &self.unit {
+            return unit.command(&core, true);
+        }
+        let mut command = Command::new(core);
+        command.env_clear().envs(self.invocation.variables.iter().cloned());
+        command.current_dir(&self.invocation.directory);
+        Ok(command)
+    }
+
+    pub(crate) fn validate(&self) -> Result<Validation> {
+        let mut command = self.core()?;
+        command.args(["validate", "--json"]);
+        match &self.unit {
+            Some(unit) => command.args(&unit.arguments),
+            None => command.args(&self.invocation.arguments),
+        };
+        // An error about the data is normal here, so the report decides and not the exit code.
+        let ended = command.output().on("run", "metastore-core")?;
+        let Ok(validation) = serde_json::from_slice(&ended.stdout) else {
+            let errors = String::from_utf8_lossy(&ended.stderr);
+            fail!("core does not run in {} ({}): {}", self.label, ended.status, errors.trim());
+        };
+        Ok(validation)
+    }
+
+    pub(crate) fn create_directory(&self, path: &Path) -> Result<()> {
+        if !path.is_dir() {
+            output(programs::command("install", &["-d", "-m", "700"])?.arg(path))?;
+            self.give(path)?;
+        }
+        Ok(())
+    }
+
+    /// Makes this service's user the owner of `path`, and of all below it.
+    pub(crate) fn give(&self, path: &Path) -> Result<()> {
+        let owner = match &self.unit {
+            Some(unit) => format!("{}:{}", unit.user, output_of("id", &["-g", &unit.user])?.trim()),
+            None => format!("--reference={}", self.data.display()),
+        };
+        output(programs::command("chown", &["-R", &owner])?.arg(path)).map(drop)
+    }
+}

@@ -1,0 +1,220 @@
+//! Reads and controls systemd's units, and runs a program the way a unit would.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::files;
+use super::programs::{self, output_of};
+use crate::failure::{Result, fail};
+
+pub(crate) const ETCD: &str = "etcd.service";
+pub(crate) const CORE: &str = "metastore-core.service";
+pub(crate) const SIDECAR: &str = "metastore-sidecar.service";
+/// Makes etcd's unit run core.
+pub(crate) const DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
+pub(crate) const RETIRED: &str = "/etc/systemd/system/etcd.service.d/retired.conf";
+
+/// The beginnings of the directives that decide what a unit's process may do.
+const SANDBOX: [&str; 19] = [
+    "AmbientCapabilities",
+    "Bind",
+    "CapabilityBoundingSet",
+    "Group",
+    "Inaccessible",
+    "Limit",
+    "LockPersonality",
+    "LogsDirectory",
+    "MemoryDenyWriteExecute",
+    "NoNewPrivileges",
+    "Private",
+    "Protect",
+    "Read",
+    "Restrict",
+    "StateDirectory",
+    "SupplementaryGroups",
+    "SystemCall",
+    "TemporaryFileSystem",
+    "UMask",
+];
+
+pub(crate) fn systemctl(arguments: &[&str]) -> Result<()> {
+    output_of("systemctl", arguments).map(drop)
+}
+
+pub(crate) fn property(unit: &str, name: &str) -> Result<String> {
+    let value = output_of("systemctl", &["show", "--value", "--property", name, unit])?;
+    Ok(value.trim_end().to_owned())
+}
+
+pub(crate) fn is_loaded(unit: &str) -> Result<bool> {
+    Ok(property(unit, "LoadState")? == "loaded")
+}
+
+/// A unit that is about to start counts.
+pub(crate) fn is_running(unit: &str) -> Result<bool> {
+    let state = property(unit, "ActiveState")?;
+    Ok(state != "inactive" && state != "failed" || !property(unit, "Job")?.is_empty())
+}
+
+pub(crate) fn is_enabled(unit: &str) -> Result<bool> {
+    Ok(property(unit, "UnitFileState")?.starts_with("enabled"))
+}
+
+/// A disabled unit still starts as a dependency, or when its package is installed again. A masked
+/// one cannot be read.
+pub(crate) fn retire_etcd() -> Result<()> {
+    let text = format!(
+        "# Written by metastore-migrate. etcd.service does not start while this file exists.\n\
+         [Unit]\nConditionPathExists=!{RETIRED}\n"
+    );
+    files::write(Path::new(RETIRED), &text, 0o644)?;
+    systemctl(&["daemon-reload"])
+}
+
+/// A unit whose program and user exist.
+#[derive(Debug)]
+pub(crate) struct Unit {
+    pub name: &'static str,
+    pub program: PathBuf,
+    /// Variables in them are not expanded yet.
+    pub arguments: Vec<String>,
+    pub user: String,
+}
+
+impl Unit {
+    pub(crate) fn read(name: &'static str) -> Result<Self> {
+        let state = property(name, "LoadState")?;
+        if state != "loaded" {
+            fail!("{name} is {state}; install or unmask it");
+        }
+        if property(name, "NeedDaemonReload")? != "no" {
+            fail!("{name} has changed; run systemctl daemon-reload");
+        }
+        // `systemctl show` does not tell where an argument ends.
+        let escaped = name.replace('-', "_2d").replace('.', "_2e");
+        let object = format!("/org/freedesktop/systemd1/unit/{escaped}");
+        let bus = "org.freedesktop.systemd1";
+        let query = ["get-property", bus, &object, "org.freedesktop.systemd1.Service", "ExecStart"];
+        let mut words = quoted_words(&output_of("busctl", &query)?).into_iter();
+        let program = words.next().unwrap_or_default();
+        let Ok(path) = programs::find(&program) else {
+            fail!("{name} runs {program}, which is missing; install it");
+        };
+        let user = Some(property(name, "User")?).filter(|user| !user.is_empty());
+        let user = user.unwrap_or_else(|| "root".to_owned());
+        if output_of("id", &[&user]).is_err() {
+            fail!("{name} runs as the user {user}, who does not exist; reinstall its package");
+        }
+        Ok(Self { name, program: path, arguments: words.skip(1).collect(), user })
+    }
+
+    /// Runs `program` with the user, the variables and the working directory of this unit.
+    pub(crate) fn command(&self, program: &Path, is_sandboxed: bool) -> Result<Command> {
+        let mut properties = vec![format!("Environment={}", property(self.name, "Environment")?)];
+        let directory = property(self.name, "WorkingDirectory")?;
+        if !directory.is_empty() {
+            // `systemctl show` marks a directory that may be missing with `!`.
+            properties.push(format!("WorkingDirectory={}", directory.replacen('!', "-", 1)));
+        }
+        for line in property(self.name, "EnvironmentFiles")?.lines() {
+            let Some((file, rest)) = line.rsplit_once(" (ignore_errors=") else { continue };
+            let optional = if rest.starts_with("yes") { "-" } else { "" };
+            properties.push(format!("EnvironmentFile={optional}{file}"));
+        }
+        if is_sandboxed {
+            properties.extend(sandbox(&output_of("systemctl", &["cat", self.name])?));
+        }
+        let mut command = programs::command("systemd-run", &["--quiet", "--pipe", "--wait"])?;
+        command.args(["--collect", "--uid", &self.user]);
+        command.args(properties.iter().map(|property| format!("--property={property}")));
+        command.arg(program);
+        Ok(command)
+    }
+
+    /// The drop-in that gives this unit's arguments to `core`.
+    pub(crate) fn drop_in(&self, core: &Path) -> String {
+        let words = [core.display().to_string()].into_iter().chain(self.arguments.iter().cloned());
+        let line = words.map(|word| unit_quoted(&word)).collect::<Vec<_>>().join(" ");
+        format!(
+            "[Service]\nExecStart=\nExecStart={line}\nRestartPreventExitStatus=64 65\n\
+             TimeoutStartSec=infinity\n"
+        )
+    }
+}
+
+/// The sandbox directives in the files of a unit. `systemd-run` does not expand specifiers.
+fn sandbox(files: &str) -> Vec<String> {
+    let joined = files.replace("\\\n", " ");
+    let assignments = joined.lines().filter_map(|line| line.split_once('='));
+    let chosen = assignments.filter(|(name, value)| {
+        SANDBOX.iter().any(|start| name.trim().starts_with(start))
+            && name.trim() != "BindsTo"
+            && !value.contains('%')
+    });
+    chosen.map(|(name, value)| format!("{}={}", name.trim(), value.trim())).collect()
+}
+
+/// The strings in the output of `busctl`, which quotes them as C does.
+fn quoted_words(text: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut bytes = text.bytes();
+    while bytes.any(|byte| byte == b'"') {
+        let mut word = Vec::new();
+        while let Some(byte) = bytes.next().filter(|byte| *byte != b'"') {
+            word.push(if byte == b'\\' { unescaped(&mut bytes) } else { byte });
+        }
+        words.push(String::from_utf8_lossy(&word).into_owned());
+    }
+    words
+}
+
+fn unescaped(rest: &mut impl Iterator<Item = u8>) -> u8 {
+    match rest.next().unwrap_or(b'\\') {
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        first @ b'0'..=b'3' => {
+            rest.take(2).fold(first - b'0', |octal, digit| octal << 3 | digit & 7)
+        }
+        other => other,
+    }
+}
+
+/// One argument of `ExecStart=`. A variable in it stays a variable.
+fn unit_quoted(word: &str) -> String {
+    let word = word.replace('%', "%%");
+    let is_special = |letter: char| letter.is_whitespace() || "\"'\\;".contains(letter);
+    if word.is_empty() || word.contains(is_special) {
+        format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+    } else {
+        word
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_keep_their_spaces_quotes_and_variables() {
+        let printed =
+            r#"a(sasbttttuii) 1 "/bin/etcd" 5 "etcd" "$ARGS" "" "{\"a\": 1}" "\303\244%" false 0"#;
+        let words = quoted_words(printed);
+        assert_eq!(words, ["/bin/etcd", "etcd", "$ARGS", "", "{\"a\": 1}", "ä%"]);
+        let unit = Unit {
+            name: ETCD,
+            program: PathBuf::new(),
+            arguments: words[2..].to_vec(),
+            user: String::new(),
+        };
+        let line = r#"ExecStart=/bin/core $ARGS "" "{\"a\": 1}" ä%%"#;
+        assert!(unit.drop_in(Path::new("/bin/core")).lines().any(|found| found == line));
+    }
+
+    #[test]
+    fn the_sandbox_has_nothing_that_affects_the_running_unit() {
+        let files = "[Unit]\nBindsTo=a\n[Service]\nRuntimeDirectory=etcd\nExecStopPost=/bin/rm\n\
+                     # PrivateTmp=no\nProtectHome = yes\nReadWritePaths=/a \\\n/b\nStateDirectory=%p\n";
+        assert_eq!(sandbox(files), ["ProtectHome=yes", "ReadWritePaths=/a  /b"]);
+    }
+}

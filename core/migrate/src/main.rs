@@ -1,0 +1,85 @@
+//! The program `metastore-migrate` (docs/reference/metastore-migrate.md).
+//!
+//! A step gathers facts from [`host`] and [`cluster`], lets the pure functions of [`rules`] decide,
+//! and then performs their actions. [`steps`] does both, and has the commands that stand alone.
+
+mod arguments;
+mod cluster;
+mod failure;
+mod host;
+mod output;
+mod rules;
+mod steps;
+
+use std::io::stdout;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser};
+
+use crate::arguments::{Arguments, Command, Kubeadm, Part};
+use crate::failure::{Result, fail};
+use crate::host::{Invocation, records};
+use crate::steps::{drop_in, kubeadm, parts, purge};
+
+/// sysexits.h: the command line is wrong.
+const EX_USAGE: u8 = 64;
+
+fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|word| word == Invocation::COMMAND) {
+        let written = serde_json::to_writer(stdout(), &Invocation::of_this_process());
+        return if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
+    let command = match Arguments::try_parse() {
+        Ok(arguments) => arguments.command,
+        Err(error) => {
+            drop(error.print());
+            return if error.use_stderr() { ExitCode::from(EX_USAGE) } else { ExitCode::SUCCESS };
+        }
+    };
+    let Err(refusal) = execute(command) else { return ExitCode::SUCCESS };
+    output::complain(&refusal, records::load().unwrap_or_default().as_ref());
+    ExitCode::FAILURE
+}
+
+fn execute(command: Command) -> Result<()> {
+    if let Command::Completions { shell } = command {
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut Arguments::command(), "metastore-migrate", &mut script);
+        drop(std::io::Write::write_all(&mut stdout(), &script));
+        return Ok(());
+    }
+    if !rustix::process::geteuid().is_root() {
+        fail!("run this command as root");
+    }
+    let _lock = command.needs_lock().then(records::lock).transpose()?;
+    match command {
+        Command::Status => steps::status(),
+        Command::MoveIn(step) => steps::run(&step.into()),
+        Command::MoveOut(step) => steps::run(&step.into()),
+        Command::Undo(step) => steps::run(&step.into()),
+        Command::Kubeadm(Kubeadm::StopApiServer) => steps::run(&rules::Step::StopApiServer.into()),
+        Command::Kubeadm(Kubeadm::StartApiServer) => {
+            steps::run(&rules::Step::StartApiServer.into())
+        }
+        Command::Kubeadm(Kubeadm::Configure) => kubeadm::configure(),
+        Command::Kubeadm(Kubeadm::ChangeImage { image }) => kubeadm::change_image(&image),
+        Command::LeaveDropIn => drop_in::leave(),
+        Command::CheckPurge => purge::check(),
+        Command::Part(part) => execute_part(part),
+        Command::Completions { .. } => Ok(()),
+    }
+}
+
+fn execute_part(part: Part) -> Result<()> {
+    match part {
+        Part::DataDir { unit } => parts::data_dir(&unit),
+        Part::CheckEtcd { unit, alone } => parts::check_etcd(unit.route(), alone),
+        Part::CheckMetastore => parts::check_metastore(),
+        Part::CheckUndo => parts::check_undo(),
+        Part::CheckRestore { unit, members } => parts::check_restore(unit.route(), &members),
+        Part::CopySettings => parts::copy_settings(),
+        Part::RetireEtcd => parts::retire_etcd(),
+        Part::Restore { unit, members, file } => parts::restore(unit.route(), &members, &file),
+        Part::SetAside { directory, name } => parts::set_aside(&directory, name.as_deref()),
+    }
+}

@@ -1,0 +1,103 @@
+//! The steps that abandon a move: `move-out cancel`, and the undo of a move in.
+
+use super::action::{Action, Decision};
+use super::facts::{Facts, running};
+use super::order::Order;
+use super::progress::{pending_step, require_known};
+use super::record::{Direction, Record, Route, Server, Stage};
+use super::step::{Hosts, Refusal, Step};
+
+/// A write that etcd has acknowledged is stored on a quorum. Those hosts refuse, so metastore
+/// cannot get a quorum without that write.
+pub(super) fn cancel(facts: &Facts) -> Decision {
+    let start = Action::Start(Server::Metastore);
+    let record = match &facts.record {
+        Some(record) if record.direction == Direction::Out => record,
+        // Other hosts may have begun without this one.
+        Some(record) if record.stage == Stage::Started && facts.metastore.has_data => {
+            return require_cancelled_converter(record, facts).map(|()| vec![start]);
+        }
+        _ => return Err(Refusal::new("this host has not begun to move out")),
+    };
+    if facts.has_etcd_served {
+        return Err(Refusal::new("etcd has already had a quorum, and may have new writes")
+            .then(Step::Start(Direction::Out), Hosts::This));
+    }
+    require_cancelled_converter(record, facts)?;
+    let mut actions = Vec::new();
+    if record.stage >= Stage::Switching {
+        actions.extend([Action::Stop(Server::Etcd), Action::RequireUnusedEtcd]);
+        actions.extend([Action::Record(Stage::Switching), Action::SwitchBack]);
+    }
+    actions.extend([Action::Record(Stage::Idle), Action::SetExportAside, start]);
+    Ok(actions)
+}
+
+/// The converter cancels first, so that the hosts do not go in different directions.
+fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Refusal> {
+    let converter = Order::of(&record.sources).converter;
+    if converter == record.name
+        || facts.metastore.runs
+        || running(&facts.sources, Server::Metastore).contains(&converter)
+    {
+        return Ok(());
+    }
+    require_known(&facts.sources)?;
+    Err(Refusal::new(format!("metastore must first start on {converter}"))
+        .then(Step::Cancel, Hosts::Named(vec![converter])))
+}
+
+pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
+    if !facts.metastore.runs && !facts.metastore.may_start {
+        return Vec::new();
+    }
+    // An API server's caches would be ahead of etcd's older data.
+    let api_server = (facts.route == Route::Kubeadm).then_some(Action::StopApiServer);
+    api_server.into_iter().chain([Action::Stop(Server::Metastore)]).collect()
+}
+
+pub(super) fn undo_start(facts: &Facts) -> Decision {
+    let Some(record) = &facts.record else {
+        return if facts.etcd.runs {
+            Ok(Vec::new())
+        } else {
+            Err(Refusal::new("this host has not moved to metastore, so there is nothing to undo"))
+        };
+    };
+    if record.direction == Direction::Out && record.stage > Stage::Prepared {
+        return Err(Refusal::new("this host is moving out, which keeps metastore's writes")
+            .then(pending_step(record), Hosts::This));
+    }
+    if facts.metastore.runs {
+        return Err(Refusal::new("metastore runs on this host").then(Step::UndoStop, Hosts::This));
+    }
+    let members = match record.direction {
+        Direction::In => &facts.targets,
+        Direction::Out => &facts.sources,
+    };
+    let still_running = running(members, Server::Metastore);
+    if !still_running.is_empty() {
+        return Err(Refusal::new(format!("metastore still runs on {}", still_running.join(", ")))
+            .then(Step::UndoStop, Hosts::Named(still_running)));
+    }
+    require_known(members)?;
+    if !facts.etcd.has_data {
+        return Err(Refusal::new("etcd's data is no longer on this host; move out instead"));
+    }
+    if facts.has_served && record.stage != Stage::Undoing && !facts.discards_writes {
+        let resume = match record.direction {
+            Direction::In => Step::Start(Direction::In),
+            Direction::Out => Step::Cancel,
+        };
+        return Err(Refusal::new(
+            "metastore has served clients, and etcd's data lacks their writes. To continue without \
+             those writes, add --discard-writes. To keep them, start metastore again, and move out",
+        )
+        .then(resume, Hosts::All));
+    }
+    let mut actions =
+        Vec::from_iter(facts.metastore.may_start.then_some(Action::Stop(Server::Metastore)));
+    actions.extend([Action::Record(Stage::Undoing), Action::Revert]);
+    actions.extend([Action::Record(Stage::Idle), Action::Start(Server::Etcd)]);
+    Ok(actions)
+}

@@ -1,0 +1,62 @@
+//! Turns a step into its actions, or refuses it. A step that is complete has no actions.
+
+use super::action::{Action, Decision};
+use super::backward::{cancel, undo_start, undo_stop};
+use super::facts::{Facts, Seen, names};
+use super::forward::{convert, prepare, start, stop};
+use super::order::{Position, own_position};
+use super::progress::{expected_server, prepared, unfinished};
+use super::record::{Direction, Record, Route, Stage};
+use super::step::{Hosts, Refusal, Step};
+
+/// Whether the step needs [`Facts::view`]. The last members stop without a quorum.
+pub(crate) fn reads_cluster(step: Step, facts: &Facts) -> bool {
+    let (Step::Prepare(direction) | Step::Stop(direction)) = step else { return false };
+    let Some(record) = &facts.record else { return false };
+    let is_pending = matches!(record.stage, Stage::Prepared | Stage::Stopping);
+    let may_have_quorum =
+        own_position(record) != Position::Last || step == Step::Prepare(direction);
+    is_pending && may_have_quorum && facts.local(direction.source()).runs
+}
+
+pub(crate) fn decide(step: Step, facts: &Facts) -> Decision {
+    match step {
+        Step::Prepare(direction) => prepare(direction, facts),
+        Step::StopApiServer => stop_api_server(facts),
+        Step::Stop(direction) => stop(prepared(direction, facts)?, facts),
+        Step::Convert(direction) => convert(prepared(direction, facts)?, facts),
+        Step::Start(direction) => start(prepared(direction, facts)?, facts),
+        Step::StartApiServer => start_api_server(facts),
+        Step::Cancel => cancel(facts),
+        Step::UndoStop => Ok(undo_stop(facts)),
+        Step::UndoStart => undo_start(facts),
+    }
+}
+
+fn stop_api_server(facts: &Facts) -> Decision {
+    let is_under_way = |record: &Record| !matches!(record.stage, Stage::Idle | Stage::Started);
+    if facts.route != Route::Kubeadm {
+        Err(Refusal::new("the store of this host does not run as kubeadm's static Pod"))
+    } else if facts.record.as_ref().is_some_and(is_under_way) {
+        Ok(vec![Action::StopApiServer])
+    } else {
+        let direction = if facts.metastore.has_data { Direction::Out } else { Direction::In };
+        Err(Refusal::new("this node is not prepared").then(Step::Prepare(direction), Hosts::This))
+    }
+}
+
+fn start_api_server(facts: &Facts) -> Decision {
+    if let Some(record) = &facts.record {
+        if record.is_in_outage() {
+            return Err(unfinished(record));
+        }
+        let (server, step, others) = expected_server(record, facts);
+        let mut stopped = names(others, |seen| *seen == Seen::Stopped);
+        stopped.extend((!facts.local(server).runs).then(|| record.name.clone()));
+        if !stopped.is_empty() {
+            return Err(Refusal::new(format!("{server} does not run on {}", stopped.join(", ")))
+                .then(step, Hosts::Named(stopped)));
+        }
+    }
+    Ok(vec![Action::StartApiServer])
+}

@@ -1,0 +1,85 @@
+//! What a host can observe before a step.
+
+use super::record::{Member, Record, Route, Server};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    pub route: Route,
+    pub record: Option<Record>,
+    pub etcd: Local,
+    pub metastore: Local,
+    /// metastore's data may contain writes that etcd's data lacks.
+    pub has_served: bool,
+    /// etcd has stored an entry since a move out restored its data.
+    pub has_etcd_served: bool,
+    /// The exported snapshot is on this host.
+    pub has_export: bool,
+    /// The other members of the record's `sources` and `targets`.
+    pub sources: Vec<Other>,
+    pub targets: Vec<Other>,
+    /// The API servers of all control plane nodes. A running one is seen as [`Seen::Open`].
+    pub api_servers: Vec<Other>,
+    /// What this host's member reports, or why it cannot. It is read after `sources`, and only if
+    /// [`reads_cluster`](super::reads_cluster) asks for it.
+    pub view: Option<Result<View, String>>,
+    /// The operator has confirmed that an undo drops metastore's writes.
+    pub discards_writes: bool,
+}
+
+/// A server on this host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Local {
+    pub runs: bool,
+    /// A reboot or a dependency could start it.
+    pub may_start: bool,
+    pub has_data: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Other {
+    pub name: String,
+    pub seen: Seen,
+}
+
+/// What responds at a port of another host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Seen {
+    /// The host refuses the connection, or the operator has confirmed that it is stopped.
+    Stopped,
+    Runs(Server),
+    /// It accepts the connection, and was not asked what it is.
+    Open,
+    /// A timeout, or an error of TLS, proves nothing. This is the cause.
+    Unknown(String),
+}
+
+/// The cluster after a linearizable read: this member has applied all that was committed before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct View {
+    /// Sorted by name.
+    pub members: Vec<Member>,
+    /// The members that are learners, or have never started.
+    pub not_voting: Vec<String>,
+}
+
+impl Facts {
+    pub(super) fn local(&self, server: Server) -> Local {
+        match server {
+            Server::Etcd => self.etcd,
+            Server::Metastore => self.metastore,
+        }
+    }
+}
+
+/// The names of those among `others` that run `server`.
+pub(super) fn running(others: &[Other], server: Server) -> Vec<String> {
+    names(others, |seen| *seen == Seen::Runs(server))
+}
+
+pub(super) fn not_running(others: &[Other], server: Server) -> Vec<String> {
+    names(others, |seen| *seen != Seen::Runs(server))
+}
+
+pub(super) fn names(others: &[Other], is_wanted: impl Fn(&Seen) -> bool) -> Vec<String> {
+    others.iter().filter(|other| is_wanted(&other.seen)).map(|other| other.name.clone()).collect()
+}

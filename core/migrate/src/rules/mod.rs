@@ -1,0 +1,33 @@
+//! Which step may run on a host, and what it then does. These are pure functions of [`Facts`].
+//! docs/design/migration.md explains why the order loses no write.
+//!
+//! `record.rs` has what a host remembers between steps, and `facts.rs` what it observes.
+//! `order.rs` gives each member its position, `decide.rs` turns a [`Step`] into actions or a
+//! [`Refusal`], with the rules in `forward.rs` and `backward.rs`. `advice.rs` finds the command
+//! that comes next.
+
+mod action;
+mod advice;
+mod backward;
+mod decide;
+mod facts;
+mod forward;
+mod order;
+mod progress;
+mod record;
+mod step;
+
+pub(crate) use action::Action;
+pub(crate) use advice::{advice, after_undo_stop};
+pub(crate) use decide::{decide, reads_cluster};
+pub(crate) use facts::{Facts, Local, Other, Seen, View};
+pub(crate) use forward::obstacles;
+pub(crate) use order::{Order, quorum};
+pub(crate) use progress::pending_step;
+pub(crate) use record::{Details, Direction, Member, Record, Route, Server, Stage};
+pub(crate) use step::{Advice, EXPORT_FILE, Hosts, Refusal, Step, Task};
+
+#[cfg(test)]
+mod model;
+#[cfg(test)]
+mod tests;

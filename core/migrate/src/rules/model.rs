@@ -1,0 +1,361 @@
+//! A cluster of hosts in memory, on which the tests run the rules.
+//!
+//! The data of a member is the number of writes that it has. Clients write whenever a quorum runs,
+//! and each write reaches as few members as possible, so that a wrong choice of data is noticed.
+
+use super::*;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Store {
+    runs: bool,
+    may_start: bool,
+    /// `None` without data.
+    writes: Option<u32>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Host {
+    record: Option<Record>,
+    etcd: Store,
+    metastore: Store,
+    has_served: bool,
+    has_etcd_served: bool,
+    /// metastore's data after a switch to etcd.
+    set_aside: Option<u32>,
+    export: Option<u32>,
+    /// The export that was restored beside etcd's data.
+    restored: Option<u32>,
+    has_api_server: bool,
+}
+
+impl Host {
+    fn store(&mut self, server: Server) -> &mut Store {
+        match server {
+            Server::Etcd => &mut self.etcd,
+            Server::Metastore => &mut self.metastore,
+        }
+    }
+
+    fn get(&self, server: Server) -> Store {
+        *self.clone().store(server)
+    }
+
+    fn seen(&self) -> Seen {
+        let running = SERVERS.into_iter().find(|server| self.get(*server).runs);
+        running.map_or(Seen::Stopped, Seen::Runs)
+    }
+}
+
+const SERVERS: [Server; 2] = [Server::Etcd, Server::Metastore];
+const MESSAGES_MAX: usize = 80;
+
+#[derive(Clone, Debug)]
+pub(super) struct Cluster {
+    route: Route,
+    hosts: Vec<Host>,
+    /// Restored data serves only after all members have started once.
+    has_formed: bool,
+    acknowledged: u32,
+    /// What has happened, for the message of a failed test.
+    pub history: Vec<String>,
+}
+
+fn name(host: usize) -> String {
+    format!("host-{host}")
+}
+
+fn index(name: &str) -> usize {
+    name.trim_start_matches("host-").parse().unwrap()
+}
+
+impl Cluster {
+    pub(super) fn of_etcd(route: Route, size: usize) -> Self {
+        let etcd = Store { runs: true, may_start: true, writes: Some(0) };
+        let host = Host { etcd, has_api_server: true, ..Host::default() };
+        Self {
+            route,
+            hosts: vec![host; size],
+            has_formed: false,
+            acknowledged: 0,
+            history: Vec::new(),
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.hosts.len()
+    }
+
+    pub(super) fn converter(&self) -> usize {
+        index(&Order::of(&self.members()).converter)
+    }
+
+    fn members(&self) -> Vec<Member> {
+        (0..self.size()).map(|host| Member { name: name(host), peer_urls: Vec::new() }).collect()
+    }
+
+    fn running(&self, server: Server) -> Vec<usize> {
+        (0..self.size()).filter(|host| self.hosts[*host].get(server).runs).collect()
+    }
+
+    fn serves(&self, server: Server) -> bool {
+        self.running(server).len() >= quorum(self.size())
+            && (server == Server::Etcd || self.has_formed)
+    }
+
+    /// The newest data among the running members.
+    fn newest(&self, server: Server) -> Option<u32> {
+        self.running(server).iter().filter_map(|host| self.hosts[*host].get(server).writes).max()
+    }
+
+    /// Checks the store that serves, and makes one write.
+    fn let_clients_write(&mut self) {
+        if !self.has_formed && self.running(Server::Metastore).len() == self.size() {
+            self.has_formed = true;
+            let copied = self.newest(Server::Metastore);
+            for host in &mut self.hosts {
+                host.metastore.writes = copied;
+                host.has_served = true;
+            }
+        }
+        for server in SERVERS {
+            if !self.serves(server) {
+                continue;
+            }
+            let history = self.history.join("\n");
+            assert_eq!(self.newest(server), Some(self.acknowledged), "{server}:\n{history}");
+            self.acknowledged += 1;
+            let mut running = self.running(server);
+            running.sort_by_key(|host| *host == self.converter());
+            for host in running.into_iter().take(quorum(self.size())) {
+                self.hosts[host].store(server).writes = Some(self.acknowledged);
+                let is_restored = self.hosts[host].set_aside.is_some();
+                self.hosts[host].has_etcd_served = server == Server::Etcd && is_restored;
+            }
+        }
+    }
+
+    fn others(&self, host: usize) -> Vec<Other> {
+        let others = (0..self.size()).filter(|other| *other != host);
+        others.map(|other| Other { name: name(other), seen: self.hosts[other].seen() }).collect()
+    }
+
+    /// A linearizable read.
+    fn view(&mut self, host: usize, server: Server) -> Result<View, String> {
+        if !self.serves(server) {
+            return Err("no leader".to_owned());
+        }
+        self.hosts[host].store(server).writes = self.newest(server);
+        Ok(View { members: self.members(), not_voting: Vec::new() })
+    }
+
+    pub(super) fn facts(&mut self, host: usize, step: Step) -> Facts {
+        // As for a host on which etcd was stopped before any step.
+        if self.hosts[host].record.is_none() && !self.hosts[host].etcd.runs {
+            self.hosts[host].record = Some(self.record(host, Direction::In, Stage::Idle));
+        }
+        let own = &self.hosts[host];
+        let local = |Store { runs, may_start, writes }| Local {
+            runs,
+            may_start,
+            has_data: writes.is_some(),
+        };
+        let api_server = |(number, host): (usize, &Host)| Other {
+            name: name(number),
+            seen: if host.has_api_server { Seen::Open } else { Seen::Stopped },
+        };
+        let api_servers = self.hosts.iter().enumerate().map(api_server);
+        let mut facts = Facts {
+            route: self.route,
+            record: own.record.clone(),
+            etcd: local(own.etcd),
+            metastore: local(own.metastore),
+            has_served: own.has_served,
+            has_etcd_served: own.has_etcd_served,
+            has_export: own.export.is_some(),
+            sources: self.others(host),
+            targets: self.others(host),
+            api_servers: api_servers.filter(|_| self.route == Route::Kubeadm).collect(),
+            view: None,
+            discards_writes: false,
+        };
+        if let Step::Prepare(direction) | Step::Stop(direction) = step
+            && reads_cluster(step, &facts)
+        {
+            facts.view = Some(self.view(host, direction.source()));
+        }
+        facts
+    }
+
+    fn record(&self, host: usize, direction: Direction, stage: Stage) -> Record {
+        Record {
+            direction,
+            route: self.route,
+            stage,
+            name: name(host),
+            sources: self.members(),
+            target_name: name(host),
+            targets: self.members(),
+            details: Details::default(),
+        }
+    }
+
+    fn perform(&mut self, host: usize, action: Action) -> Result<(), Refusal> {
+        let newest_etcd = self.newest(Server::Etcd);
+        let own = &mut self.hosts[host];
+        match action {
+            Action::Record(stage) => own.record.as_mut().unwrap().set_stage(stage),
+            Action::Rehearse(direction) => {
+                let view = View { members: self.members(), not_voting: Vec::new() };
+                if self.hosts[host].get(direction.source()).runs
+                    && let Some(first) = obstacles(direction, &view, &self.others(host)).pop()
+                {
+                    return Err(first);
+                }
+                self.hosts[host].record = Some(self.record(host, direction, Stage::Prepared));
+                self.hosts[host].export = None;
+            }
+            Action::Stop(server) => {
+                *own.store(server) = Store { runs: false, may_start: false, ..own.get(server) };
+            }
+            Action::Start(server) => {
+                assert!([Seen::Stopped, Seen::Runs(server)].contains(&own.seen()), "both servers");
+                *own.store(server) = Store { runs: true, may_start: true, ..own.get(server) };
+            }
+            Action::Convert(Direction::In) => {
+                own.metastore.writes = own.metastore.writes.or(own.etcd.writes);
+                self.has_formed = false;
+            }
+            Action::Convert(Direction::Out) => own.export = own.metastore.writes,
+            Action::RestoreExport => {
+                let is_converter = host == self.converter();
+                let export = self.hosts[host].export;
+                assert!(is_converter || export <= newest_etcd, "the copy is not the export");
+                self.hosts[host].restored = export;
+            }
+            Action::SetExportAside => own.export = None,
+            Action::CheckDirectory(_) | Action::Switch(Direction::In) => {}
+            Action::Switch(Direction::Out) => {
+                own.etcd.writes = own.restored.take();
+                own.set_aside = own.metastore.writes.take().or(own.set_aside);
+                own.has_served = false;
+            }
+            Action::RequireUnusedEtcd if own.has_etcd_served => {
+                let refusal = Refusal::new("etcd has had a quorum");
+                return Err(refusal.then(Step::Start(Direction::Out), Hosts::This));
+            }
+            Action::RequireUnusedEtcd => {}
+            Action::SwitchBack => {
+                own.metastore.writes = own.set_aside.take().or(own.metastore.writes);
+                own.etcd.writes = None;
+                own.has_served = true;
+            }
+            Action::Revert => {
+                own.metastore.writes = None;
+                own.has_served = false;
+            }
+            Action::StopApiServer => own.has_api_server = false,
+            Action::StartApiServer => own.has_api_server = true,
+        }
+        Ok(())
+    }
+
+    /// Runs a step, which is killed after `actions_max` actions. Returns the number that it has.
+    pub(super) fn run(
+        &mut self,
+        host: usize,
+        step: Step,
+        actions_max: usize,
+    ) -> Result<usize, Refusal> {
+        let decision = decide(step, &self.facts(host, step));
+        self.history.push(format!("{}: {step:?}, up to {actions_max}: {decision:?}", name(host)));
+        let actions = decision?;
+        for action in actions.iter().take(actions_max) {
+            self.let_clients_write();
+            self.perform(host, *action)?;
+        }
+        self.let_clients_write();
+        Ok(actions.len())
+    }
+
+    /// The host's servers end, as in a crash or with `systemctl stop`.
+    pub(super) fn stop_by_hand(&mut self, host: usize) {
+        self.history.push(format!("{}: stopped by hand", name(host)));
+        for server in SERVERS {
+            self.hosts[host].store(server).runs = false;
+        }
+        self.let_clients_write();
+    }
+
+    pub(super) fn reboot(&mut self, host: usize) {
+        self.stop_by_hand(host);
+        self.history.push(format!("{}: booted", name(host)));
+        for server in SERVERS {
+            self.hosts[host].store(server).runs = self.hosts[host].get(server).may_start;
+        }
+        self.let_clients_write();
+    }
+
+    pub(super) fn copy_export(&mut self, from: usize, to: usize) {
+        self.hosts[to].export = self.hosts[from].export;
+    }
+
+    /// What `metastore-migrate status` advises. The operator wants to move in `direction`.
+    fn status(&mut self, host: usize, direction: Direction) -> Vec<Advice> {
+        let begin = vec![Advice::run(Step::Prepare(direction), Hosts::All)];
+        let Some(record) = self.facts(host, Step::UndoStop).record else { return begin };
+        match advice(&record, &self.facts(host, pending_step(&record))) {
+            Ok(next) if next.is_empty() && !self.is_complete(direction) => begin,
+            Ok(next) => next,
+            Err(refusal) => self.advice_of(refusal),
+        }
+    }
+
+    fn advice_of(&self, refusal: Refusal) -> Vec<Advice> {
+        assert!(!refusal.next.is_empty(), "{refusal:?}:\n{}", self.history.join("\n"));
+        refusal.next
+    }
+
+    pub(super) fn is_complete(&self, direction: Direction) -> bool {
+        let has_finished = |host: &Host| host.has_api_server || self.route != Route::Kubeadm;
+        self.running(direction.target()).len() == self.size() && self.hosts.iter().all(has_finished)
+    }
+
+    /// Begins with the status of `host`, and then does only what the last message says.
+    pub(super) fn follow_messages(&mut self, mut host: usize, direction: Direction) {
+        let mut next = self.status(host, direction);
+        for _message in 0..MESSAGES_MAX {
+            if next.is_empty() {
+                assert!(self.is_complete(direction), "{}", self.history.join("\n"));
+                return self.let_clients_write();
+            }
+            next = match self.follow(&next, &mut host) {
+                Ok(()) if next.len() == 1 && next[0].task == Task::Run(Step::UndoStop) => {
+                    vec![after_undo_stop()]
+                }
+                Ok(()) => self.status(host, direction),
+                Err(refusal) => self.advice_of(refusal),
+            };
+        }
+        unreachable!("the messages lead in a circle:\n{}", self.history.join("\n"));
+    }
+
+    /// Leaves `host` at the host of the last command.
+    fn follow(&mut self, next: &[Advice], host: &mut usize) -> Result<(), Refusal> {
+        let here = *host;
+        for Advice { hosts, task } in next {
+            let chosen = match hosts {
+                Hosts::This => vec![here],
+                Hosts::All => (0..self.size()).collect(),
+                Hosts::Named(names) => names.iter().map(|name| index(name)).collect(),
+            };
+            for each in chosen {
+                *host = each;
+                match task {
+                    Task::Run(step) => drop(self.run(each, *step, usize::MAX)?),
+                    Task::CopyExport(from) => self.copy_export(index(from), each),
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! Where a host is in its migration, and the refusals that several steps share.
+
+use super::facts::{Facts, Other, Seen, names};
+use super::order::{Position, own_position};
+use super::record::{Direction, Record, Server, Stage};
+use super::step::{Hosts, Refusal, Step};
+
+/// The step that continues from the stage of this host, whatever the other hosts do.
+pub(crate) fn pending_step(record: &Record) -> Step {
+    let direction = record.direction;
+    let converts = own_position(record) == Position::Converter;
+    match record.stage {
+        Stage::Idle => Step::Prepare(direction),
+        Stage::Undoing => Step::UndoStart,
+        Stage::Prepared | Stage::Stopping => Step::Stop(direction),
+        Stage::Stopped | Stage::Converting if converts => Step::Convert(direction),
+        _ => Step::Start(direction),
+    }
+}
+
+/// Outside the outage: the server that all hosts should run, the step that starts it, and its other
+/// members.
+pub(super) fn expected_server<'f>(
+    record: &Record,
+    facts: &'f Facts,
+) -> (Server, Step, &'f [Other]) {
+    let direction = record.direction;
+    match record.stage {
+        Stage::Started => (direction.target(), Step::Start(direction), &facts.targets),
+        _ => (direction.source(), Step::abandon(direction), &facts.sources),
+    }
+}
+
+pub(super) fn unfinished(record: &Record) -> Refusal {
+    let step = pending_step(record);
+    Refusal::new(format!("`{}` has not finished on this host", step.command()))
+        .then(step, Hosts::This)
+}
+
+pub(super) fn begin_again(direction: Direction, reason: &str) -> Refusal {
+    let source = direction.source();
+    Refusal::new(format!("{reason}; start {source} on every host, and begin again"))
+        .then(Step::abandon(direction), Hosts::All)
+}
+
+pub(super) fn prepared(direction: Direction, facts: &Facts) -> Result<&Record, Refusal> {
+    let source = direction.source();
+    match &facts.record {
+        Some(record) if record.direction == direction && record.stage >= Stage::Prepared => {
+            if record.stage < Stage::Stopped || !facts.local(source).runs {
+                Ok(record)
+            } else if record.stage == Stage::Started {
+                Err(Refusal::new(format!("{source} runs on this host again"))
+                    .then(Step::Prepare(direction), Hosts::All))
+            } else {
+                Err(begin_again(direction, &format!("{source} was started here after its stop")))
+            }
+        }
+        Some(record) if record.is_in_outage() => Err(unfinished(record)),
+        _ if facts.local(direction.target()).runs && !facts.local(source).runs => {
+            Err(Refusal::new(format!("this host already runs {}", direction.target())))
+        }
+        _ => {
+            Err(Refusal::new("this host is not prepared")
+                .then(Step::Prepare(direction), Hosts::This))
+        }
+    }
+}
+
+pub(super) fn require_known(others: &[Other]) -> Result<(), Refusal> {
+    let unknown = names(others, |seen| matches!(seen, Seen::Unknown(_)));
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let causes = others.iter().filter_map(|Other { name, seen }| match seen {
+        Seen::Unknown(cause) => Some(format!("cannot tell whether {name} is stopped: {cause}\n")),
+        _ => None,
+    });
+    Err(Refusal::new(format!(
+        "{}Remove the cause, and repeat the command. If you have verified that nothing runs there, \
+         add --assume-stopped {}",
+        causes.collect::<String>(),
+        unknown.join(",")
+    )))
+}

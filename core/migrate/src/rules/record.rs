@@ -1,0 +1,133 @@
+//! What a host remembers of a migration. It is stored as JSON, so the names must not change.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Server {
+    Etcd,
+    Metastore,
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Etcd => "etcd",
+            Self::Metastore => "metastore",
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Direction {
+    /// From etcd to metastore.
+    In,
+    Out,
+}
+
+impl Direction {
+    pub(crate) fn source(self) -> Server {
+        match self {
+            Self::In => Server::Etcd,
+            Self::Out => Server::Metastore,
+        }
+    }
+
+    pub(crate) fn target(self) -> Server {
+        match self {
+            Self::In => Server::Metastore,
+            Self::Out => Server::Etcd,
+        }
+    }
+}
+
+/// Where metastore runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Route {
+    OwnUnits,
+    EtcdUnit,
+    Kubeadm,
+}
+
+/// How far a host has come. A stage that ends in "-ing" is recorded before the change begins, so
+/// that the same command can complete it after a kill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    /// The migration was undone or cancelled, or its last rehearsal has failed.
+    Idle,
+    Undoing,
+    Prepared,
+    /// On the member that converts, this stage is the proof that it has every committed entry.
+    Stopping,
+    Stopped,
+    Converting,
+    Converted,
+    Switching,
+    Started,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub name: String,
+    pub peer_urls: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub direction: Direction,
+    pub route: Route,
+    pub stage: Stage,
+    /// The name of this host's member in `sources`.
+    pub name: String,
+    /// The members of the cluster that is being replaced, sorted by name.
+    pub sources: Vec<Member>,
+    /// The name of this host's member in `targets`.
+    pub target_name: String,
+    /// The members of the cluster that replaces it.
+    pub targets: Vec<Member>,
+    pub details: Details,
+}
+
+impl Record {
+    pub(crate) fn set_stage(&mut self, stage: Stage) {
+        // An undo reverts the move in, also if a move out has been prepared since.
+        if stage == Stage::Undoing && self.direction == Direction::Out {
+            self.direction = Direction::In;
+            std::mem::swap(&mut self.sources, &mut self.targets);
+            std::mem::swap(&mut self.name, &mut self.target_name);
+        }
+        self.stage = stage;
+    }
+
+    /// Whether the host is between the stop of one server and the start of the other.
+    pub(crate) fn is_in_outage(&self) -> bool {
+        self.stage == Stage::Undoing || (Stage::Stopping..Stage::Started).contains(&self.stage)
+    }
+}
+
+/// What later actions require, and no rule reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Details {
+    /// Core's image for kubeadm's manifest.
+    pub image: Option<String>,
+    /// kubeadm's `etcd.local.imageRepository` and `imageTag` before the migration.
+    pub etcd_image_repository: Option<String>,
+    pub etcd_image_tag: Option<String>,
+    /// The configuration and the patches from which kubeadm writes etcd's manifest.
+    pub kubeadm_config: Option<String>,
+    pub kubeadm_patches: Option<PathBuf>,
+    /// The SHA-256 of the snapshot that this host has exported.
+    pub export_checksum: Option<String>,
+    /// The last entry in the log that the restore has written for etcd.
+    pub restored_index: Option<u64>,
+    /// To cancel a move out: the id by which metastore's data is found again, and the text of its
+    /// drop-in or manifest.
+    pub cluster_id: Option<u64>,
+    pub cores_configuration: Option<String>,
+}

@@ -1,0 +1,242 @@
+//! An operator makes mistakes, and then follows only the program's messages. The model asserts that
+//! no store ever serves without an acknowledged write.
+
+use proptest::prelude::*;
+
+use super::model::Cluster;
+use super::*;
+
+const ROUTES: [Route; 3] = [Route::OwnUnits, Route::EtcdUnit, Route::Kubeadm];
+const DIRECTIONS: [Direction; 2] = [Direction::In, Direction::Out];
+const WHOLE: usize = usize::MAX;
+
+/// The cluster before a move in `direction`.
+fn serving(route: Route, size: usize, direction: Direction) -> Cluster {
+    let mut cluster = Cluster::of_etcd(route, size);
+    if direction == Direction::Out {
+        cluster.follow_messages(0, Direction::In);
+        cluster.history.clear();
+    }
+    cluster
+}
+
+/// The hosts and the steps of the manual.
+fn manual(cluster: &Cluster, route: Route, direction: Direction) -> Vec<(usize, Step)> {
+    let everywhere = |step| (0..cluster.size()).map(move |host| (host, step));
+    let converter = cluster.converter();
+    let mut steps: Vec<_> = everywhere(Step::Prepare(direction)).collect();
+    if route == Route::Kubeadm {
+        steps.extend(everywhere(Step::StopApiServer));
+    }
+    steps.extend(everywhere(Step::Stop(direction)));
+    steps.extend([(converter, Step::Convert(direction)), (converter, Step::Start(direction))]);
+    steps.extend(everywhere(Step::Start(direction)).filter(|(host, _step)| *host != converter));
+    if route == Route::Kubeadm {
+        steps.extend(everywhere(Step::StartApiServer));
+    }
+    steps
+}
+
+fn follow(cluster: &mut Cluster, (host, step): (usize, Step)) {
+    if step == Step::Start(Direction::Out) {
+        cluster.copy_export(cluster.converter(), host);
+    }
+    let outcome = cluster.run(host, step, WHOLE);
+    assert!(outcome.is_ok(), "{}", cluster.history.join("\n"));
+}
+
+/// Calls `visit` before each step of the manual, and after the last one, on every route.
+fn at_each_point(size: usize, mut visit: impl FnMut(&Cluster, Direction, &[(usize, Step)])) {
+    for (route, direction) in ROUTES.into_iter().flat_map(|route| DIRECTIONS.map(|to| (route, to)))
+    {
+        let mut cluster = serving(route, size, direction);
+        let steps = manual(&cluster, route, direction);
+        for (done, step) in steps.iter().enumerate() {
+            visit(&cluster, direction, &steps[done..]);
+            follow(&mut cluster, *step);
+        }
+        assert!(cluster.is_complete(direction));
+        visit(&cluster, direction, &[]);
+    }
+}
+
+/// The steps that belong to a move in `direction`, or that abandon it.
+fn steps_of(direction: Direction) -> Vec<Step> {
+    let directed = [Step::Prepare, Step::Stop, Step::Convert, Step::Start];
+    let others =
+        [Step::StopApiServer, Step::StartApiServer, Step::Cancel, Step::UndoStop, Step::UndoStart];
+    directed.map(|step| step(direction)).into_iter().chain(others).collect()
+}
+
+#[test]
+fn the_manual_works_for_any_number_of_members_and_each_step_can_run_twice() {
+    for size in 1..=7 {
+        at_each_point(size, |cluster, direction, rest| {
+            let mut cluster = cluster.clone();
+            for step in rest.iter().take(1).chain(rest) {
+                follow(&mut cluster, *step);
+            }
+            assert!(cluster.is_complete(direction));
+        });
+    }
+}
+
+#[test]
+fn each_step_continues_after_a_kill_and_also_after_a_reboot() {
+    at_each_point(3, |cluster, direction, rest| {
+        let Some(&(host, step)) = rest.first() else { return };
+        for (actions, reboots) in (0..6).flat_map(|actions| [(actions, false), (actions, true)]) {
+            let mut cluster = cluster.clone();
+            if step == Step::Start(Direction::Out) {
+                cluster.copy_export(cluster.converter(), host);
+            }
+            cluster.run(host, step, actions).unwrap();
+            if reboots {
+                cluster.reboot(host);
+            }
+            rest.iter().for_each(|step| follow(&mut cluster, *step));
+            assert!(cluster.is_complete(direction));
+        }
+    });
+}
+
+/// Whether the manual allows `early` only after `pending`, and a host can observe that.
+fn must_wait(cluster: &Cluster, early: (usize, Step), pending: (usize, Step)) -> bool {
+    match (early.1, pending.1) {
+        (Step::Stop(_), Step::Prepare(_)) => early.0 == pending.0,
+        // The members that do not convert may start metastore in any order.
+        (Step::Start(Direction::In), Step::Start(_)) => pending.0 == cluster.converter(),
+        (Step::Stop(_) | Step::Convert(_) | Step::Start(_), _) => true,
+        _ => false,
+    }
+}
+
+#[test]
+fn a_step_that_is_too_early_or_on_the_wrong_host_is_refused() {
+    at_each_point(3, |cluster, direction, rest| {
+        let Some((pending, later)) = rest.split_first() else { return };
+        let early = later.iter().copied().filter(|early| must_wait(cluster, *early, *pending));
+        let others = (0..3).filter(|host| *host != cluster.converter());
+        for (host, step) in early.chain(others.map(|host| (host, Step::Convert(direction)))) {
+            let mut cluster = cluster.clone();
+            cluster.copy_export(cluster.converter(), host);
+            assert!(cluster.run(host, step, WHOLE).is_err(), "{}", cluster.history.join("\n"));
+        }
+    });
+}
+
+#[test]
+fn after_any_one_mistake_the_messages_lead_to_one_store_with_every_write() {
+    for size in [1, 2, 3] {
+        at_each_point(size, |cluster, direction, _rest| {
+            for (host, step) in (0..size)
+                .flat_map(|host| steps_of(direction).into_iter().map(move |step| (host, step)))
+            {
+                let Ok(count) = cluster.clone().run(host, step, WHOLE) else { continue };
+                for actions in 1..=count {
+                    let mut cluster = cluster.clone();
+                    drop(cluster.run(host, step, actions));
+                    cluster.follow_messages(host, direction);
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn stopping_metastore_is_never_refused_and_etcd_never_starts_beside_it() {
+    at_each_point(3, |cluster, _direction, _rest| {
+        for host in 0..3 {
+            let mut cluster = cluster.clone();
+            cluster.run(host, Step::UndoStop, WHOLE).unwrap();
+            let facts = Facts { discards_writes: true, ..cluster.facts(host, Step::UndoStart) };
+            assert!(!facts.metastore.runs);
+            if facts.targets.iter().any(|other| other.seen == Seen::Runs(Server::Metastore)) {
+                assert!(decide(Step::UndoStart, &facts).is_err());
+            }
+        }
+    });
+}
+
+#[test]
+fn a_member_that_cannot_be_checked_is_never_taken_for_stopped() {
+    at_each_point(3, |cluster, _direction, rest| {
+        let Some(&(host, step @ (Step::Stop(_) | Step::Convert(_) | Step::Start(_)))) =
+            rest.first()
+        else {
+            return;
+        };
+        let mut facts = cluster.clone().facts(host, step);
+        facts.sources[0].seen = Seen::Unknown("timeout".to_owned());
+        let reason = decide(step, &facts).unwrap_err().reason;
+        assert!(reason.contains("timeout") && reason.contains("--assume-stopped"), "{reason}");
+    });
+}
+
+#[test]
+fn a_failed_read_or_changed_members_keep_the_converter_from_stopping() {
+    let step = Step::Stop(Direction::In);
+    let mut cluster = Cluster::of_etcd(Route::OwnUnits, 3);
+    for earlier in manual(&cluster, Route::OwnUnits, Direction::In).into_iter().take(4) {
+        follow(&mut cluster, earlier);
+    }
+    let facts = cluster.facts(1, step);
+    let grown = View { members: Vec::new(), not_voting: Vec::new() };
+    for (view, reason) in [(Err("wrong password".to_owned()), "password"), (Ok(grown), "changed")] {
+        let refusal = decide(step, &Facts { view: Some(view), ..facts.clone() }).unwrap_err();
+        assert!(refusal.reason.contains(reason), "{refusal:?}");
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    /// The next step of the manual, whether or not it is refused.
+    Continue,
+    Mistake {
+        host: usize,
+        step: usize,
+        actions: usize,
+    },
+    StopByHand(usize),
+    Reboot(usize),
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        6 => Just(Event::Continue),
+        3 => (0..5_usize, 0..9_usize, 1..9_usize)
+            .prop_map(|(host, step, actions)| Event::Mistake { host, step, actions }),
+        1 => (0..5_usize).prop_map(Event::StopByHand),
+        1 => (0..5_usize).prop_map(Event::Reboot),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn after_many_mistakes_the_messages_lead_to_one_store_with_every_write(
+        route in 0..3_usize,
+        direction in 0..2_usize,
+        size in 1..=5_usize,
+        events in prop::collection::vec(event(), 0..40),
+    ) {
+        let route = ROUTES[route];
+        let direction = DIRECTIONS[direction];
+        let mut cluster = serving(route, size, direction);
+        let mut steps = manual(&cluster, route, direction).into_iter();
+        for event in events {
+            match event {
+                Event::Continue => {
+                    let Some((host, step)) = steps.next() else { continue };
+                    cluster.copy_export(cluster.converter(), host);
+                    drop(cluster.run(host, step, WHOLE));
+                }
+                Event::Mistake { host, step, actions } => {
+                    drop(cluster.run(host % size, steps_of(direction)[step], actions));
+                }
+                Event::StopByHand(host) => cluster.stop_by_hand(host % size),
+                Event::Reboot(host) => cluster.reboot(host % size),
+            }
+        }
+        cluster.follow_messages(0, direction);
+    }
+}

@@ -1,0 +1,209 @@
+//! Makes a snapshot the data of this host's etcd, with etcd's own tool.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+
+use metastore_core::store::etcd::read::wal::Tail;
+
+use super::{kubeadm, members};
+use crate::failure::{OnPath, Result, fail};
+use crate::host::files::{self, OLD_MEMBER, is_data};
+use crate::host::programs::{self, output_of};
+use crate::host::{Host, Service};
+use crate::rules::{Details, Member, Route, Server};
+
+const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
+
+/// The minor version in a text such as `etcd Version: 3.5.16` or `v3.5.16-0`.
+fn minor_version(text: &str) -> Option<u32> {
+    text.split_once("3.")?.1.split('.').next()?.parse().ok()
+}
+
+/// etcd cannot start on what a newer tool has restored. etcd 3.4 has no etcdutl, and etcdctl 3.6
+/// cannot restore.
+pub(super) fn tool(host: &Host, details: &Details) -> Result<&'static str> {
+    let version = match (host.route, &host.service(Server::Etcd)?.unit) {
+        (Route::OwnUnits, Some(unit)) => {
+            output_of(&unit.program.to_string_lossy(), &["--version"])?
+        }
+        (Route::Kubeadm, _) => {
+            let image = kubeadm::etcds_image(details)?;
+            image.rsplit(':').next().unwrap_or_default().to_owned()
+        }
+        _ => output_of("etcd", &["--version"])?,
+    };
+    let Some(server) = minor_version(&version) else {
+        fail!("cannot tell the version of etcd from {version:?}");
+    };
+    for (tool, newest) in [("etcdutl", server), ("etcdctl", server.min(5))] {
+        let minor = output_of(tool, &["version"]).ok().and_then(|text| minor_version(&text));
+        if minor.is_some_and(|minor| minor <= newest) {
+            return Ok(tool);
+        }
+    }
+    fail!(
+        "no program can restore a snapshot for etcd 3.{server}; install the etcdutl of that \
+         release, or etcdctl for 3.4"
+    )
+}
+
+/// What would keep etcd from starting as one of `members`.
+pub(super) fn obstacles(etcd: &Service, members: &[Member]) -> Vec<String> {
+    let label = &etcd.label;
+    let settings = &etcd.settings;
+    let name = &settings.member.name;
+    let mut found = Vec::new();
+    if members::named(members, name).is_none() {
+        let list = members::listed(members);
+        found.push(format!(
+            "{label} has the name {name}, which is not in {list}; correct the list or the unit"
+        ));
+    }
+    let is_given = |variable| {
+        let mut all = settings.effective.iter();
+        all.any(|setting| setting.variable.name == variable && setting.source.is_given())
+    };
+    if members.len() > 1 && !is_given("METASTORE_LISTEN_PEER_URLS") {
+        found.push(format!(
+            "{label} listens for peers only on localhost; set its --listen-peer-urls"
+        ));
+    }
+    if settings.member.force_new_cluster > 0 {
+        found.push(format!("{label} has --force-new-cluster; remove it"));
+    }
+    found
+}
+
+pub(super) struct Restored {
+    /// Of the snapshot.
+    pub checksum: String,
+    pub cluster_id: u64,
+    pub last_index: u64,
+}
+
+fn restored_member(etcd: &Service) -> PathBuf {
+    files::scratch(&etcd.data).join("data/member")
+}
+
+/// Restores `file` into the scratch directory on etcd's volume.
+pub(super) fn restore(tool: &str, file: &Path, etcd: &Service, all: &[Member]) -> Result<Restored> {
+    etcd.create_directory(&etcd.data)?;
+    let scratch = files::scratch(&etcd.data);
+    if !file.starts_with(&scratch) {
+        files::new_scratch(&etcd.data)?;
+    }
+    let name = &etcd.settings.member.name;
+    let own = members::named(all, name).map(|own| own.peer_urls.join(",")).unwrap_or_default();
+    let checksum = files::checksum(file)?;
+    // With the checksum as the token, members that restore different files cannot form a cluster.
+    let token = checksum.get(..16).unwrap_or_default();
+    let mut command = programs::command(tool, &["snapshot", "restore"])?;
+    command.arg(file).arg("--data-dir").arg(scratch.join("data")).args(["--name", name]);
+    command.args(["--initial-cluster", &members::listed(all), "--initial-cluster-token", token]);
+    command.args(["--initial-advertise-peer-urls", &own]);
+    if let Err(failure) = programs::output(&mut command) {
+        files::remove_scratch(&etcd.data)?;
+        fail!("{}\n{} is unchanged", failure.reason, etcd.data.display());
+    }
+    let tail = read_log(&restored_member(etcd).join("wal").join(FIRST_SEGMENT))?;
+    let cluster_id = tail.ids.map_or(0, |ids| ids.cluster);
+    Ok(Restored { checksum, cluster_id, last_index: tail.last })
+}
+
+fn read_log(segment: &Path) -> Result<Tail> {
+    let mut tail = Tail::after(0);
+    let mut file = BufReader::new(File::open(segment).on("read", segment)?);
+    tail.read(&mut file, true).on("read", segment)?;
+    Ok(tail)
+}
+
+fn log_directory(etcd: &Service) -> PathBuf {
+    etcd.wal_dir().unwrap_or_else(|| etcd.member_directory().join("wal"))
+}
+
+fn segments(etcd: &Service) -> Vec<PathBuf> {
+    let mut files = files::entries(&log_directory(etcd)).unwrap_or_default();
+    files.retain(|path| path.extension().is_some_and(|end| end == "wal"));
+    files
+}
+
+/// The last entry of etcd's log, unless the log has outgrown its first segment.
+pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
+    match segments(etcd).as_slice() {
+        [only] if only.ends_with(FIRST_SEGMENT) => Ok(Some(read_log(only)?.last)),
+        _ => Ok(None),
+    }
+}
+
+/// Puts what [`restore`] has written in place. Returns the directory with the previous data.
+pub(super) fn install(etcd: &Service) -> Result<Option<PathBuf>> {
+    let member = etcd.member_directory();
+    let log = etcd.wal_dir();
+    etcd.give(&files::scratch(&etcd.data))?;
+    files::sync_volume(&etcd.data)?;
+    // etcd would apply its old log to the restored data.
+    if let Some(log) = log.as_ref().filter(|log| log.exists()) {
+        files::set_aside(log, is_log_file)?;
+    }
+    let left = files::set_aside(&etcd.data, |name| is_data(name) || name == OLD_MEMBER)?;
+    files::rename(&restored_member(etcd), &member)?;
+    if let Some(log) = &log {
+        etcd.create_directory(log)?;
+        // The directories may be on different volumes.
+        for file in files::entries(&member.join("wal"))? {
+            let copy = log.join(file.file_name().unwrap_or_default());
+            fs::copy(&file, &copy).on("write", &copy)?;
+            etcd.give(&copy)?;
+        }
+        files::sync_volume(log)?;
+        fs::remove_dir_all(member.join("wal")).on("remove", member.join("wal"))?;
+    }
+    files::remove_scratch(&etcd.data)?;
+    Ok(left)
+}
+
+fn is_log_file(name: &OsStr) -> bool {
+    Path::new(name).extension().is_some_and(|end| end == "wal" || end == "tmp" || end == "broken")
+}
+
+/// What would keep the data of the running or stopped etcd from being converted.
+pub(super) fn require_convertible(etcd: &Service, is_running: bool) -> Result<()> {
+    let label = &etcd.label;
+    let data = etcd.data.display();
+    let member = etcd.member_directory();
+    if !files::has_database(&member) {
+        fail!("{label} uses {data}, which does not contain etcd's data");
+    }
+    if is_running && !files::is_in_use(&[member.join("snap/db")])? {
+        fail!(
+            "{label} now names {data}, but the running etcd uses another directory; correct that"
+        );
+    }
+    let segments = segments(etcd);
+    if segments.is_empty() || is_running && !files::is_in_use(&segments)? {
+        fail!(
+            "etcd's log is not in {}; correct --wal-dir in {label}",
+            log_directory(etcd).display()
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::minor_version;
+
+    #[test]
+    fn the_minor_version_is_found_in_outputs_and_tags() {
+        for (text, minor) in [
+            ("etcd Version: 3.4.23\nGit SHA: 3.9", Some(4)),
+            ("etcdutl version: 3.10.0\nAPI version: 3.10", Some(10)),
+            ("v3.5.21-0", Some(5)),
+            ("latest", None),
+        ] {
+            assert_eq!(minor_version(text), minor, "{text}");
+        }
+    }
+}

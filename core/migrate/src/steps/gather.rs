@@ -1,0 +1,147 @@
+//! Collects the facts for a step. It changes nothing.
+
+use std::path::Path;
+
+use metastore_messages::data_dir::Name;
+
+use super::request::Request;
+use super::{etcd_data, members};
+use crate::cluster::{Client, look_at_members, look_at_port};
+use crate::failure::{OnPath, Result};
+use crate::host::{Host, Service, manifest, pods};
+use crate::rules::{
+    Details, Direction, EXPORT_FILE, Facts, Member, Other, Record, Route, Seen, Server, Stage,
+    Step, reads_cluster,
+};
+
+/// Stands for the members that only metastore's data names, if that cannot be read.
+const ADDED: &str = "added-members";
+
+/// The facts of this host alone.
+pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> {
+    let metastore = host.local(Server::Metastore)?;
+    let is_unused =
+        |service: &Service| service.data.join(Name::State).join(Name::Restored).exists();
+    let mut facts = Facts {
+        route: host.route,
+        record: None,
+        etcd: host.local(Server::Etcd)?,
+        metastore,
+        has_served: metastore.has_data && !host.service(Server::Metastore).is_ok_and(is_unused),
+        has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
+        has_export: Path::new(EXPORT_FILE).exists(),
+        sources: Vec::new(),
+        targets: Vec::new(),
+        api_servers: Vec::new(),
+        view: None,
+        discards_writes: false,
+    };
+    facts.record = current_record(host, stored, &facts);
+    Ok(facts)
+}
+
+/// A log that cannot be read counts as used.
+pub(super) fn has_etcd_served(host: &Host, record: &Record) -> bool {
+    let last_index = || host.service(Server::Etcd).and_then(etcd_data::last_index).ok().flatten();
+    record.direction == Direction::Out
+        && record.stage == Stage::Started
+        && last_index().is_none_or(|last| Some(last) != record.details.restored_index)
+}
+
+/// A host may also have moved without this program. Its record is then made from its settings.
+fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<Record> {
+    let has_moved = (facts.metastore.has_data || facts.metastore.runs) && !facts.etcd.runs;
+    let is_outdated = stored.as_ref().is_none_or(|record| match record.direction {
+        Direction::In => matches!(record.stage, Stage::Idle | Stage::Prepared),
+        Direction::Out => record.stage == Stage::Started,
+    });
+    let (stage, server) = match stored {
+        _ if has_moved && is_outdated => (Stage::Started, Server::Metastore),
+        None if facts.etcd.has_data && !facts.etcd.runs => (Stage::Idle, Server::Etcd),
+        _ => return stored,
+    };
+    let service = host.service(server).ok()?;
+    let name = &service.settings.member.name;
+    Some(Record {
+        direction: Direction::In,
+        route: host.route,
+        stage,
+        name: name.clone(),
+        sources: members::configured(service),
+        target_name: name.clone(),
+        targets: members::configured(service),
+        details: stored.map_or_else(Details::default, |record| record.details),
+    })
+}
+
+/// Adds what the other hosts, and this host's member, respond.
+pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
+    facts.discards_writes = request.discards_writes;
+    let Some(record) = &mut facts.record else { return Ok(()) };
+    let mut unreadable = None;
+    if request.step == Step::UndoStart && facts.metastore.has_data && !facts.metastore.runs {
+        unreadable = add_stored_members(host, record).err();
+    } else if record.stage == Stage::Started && facts.metastore.runs {
+        let connected = host.service(Server::Metastore).and_then(Client::connect);
+        if let Ok(view) = connected.and_then(|client| client.members()) {
+            record.targets = view.members;
+        }
+    }
+    let services = host.services();
+    let look = |all: &[Member], own| look_at_members(&members::without(all, own), &services);
+    facts.sources = look(&record.sources, &record.name);
+    facts.targets = match record.targets == record.sources {
+        true => facts.sources.clone(),
+        false => look(&record.targets, &record.target_name),
+    };
+    if let Some(refusal) = unreadable {
+        let cause = format!("metastore's member list cannot be read: {}", refusal.reason);
+        let added = Other { name: ADDED.to_owned(), seen: Seen::Unknown(cause) };
+        facts.sources.push(added.clone());
+        facts.targets.push(added);
+    }
+    if host.route == Route::Kubeadm {
+        facts.api_servers = api_servers(record)?;
+    }
+    for other in facts.sources.iter_mut().chain(&mut facts.targets).chain(&mut facts.api_servers) {
+        if matches!(other.seen, Seen::Unknown(_)) && request.assumed_stopped.contains(&other.name) {
+            other.seen = Seen::Stopped;
+        }
+    }
+    // The read proves nothing unless it follows the look at the others.
+    let source = record.direction.source();
+    if reads_cluster(request.step, facts) {
+        let view = host.service(source).and_then(Client::connect).and_then(|client| client.view());
+        facts.view = Some(view.map_err(|refusal| refusal.reason));
+    }
+    Ok(())
+}
+
+fn api_servers(record: &Record) -> Result<Vec<Other>> {
+    let (_address, port) = pods::api_server()?;
+    let port = port.parse().on("read the port in", manifest::active_path(manifest::API_SERVER))?;
+    let own = if pods::is_running(manifest::API_SERVER)? { Seen::Open } else { Seen::Stopped };
+    let look = |member: &Member| Other {
+        name: member.name.clone(),
+        seen: match member.peer_urls.first() {
+            Some(url) if member.name != record.name => look_at_port(url, Some(port)),
+            _ => own.clone(),
+        },
+    };
+    Ok(record.sources.iter().map(look).collect())
+}
+
+/// Members that were added since the migration could keep a quorum beside etcd.
+fn add_stored_members(host: &Host, record: &mut Record) -> Result<()> {
+    let stored = members::stored(host.service(Server::Metastore)?)?;
+    let known = match record.direction {
+        Direction::In => &mut record.targets,
+        Direction::Out => &mut record.sources,
+    };
+    for member in stored.others {
+        if !known.contains(&member) {
+            known.push(member);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Whether all members vote, and the waits for that.
+
+use super::members;
+use crate::cluster::{Client, look_at_members, look_at_port, look_at_self};
+use crate::failure::{Result, fail};
+use crate::host::Host;
+use crate::host::programs::{Progress, wait_until};
+use crate::output::say;
+use crate::rules::{Member, Seen, Server};
+
+/// This member serves linearizable reads, and every member votes and responds.
+pub(super) fn require_all_voters(host: &Host, server: Server) -> Result<()> {
+    let service = host.service(server)?;
+    let view = Client::connect(service)?.view()?;
+    if let Some(name) = view.not_voting.first() {
+        fail!("the member {name} does not vote");
+    }
+    let others = members::without(&view.members, &service.settings.member.name);
+    let seen = look_at_members(&others, &host.services());
+    if let Some(other) = seen.iter().find(|other| other.seen != Seen::Runs(server)) {
+        fail!("the member {} does not respond", other.name);
+    }
+    Ok(())
+}
+
+pub(super) fn wait_for_all_voters(host: &Host, server: Server) -> Result<()> {
+    wait_until(|| {
+        host.require_running(server)?;
+        Ok(Progress::of(require_all_voters(host, server)))
+    })
+}
+
+/// Only the last member to start waits for the cluster, so that one terminal is enough.
+pub(super) fn wait_for_start(host: &Host, server: Server, all: &[Member], own: &str) -> Result<()> {
+    let service = host.service(server)?;
+    let others = members::without(all, own);
+    if let Some(member) = members::named(all, own).filter(|_| !others.is_empty()) {
+        wait_until(|| {
+            host.require_running(server)?;
+            Ok(match look_at_self(member, service) {
+                Seen::Runs(found) if found == server => Progress::Done,
+                Seen::Unknown(cause) => Progress::Waiting(cause),
+                _ => Progress::Waiting(format!(
+                    "{server} has not opened its peer port; read its log"
+                )),
+            })
+        })?;
+    }
+    if look_at_members(&others, &host.services())
+        .iter()
+        .all(|other| other.seen == Seen::Runs(server))
+    {
+        say("Waiting until every member votes.");
+        wait_for_all_voters(host, server)?;
+    }
+    Ok(())
+}
+
+/// Whether this host's member accepts clients. Only a refused connection proves the opposite.
+pub(super) fn serves(host: &Host, server: Server) -> bool {
+    let Ok(service) = host.service(server) else { return true };
+    let urls = Client::own_urls(service);
+    urls.is_empty() || urls.iter().any(|url| look_at_port(url, None) != Seen::Stopped)
+}

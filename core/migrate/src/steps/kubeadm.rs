@@ -1,0 +1,223 @@
+//! What only a control plane node needs: the manifest of the store, and kubeadm's configuration.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{health, members};
+use crate::failure::{OnPath, Result, fail};
+use crate::host::manifest::{self, API_SERVER, ETCD, ETCD_BEFORE, Manifest};
+use crate::host::pods::{self, kubectl};
+use crate::host::programs::{self, output, output_with_input};
+use crate::host::{Host, files, records};
+use crate::output::say;
+use crate::rules::{Details, Record, Route, Server};
+
+/// The repository and the tag. kubeadm requires the name `etcd` between them.
+fn image_parts(image: &str) -> Result<(&str, &str)> {
+    match image.rsplit_once("/etcd:") {
+        Some(parts) => Ok(parts),
+        None => fail!("kubeadm requires an image of the form REPOSITORY/etcd:TAG, and not {image}"),
+    }
+}
+
+pub(super) fn check_image(image: Option<&str>, host: &Host) -> Result<()> {
+    let image = image.unwrap_or_default();
+    image_parts(image)?;
+    let current = Manifest::of(ETCD)?;
+    if current.container.image == image && !host.is_cores(&current) {
+        fail!("{image} is the image of etcd; name that of core");
+    }
+    pods::pull(image)
+}
+
+/// etcd's manifest with core's image and all members. kubeadm lists only some of them.
+pub(super) fn cores_manifest(record: &Record) -> Result<Manifest> {
+    let image = record.details.image.as_deref().unwrap_or_default();
+    let list = members::listed(&record.targets);
+    Manifest::of(ETCD)?.with_image(image)?.with_flag("initial-cluster", &list)
+}
+
+pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
+    let current = Manifest::of(ETCD)?;
+    if host.is_cores(&current) {
+        return Ok(());
+    }
+    files::write(Path::new(ETCD_BEFORE), &current.text, 0o600)
+}
+
+pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Result<()> {
+    if has_old_member || host.is_cores(&Manifest::of(ETCD)?) {
+        let before = Manifest::read(Path::new(ETCD_BEFORE))?;
+        files::write(&manifest::stopped_path(ETCD), &before.text, 0o600)?;
+    }
+    Ok(())
+}
+
+/// After a move out, kubeadm writes the manifest, because the cluster may have been upgraded.
+pub(super) fn write_etcds_manifest(host: &Host, record: &Record) -> Result<()> {
+    if manifest::active_path(ETCD).exists() || !host.is_cores(&Manifest::of(ETCD)?) {
+        return Ok(());
+    }
+    let mut command = programs::command("kubeadm", &["init", "phase", "etcd", "local"])?;
+    if let Some(patches) = &record.details.kubeadm_patches {
+        command.arg("--patches").arg(patches);
+    }
+    with_config(command, &record.details).map(drop)
+}
+
+fn with_config(mut command: Command, details: &Details) -> Result<String> {
+    let config = details.kubeadm_config.as_deref().unwrap_or_default();
+    output_with_input(command.args(["--config", "/dev/stdin"]), config)
+}
+
+pub(super) fn etcds_image(details: &Details) -> Result<String> {
+    let listed =
+        with_config(programs::command("kubeadm", &["config", "images", "list"])?, details)?;
+    match listed.lines().find(|image| image.contains("/etcd:")) {
+        Some(image) => Ok(image.to_owned()),
+        None => fail!("kubeadm names no image of etcd; its configuration must have etcd.local"),
+    }
+}
+
+fn cluster_configuration() -> Result<String> {
+    let field = "--output=jsonpath={.data.ClusterConfiguration}";
+    output(&mut kubectl(&["get", "configmap", "kubeadm-config", field])?)
+}
+
+fn parsed(configuration: &str) -> Result<Value> {
+    serde_saphyr::from_str(configuration).on("read", "the ConfigMap kubeadm-config")
+}
+
+/// The repository and the tag that a configuration chooses for the store's image.
+fn chosen_image(configuration: &str) -> Result<[Option<String>; 2]> {
+    let document = parsed(configuration)?;
+    let field = |name| Some(document.pointer(&format!("/etcd/local/{name}"))?.as_str()?.to_owned());
+    Ok(["imageRepository", "imageTag"].map(field))
+}
+
+fn with_image(configuration: &str, repository: Option<&str>, tag: Option<&str>) -> Result<String> {
+    let patch = json!({"etcd": {"local": {"imageRepository": repository, "imageTag": tag}}});
+    let local = ["patch", "--local", "--filename=-", "--type=merge", "--output=yaml", "--patch"];
+    output_with_input(kubectl(&local)?.arg(patch.to_string()), configuration)
+}
+
+fn with_etcds_image(configuration: &str, details: &Details) -> Result<String> {
+    let repository = details.etcd_image_repository.as_deref();
+    with_image(configuration, repository, details.etcd_image_tag.as_deref())
+}
+
+fn names_core(configuration: &str, details: &Details) -> Result<bool> {
+    let [_repository, tag] = chosen_image(configuration)?;
+    let is_recorded = |tag: &str| details.image.as_ref().is_some_and(|image| image.ends_with(tag));
+    Ok(tag.is_some_and(|tag| tag.contains("metastore") || is_recorded(&format!(":{tag}"))))
+}
+
+pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
+    let configuration = cluster_configuration()?;
+    if !names_core(&configuration, details)? {
+        [details.etcd_image_repository, details.etcd_image_tag] = chosen_image(&configuration)?;
+    }
+    Ok(())
+}
+
+/// Saves kubeadm's configuration while the API serves, and pulls etcd's image.
+pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> Result<()> {
+    let details = &mut record.details;
+    details.image = Some(Manifest::of(ETCD)?.container.image);
+    remember_etcds_image(details)?;
+    let cluster = with_etcds_image(&cluster_configuration()?, details)?;
+    let (address, _port) = pods::api_server()?;
+    let node = json!({
+        "apiVersion": parsed(&cluster)?.get("apiVersion"),
+        "kind": "InitConfiguration",
+        "nodeRegistration": {"name": record.name},
+        "localAPIEndpoint": {"advertiseAddress": address},
+    });
+    details.kubeadm_config = Some(format!("{cluster}\n---\n{node}\n"));
+    details.kubeadm_patches =
+        patches.map(|path| path.canonicalize().on("read", path)).transpose()?;
+    pods::pull(&etcds_image(details)?)
+}
+
+fn running_server(host: &Host) -> Result<Server> {
+    for server in [Server::Metastore, Server::Etcd] {
+        if host.local(server)?.runs {
+            return Ok(server);
+        }
+    }
+    fail!("neither etcd nor metastore runs on this node; see `metastore-migrate status`")
+}
+
+pub(super) fn start_api_server(host: &Host) -> Result<()> {
+    programs::find("kubectl")?;
+    Manifest::of(API_SERVER)?;
+    say("Waiting until every member votes.");
+    health::wait_for_all_voters(host, running_server(host)?)?;
+    pods::start(API_SERVER)?;
+    pods::wait_for_api_server()?;
+    say("The API server is ready.");
+    Ok(())
+}
+
+/// This node, and the details of its last migration.
+fn stacked_node() -> Result<(Host, Details)> {
+    let record = records::load()?;
+    let host = Host::detect(record.as_ref());
+    if host.route != Route::Kubeadm {
+        fail!("the store of this host does not run as kubeadm's static Pod");
+    }
+    if record.as_ref().is_some_and(Record::is_in_outage) {
+        fail!("the migration of this node has not finished; see `metastore-migrate status`");
+    }
+    Ok((host, record.map(|record| record.details).unwrap_or_default()))
+}
+
+pub(crate) fn configure() -> Result<()> {
+    let (host, details) = stacked_node()?;
+    let server = running_server(&host)?;
+    let old = cluster_configuration()?;
+    let new = if server == Server::Metastore {
+        let image = Manifest::of(ETCD)?.container.image;
+        let (repository, tag) = image_parts(&image)?;
+        with_image(&old, Some(repository), Some(tag))?
+    } else if names_core(&old, &details)? {
+        with_etcds_image(&old, &details)?
+    } else {
+        old
+    };
+    let patch = json!({"data": {"ClusterConfiguration": new}}).to_string();
+    output(&mut kubectl(&[
+        "patch",
+        "configmap",
+        "kubeadm-config",
+        "--type=merge",
+        "--patch",
+        &patch,
+    ])?)?;
+    say(&format!("kubeadm now uses the image of {server} for joins and upgrades."));
+    Ok(())
+}
+
+pub(crate) fn change_image(image: &str) -> Result<()> {
+    let (host, _details) = stacked_node()?;
+    if !host.local(Server::Metastore)?.has_data {
+        fail!("this node does not run core");
+    }
+    check_image(Some(image), &host)?;
+    let current = Manifest::of(ETCD)?;
+    if current.container.image != image {
+        let changed = current.with_image(image)?;
+        // A member that does not serve can be restarted without harm, also with the earlier image.
+        if health::serves(&host, Server::Metastore) {
+            health::require_all_voters(&host, Server::Metastore)?;
+        }
+        pods::stop(ETCD)?;
+        files::write(&manifest::stopped_path(ETCD), &changed.text, 0o600)?;
+    }
+    pods::start(ETCD)?;
+    start_api_server(&host)?;
+    say("When all nodes have this image, run `metastore-migrate kubeadm configure` once.");
+    Ok(())
+}

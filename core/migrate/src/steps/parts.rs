@@ -1,0 +1,284 @@
+//! The parts of a migration as separate commands, for scripts. They keep no record, and do not
+//! check the order of the steps.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs;
+use std::path::Path;
+
+use metastore_messages::data_dir::Name;
+use metastore_settings::Finding;
+
+use super::rehearsal::{require_existing_state, require_no_export, require_no_store};
+use super::{etcd_data, health, members, settings};
+use crate::cluster::{Client, look_at_members};
+use crate::failure::{OnPath, Result, fail};
+use crate::host::files::{self, OLD_MEMBER, has_store};
+use crate::host::systemd::{self, CORE, ETCD, Unit};
+use crate::host::{Host, SETTINGS_FILE, Service, programs};
+use crate::output::say;
+use crate::rules::{Details, Member, Route, Seen, Server, quorum};
+
+const CHECKED_MEMBERS: &str = "/var/lib/metastore.members";
+
+fn own_units() -> Host {
+    Host::new(Route::OwnUnits, None)
+}
+
+pub(crate) fn data_dir(unit: &str) -> Result<()> {
+    let server = match unit {
+        "etcd" => Server::Etcd,
+        "metastore" => Server::Metastore,
+        _ => fail!("the unit is etcd or metastore, not {unit}"),
+    };
+    programs::find("metastore-core")?;
+    say(&own_units().service(server)?.data.to_string_lossy());
+    Ok(())
+}
+
+fn require_none<'f>(errors: impl Iterator<Item = &'f Finding>, place: &str) -> Result<()> {
+    let lines: String = errors.map(|error| format!("\n{error}")).collect();
+    if !lines.is_empty() {
+        fail!("correct {place}:{lines}");
+    }
+    Ok(())
+}
+
+fn require_valid(etcd: &Service) -> Result<()> {
+    require_none(etcd.validate()?.errors_of_settings(), "the settings of etcd.service")
+}
+
+/// etcd's unit, with valid settings, and with the program that the route requires.
+fn etcds_unit(host: &Host) -> Result<&Service> {
+    let etcd = host.service(Server::Etcd)?;
+    let runs_core = etcd.unit.as_ref().is_some_and(|unit| unit.program.ends_with("metastore-core"));
+    match (host.route, runs_core) {
+        (Route::EtcdUnit, false) => {
+            fail!("{ETCD} does not run metastore-core; its drop-in is missing")
+        }
+        (Route::OwnUnits, true) => {
+            fail!("{ETCD} runs metastore-core; these steps are for a unit that runs etcd")
+        }
+        _ => require_valid(etcd).map(|()| etcd),
+    }
+}
+
+/// The members of the cluster that runs on this host. It is `None` only for a known reason: the
+/// unit is stopped, its member refuses connections, or the configured members have no quorum.
+fn actual_members(host: &Host) -> Result<Option<Vec<Member>>> {
+    let mut running = None;
+    for server in [Server::Etcd, Server::Metastore] {
+        if host.local(server)?.runs {
+            running = Some(server);
+        }
+    }
+    let Some(server) = running else { return Ok(None) };
+    let service = host.service(server)?;
+    let is_excused = || {
+        let all = members::configured(service);
+        let others = members::without(&all, &service.settings.member.name);
+        let is_possible =
+            |seen: &Seen| *seen == Seen::Runs(server) || matches!(seen, Seen::Unknown(_));
+        let looked_at = look_at_members(&others, &host.services());
+        let possible = looked_at.iter().filter(|other| is_possible(&other.seen)).count();
+        possible + 1 < quorum(all.len()) || !health::serves(host, server)
+    };
+    match Client::connect(service).and_then(|client| client.members()) {
+        Ok(view) => Ok(Some(view.members)),
+        Err(_failure) if is_excused() => Ok(None),
+        Err(failure) => fail!(
+            "cannot list the members: {}.\nTo continue without this check, first stop {server} on \
+             all of its members, including this one",
+            failure.reason
+        ),
+    }
+}
+
+/// A list that omits members would create a second cluster.
+fn require_as_many(actual: &[Member], listed: &[Member], place: &str) -> Result<()> {
+    if actual.len() != listed.len() {
+        let all = members::listed(actual);
+        let listed = listed.len();
+        fail!(
+            "the cluster has {} members, but {place} names {listed}; list these:\n{all}",
+            actual.len()
+        );
+    }
+    Ok(())
+}
+
+/// Core would also wait for a listed member that has been replaced.
+fn require_current_list(host: &Host, service: &Service, place: &str) -> Result<()> {
+    let Some(actual) = actual_members(host)? else { return Ok(()) };
+    let listed = members::configured(service);
+    require_as_many(&actual, &listed, place)?;
+    let is_listed = |member: &Member| {
+        listed.iter().any(|other| other.name == member.name || other.peer_urls == member.peer_urls)
+    };
+    if actual.len() > 1 && !actual.iter().all(is_listed) {
+        fail!(
+            "{place} names other members than the cluster has; list these:\n{}",
+            members::listed(&actual)
+        );
+    }
+    Ok(())
+}
+
+pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
+    let host = Host::new(route, None);
+    let etcd = etcds_unit(&host)?;
+    etcd_data::require_convertible(etcd, systemd::property(ETCD, "MainPID")? != "0")?;
+    // A script would stop etcd, and then call `restore` without that directory.
+    if let Some(log) = etcd.wal_dir() {
+        fail!(
+            "etcd's log is in {}; use `metastore-migrate move-in prepare`, or `undo start`",
+            log.display()
+        );
+    }
+    let old = etcd.data.join(OLD_MEMBER);
+    if route == Route::EtcdUnit && old.exists() {
+        fail!("{} exists; move it away", old.display());
+    }
+    if alone {
+        let actual = actual_members(&host)?.unwrap_or_default();
+        if actual.len() != 1 || members::configured(etcd).len() != 1 {
+            fail!("these steps require a single member that responds; follow those for a cluster");
+        }
+    } else if route == Route::EtcdUnit {
+        require_current_list(&host, etcd, "etcd's --initial-cluster")?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_metastore() -> Result<()> {
+    let host = own_units();
+    let metastore = host.service(Server::Metastore)?;
+    let validation = metastore.validate()?;
+    // The next restore replaces what a killed one has left.
+    let is_interrupted = metastore.data.join(Name::Restoring).exists();
+    let of_data = validation.errors_of_data().filter(|_| !is_interrupted);
+    require_none(validation.errors_of_settings().chain(of_data), SETTINGS_FILE)?;
+    require_no_store(metastore)?;
+    require_existing_state(metastore)?;
+    require_current_list(&host, metastore, "METASTORE_INITIAL_CLUSTER")
+}
+
+pub(crate) fn copy_settings() -> Result<()> {
+    let host = own_units();
+    let metastore = host.service(Server::Metastore)?;
+    require_no_store(metastore)?;
+    let etcd = host.service(Server::Etcd)?;
+    require_valid(etcd)?;
+    settings::copy(etcd, metastore, BTreeMap::new())
+}
+
+pub(crate) fn retire_etcd() -> Result<()> {
+    Unit::read(ETCD)?;
+    own_units().stop(Server::Etcd)
+}
+
+/// Members that were added since the migration would keep a quorum beside the old etcd.
+pub(crate) fn check_undo() -> Result<()> {
+    programs::find("metastore-core")?;
+    let host = Host::detect(None);
+    let configured = members::configured(host.service(Server::Etcd)?);
+    match actual_members(&host)? {
+        Some(actual) if actual.len() > configured.len() => fail!(
+            "the cluster has more members than etcd's --initial-cluster; first stop and disable all \
+             of them:\n{}",
+            members::listed(&actual)
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the program that restores a snapshot.
+fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
+    let etcd = etcds_unit(host)?;
+    let tool = etcd_data::tool(host, &Details::default())?;
+    if let Some(obstacle) = etcd_data::obstacles(etcd, all).first() {
+        fail!("{obstacle}");
+    }
+    Ok(tool)
+}
+
+fn require_store(metastore: &Service) -> Result<()> {
+    if !has_store(&metastore.data) {
+        let data = metastore.data.display();
+        fail!("{} uses {data}, which does not contain metastore's data", metastore.label);
+    }
+    Ok(())
+}
+
+pub(crate) fn check_restore(route: Route, list: &str) -> Result<()> {
+    let host = Host::new(route, None);
+    let all = members::parse(list)?;
+    require_store(host.service(Server::Metastore)?)?;
+    plan_restore(&host, &all)?;
+    if let Some(actual) = actual_members(&host)? {
+        require_as_many(&actual, &all, "your list")?;
+    }
+    require_no_export()?;
+    files::write(Path::new(CHECKED_MEMBERS), &format!("{list}\n"), 0o644)
+}
+
+pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
+    let host = Host::new(route, None);
+    let all = members::parse(list)?;
+    let metastore = host.service(Server::Metastore)?;
+    let source = if route == Route::OwnUnits { CORE } else { ETCD };
+    if route == Route::OwnUnits && systemd::is_enabled(CORE)? {
+        fail!("{CORE} would start after a reboot; disable it");
+    }
+    let tool = plan_restore(&host, &all)?;
+    if route == Route::EtcdUnit {
+        require_store(metastore)?;
+    }
+    let checked = fs::read_to_string(CHECKED_MEMBERS).unwrap_or_else(|_missing| list.to_owned());
+    if checked.trim_end() != list {
+        fail!("the list differs from the one that was checked: {}", checked.trim_end());
+    }
+    if !file.is_file() {
+        fail!(
+            "{} is missing; export the leader, and copy the file to this host. If the leader has \
+             already restored it, the file is in left.*/old in etcd's data directory there",
+            file.display()
+        );
+    }
+    if systemd::is_running(source)? {
+        fail!("{source} is running; stop it, and export the leader again");
+    }
+    require_newer_than_log(file, metastore)?;
+    let etcd = host.service(Server::Etcd)?;
+    etcd_data::restore(tool, file, etcd, &all)?;
+    // Debian starts an empty etcd when its package is installed.
+    systemd::systemctl(&["stop", ETCD])?;
+    let left = etcd_data::install(etcd)?.unwrap_or_else(|| etcd.data.join("left.snapshot/old"));
+    // If the file remained, a repeated restore would replace newer data.
+    fs::create_dir_all(&left).on("create", &left)?;
+    programs::run(programs::command("mv", &["--backup=numbered", "-t"])?.arg(&left).arg(file))?;
+    say(&format!("{} is now in {}.", file.display(), left.display()));
+    files::remove(Path::new(CHECKED_MEMBERS)).map(drop)
+}
+
+fn require_newer_than_log(file: &Path, metastore: &Service) -> Result<()> {
+    let written = file.metadata().and_then(|about| about.modified()).on("read", file)?;
+    let log = files::tree(&metastore.data.join(Name::Log))?;
+    if log.iter().any(|about| about.is_file() && about.modified().is_ok_and(|time| time > written))
+    {
+        let file = file.display();
+        fail!("metastore has run on this host since {file} was written; export the leader again");
+    }
+    Ok(())
+}
+
+pub(crate) fn set_aside(directory: &Path, kept: Option<&OsStr>) -> Result<()> {
+    let marks = [Name::Identity.as_str(), Name::Restoring.as_str(), OLD_MEMBER, "left.part"];
+    if !marks.iter().any(|name| directory.join(name).exists()) {
+        fail!("{} contains no store of metastore", directory.display());
+    }
+    let is_chosen = |name: &OsStr| {
+        name != "lost+found" && !name.to_string_lossy().starts_with("left.") && Some(name) != kept
+    };
+    files::set_aside(directory, is_chosen).map(drop)
+}

@@ -1,0 +1,168 @@
+//! Performs the actions that the rules have decided on.
+
+use std::path::Path;
+
+use super::gather::has_etcd_served;
+use super::request::Request;
+use super::{etcd_data, health, kubeadm, members, rehearsal, switch};
+use crate::cluster::etcd_cluster_id;
+use crate::failure::{OnPath, Result, fail};
+use crate::host::files::{self, OLD_MEMBER, has_store};
+use crate::host::{Host, manifest, pods, programs, records};
+use crate::output::say;
+use crate::rules::{
+    Action, Direction, EXPORT_FILE, Hosts, Order, Record, Refusal, Route, Server, Step,
+};
+
+pub(super) struct Performer<'p> {
+    pub host: &'p Host,
+    pub request: &'p Request,
+    pub record: Option<Record>,
+}
+
+impl Performer<'_> {
+    pub(super) fn perform(&mut self, action: Action) -> Result<()> {
+        match action {
+            Action::Record(stage) => {
+                let Some(record) = &mut self.record else { return Ok(()) };
+                record.set_stage(stage);
+                records::save(record)
+            }
+            Action::Rehearse(direction) => {
+                let details = self.record.take().map(|record| record.details).unwrap_or_default();
+                records::save(&rehearsal::rehearse(self.host, direction, self.request, details)?)
+            }
+            Action::CheckDirectory(server) => rehearsal::require_data_in_use(self.host, server),
+            Action::Stop(server) => self.stop(server),
+            Action::Start(server) => self.start(server),
+            Action::Convert(Direction::In) => self.convert(),
+            Action::Convert(Direction::Out) => self.export(),
+            Action::RestoreExport => self.restore_export(),
+            Action::SetExportAside => set_export_aside(),
+            Action::Switch(Direction::In) => switch::to_metastore(self.host, self.record()?),
+            Action::Switch(Direction::Out) => switch::to_etcd(self.host),
+            Action::RequireUnusedEtcd if has_etcd_served(self.host, self.record()?) => {
+                let refusal =
+                    Refusal::new("etcd has had a quorum meanwhile, and may have new writes");
+                Err(refusal.then(Step::Start(Direction::Out), Hosts::This))
+            }
+            Action::RequireUnusedEtcd => Ok(()),
+            Action::SwitchBack => switch::back_to_metastore(self.host, self.record()?),
+            Action::Revert => switch::revert(self.host),
+            Action::StopApiServer => pods::stop(manifest::API_SERVER),
+            Action::StartApiServer => kubeadm::start_api_server(self.host),
+        }
+    }
+
+    fn record(&self) -> Result<&Record> {
+        self.record.as_ref().ok_or_else(|| Refusal::new("this host is not prepared"))
+    }
+
+    fn stop(&self, server: Server) -> Result<()> {
+        if self.host.route == Route::Kubeadm && server == Server::Etcd {
+            kubeadm::keep_etcds_manifest(self.host)?;
+        }
+        let was_running = self.host.local(server)?.runs;
+        self.host.stop(server)?;
+        if was_running {
+            say(&format!("Stopped {server}."));
+        }
+        Ok(())
+    }
+
+    fn start(&self, server: Server) -> Result<()> {
+        let record = self.record()?;
+        if self.host.route == Route::Kubeadm && server == Server::Etcd {
+            kubeadm::write_etcds_manifest(self.host, record)?;
+        }
+        self.host.start(server)?;
+        say(&format!("Started {server}."));
+        let (all, own) = match server == record.direction.target() {
+            true => (&record.targets, &record.target_name),
+            false => (&record.sources, &record.name),
+        };
+        health::wait_for_start(self.host, server, all, own)
+    }
+
+    fn convert(&self) -> Result<()> {
+        let etcd = self.host.service(Server::Etcd)?;
+        let metastore = self.host.service(Server::Metastore)?;
+        let mut member = etcd.member_directory();
+        if self.host.route != Route::OwnUnits {
+            switch::rename_member(etcd)?;
+            member = etcd.data.join(OLD_MEMBER);
+        }
+        if !has_store(&metastore.data) {
+            say(&format!("Converting {}.", member.display()));
+            let mut restore =
+                programs::command("metastore-core", &["restore", "--bump-revision=0"])?;
+            restore.arg(member).arg("--data-dir").arg(&metastore.data);
+            if let Some(log) = etcd.wal_dir() {
+                restore.arg("--wal-dir").arg(log);
+            }
+            let summary = programs::output(&mut restore).map_err(|failure| {
+                let remedy = "Correct the cause, and repeat the command. If that is not possible, \
+                    start etcd on every host, stop the clients that write, and begin again";
+                Refusal::new(format!("{}\n{remedy}", failure.reason))
+                    .then(Step::UndoStart, Hosts::All)
+            })?;
+            say(summary.lines().next().unwrap_or_default());
+        }
+        metastore.give(&metastore.data)
+    }
+
+    fn export(&mut self) -> Result<()> {
+        let data = &self.host.service(Server::Metastore)?.data;
+        say(&format!("Exporting {}.", data.display()));
+        let mut export = programs::command("metastore-core", &["export"])?;
+        say(programs::output(export.arg(data).arg(EXPORT_FILE))?.trim_end());
+        if let Some(record) = &mut self.record {
+            record.details.export_checksum = Some(files::checksum(Path::new(EXPORT_FILE))?);
+            if record.sources.len() > 1 {
+                say(&format!("Copy {EXPORT_FILE} to the same path on the other hosts."));
+            }
+        }
+        Ok(())
+    }
+
+    /// etcd derives its cluster id from the checksum, so equal ids prove that the files are equal.
+    fn restore_export(&mut self) -> Result<()> {
+        let record = self.record()?;
+        let etcd = self.host.service(Server::Etcd)?;
+        let converter = Order::of(&record.sources).converter;
+        let file = Path::new(EXPORT_FILE);
+        let tool = etcd_data::tool(self.host, &record.details)?;
+        let restored = etcd_data::restore(tool, file, etcd, &record.targets)?;
+        let is_right = if converter == record.name {
+            record.details.export_checksum.as_ref() == Some(&restored.checksum)
+        } else {
+            let services = self.host.services();
+            let mut others = members::without(&record.targets, &record.target_name).into_iter();
+            others.any(|member| etcd_cluster_id(member, &services) == Some(restored.cluster_id))
+        };
+        if !is_right {
+            files::remove_scratch(&etcd.data)?;
+            fail!(
+                "{EXPORT_FILE} is not the file that {converter} has exported, or the hosts were \
+                 prepared with different members; move the file away, and repeat the command"
+            );
+        }
+        if let Some(record) = &mut self.record {
+            record.details.restored_index = Some(restored.last_index);
+        }
+        Ok(())
+    }
+}
+
+/// The snapshot will lack the writes that metastore accepts from now on.
+fn set_export_aside() -> Result<()> {
+    let file = Path::new(EXPORT_FILE);
+    if file.exists() {
+        let unique =
+            tempfile::Builder::new().prefix("metastore.db.cancelled.").tempfile_in("/var/lib");
+        let (_file, path) = unique.on("write to", "/var/lib")?.keep().on("write to", "/var/lib")?;
+        files::rename(file, &path)?;
+        say(&format!("The exported snapshot is now {}.", path.display()));
+    }
+    Ok(())
+}

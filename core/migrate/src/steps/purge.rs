@@ -1,0 +1,97 @@
+//! Checks that a purge of Debian's `etcd-server`, which deletes `/var/lib/etcd`, leaves metastore
+//! its files. It compares devices and inodes, so it also finds links and bind mounts.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::health;
+use crate::failure::{Result, fail};
+use crate::host::files::{self, FileId};
+use crate::host::systemd::RETIRED;
+use crate::host::{Host, SETTINGS_FILE};
+use crate::output::say;
+use crate::rules::{Route, Server};
+
+const PURGED: &str = "/var/lib/etcd";
+/// As in Linux.
+const LINKS_MAX: u32 = 40;
+
+pub(crate) fn check() -> Result<()> {
+    if !Path::new(RETIRED).exists() {
+        fail!("etcd has not been replaced by metastore's own units: {RETIRED} is missing");
+    }
+    let host = Host::new(Route::OwnUnits, None);
+    if !host.local(Server::Metastore)?.runs {
+        fail!("metastore-core.service is not running");
+    }
+    let metastore = host.service(Server::Metastore)?;
+    let mut needed = vec![metastore.data.clone(), SETTINGS_FILE.into()];
+    let entries = files::entries(&metastore.data)?.into_iter();
+    needed.extend(entries.filter(|path| path.file_name().is_some_and(files::is_data)));
+    let named = metastore_settings::paths_in(&metastore.settings);
+    needed.extend(named.iter().map(|path| metastore.absolute(path)));
+    if let Some(path) = first_purged(Path::new(PURGED), &needed)? {
+        fail!(
+            "the purge deletes {PURGED}, and with it {}, which metastore uses; see \
+             docs/deploy/debian.md#remove-etcds-package",
+            path.display()
+        );
+    }
+    health::require_all_voters(&host, Server::Metastore)?;
+    say(&format!("metastore serves, and uses no file in {PURGED}."));
+    Ok(())
+}
+
+fn first_purged<'p>(purged: &Path, needed: &'p [PathBuf]) -> Result<Option<&'p PathBuf>> {
+    let mut doomed = files::tree(purged)?;
+    doomed.extend(files::tree(&purged.canonicalize().unwrap_or_default())?);
+    // A file with another hard link survives.
+    doomed.retain(|file| file.is_dir() || file.nlink() == 1);
+    let doomed = doomed.iter().map(files::id).collect();
+    Ok(needed.iter().find(|path| depends_on(path, &doomed, LINKS_MAX)))
+}
+
+/// Whether the way to `path` leads through one of these directories, links or files.
+fn depends_on(path: &Path, doomed: &BTreeSet<FileId>, links_left: u32) -> bool {
+    path.ancestors().any(|part| {
+        let is_doomed =
+            part.symlink_metadata().is_ok_and(|file| doomed.contains(&files::id(&file)));
+        let target = part.read_link().ok().filter(|_| links_left > 0);
+        let parent = part.parent().unwrap_or(part);
+        is_doomed || target.is_some_and(|to| depends_on(&parent.join(to), doomed, links_left - 1))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_path_is_purged_if_any_link_on_its_way_is() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for directory in ["etcd/store", "etcd-other", "safe"] {
+            fs::create_dir_all(path(directory)).unwrap();
+        }
+        fs::write(path("etcd/key"), "").unwrap();
+        fs::hard_link(path("etcd/key"), path("safe/key")).unwrap();
+        for (link, target) in [("into", "etcd/store"), ("etcd/out", "../safe"), ("via", "etcd/out")]
+        {
+            symlink(target, path(link)).unwrap();
+        }
+        for (name, is_purged) in [
+            ("etcd/key", true),
+            ("into/missing", true),
+            ("via/key", true),
+            ("safe/key", false),
+            ("etcd-other", false),
+        ] {
+            let found = first_purged(&path("etcd"), &[path(name)]).unwrap().is_some();
+            assert_eq!(found, is_purged, "{name}");
+        }
+    }
+}

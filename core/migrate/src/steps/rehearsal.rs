@@ -1,0 +1,416 @@
+//! The first step of a migration. While the old server serves, it looks for all that would stop a
+//! later step, and lists all of it at once.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::Instant;
+
+use metastore_core::disk::volume::check_space;
+use metastore_core::store::directory::{cluster_id, identity};
+use metastore_messages::data_dir::Name;
+use metastore_messages::words::{self, counted};
+use metastore_settings::{ClusterState, Finding};
+
+use super::request::Request;
+use super::switch::set_own_store_aside;
+use super::{etcd_data, kubeadm, members, settings};
+use crate::cluster::{Client, look_at_members, look_at_self};
+use crate::failure::{OnPath, Result, fail};
+use crate::host::files::{self, OLD_MEMBER};
+use crate::host::manifest::{self, Manifest};
+use crate::host::systemd::{self, CORE, DROP_IN};
+use crate::host::{Host, SETTINGS_FILE, Service, programs};
+use crate::output::say;
+use crate::rules::{
+    Details, Direction, EXPORT_FILE, Order, Record, Refusal, Route, Seen, Server, Stage, obstacles,
+};
+
+const INITIAL_CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
+const ETCD_DEFAULT_QUOTA: i64 = 2 << 30;
+
+struct Rehearsal<'r> {
+    host: &'r Host,
+    record: Record,
+    /// `None` if this host's member does not respond. The record then has the configured members.
+    client: Option<Client>,
+    problems: Vec<Refusal>,
+    notes: Vec<String>,
+}
+
+/// Returns the record of a prepared host. `details` are those of the previous migration.
+pub(super) fn rehearse(
+    host: &Host,
+    direction: Direction,
+    request: &Request,
+    details: Details,
+) -> Result<Record> {
+    programs::find("metastore-core")?;
+    let source = host.service(direction.source())?;
+    let name = source.settings.member.name.clone();
+    let record = Record {
+        direction,
+        route: host.route,
+        stage: Stage::Prepared,
+        target_name: name.clone(),
+        name,
+        sources: members::configured(source),
+        targets: Vec::new(),
+        details,
+    };
+    let mut rehearsal =
+        Rehearsal { host, record, client: None, problems: Vec::new(), notes: Vec::new() };
+    rehearsal.attempt(|rehearsal| rehearsal.read_cluster(source));
+    rehearsal.record.targets = rehearsal.record.sources.clone();
+    rehearsal.attempt(|rehearsal| match direction {
+        Direction::In => rehearsal.move_in(source, request),
+        Direction::Out => rehearsal.move_out(request),
+    });
+    rehearsal.finish()
+}
+
+impl Rehearsal<'_> {
+    /// A failure ends only this part of the rehearsal.
+    fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Result<()>) {
+        if let Err(problem) = part(self) {
+            self.problems.push(problem);
+        }
+    }
+
+    fn problem(&mut self, text: impl ToString) {
+        self.problems.push(Refusal::new(text.to_string()));
+    }
+
+    fn finish(self) -> Result<Record> {
+        let mut known = std::collections::BTreeSet::new();
+        for note in self.notes.iter().filter(|note| known.insert(*note)) {
+            say(&format!("Note: {note}"));
+        }
+        if self.problems.is_empty() {
+            say(&format!("This host is prepared. {}", Order::of(&self.record.sources)));
+            return Ok(self.record);
+        }
+        let count = counted(self.problems.len(), "problem", "problems");
+        let mut all = Refusal::new(format!(
+            "the rehearsal has found {count}; correct the following, and repeat the command"
+        ));
+        for Refusal { reason, next } in self.problems {
+            all.reason += &format!("\n* {}", reason.replace('\n', "\n  "));
+            all.next.extend(next);
+        }
+        Err(all)
+    }
+
+    fn read_cluster(&mut self, source: &Service) -> Result<()> {
+        if self.record.direction == Direction::Out && !self.host.local(Server::Metastore)?.runs {
+            let stored = members::stored(source)?;
+            self.record.sources = stored.own.into_iter().chain(stored.others).collect();
+            self.record.sources.sort();
+            return Ok(());
+        }
+        let client = Client::connect(source)?;
+        let view = client.members()?;
+        let name = &self.record.name;
+        let others = look_at_members(&members::without(&view.members, name), &self.host.services());
+        self.problems.extend(obstacles(self.record.direction, &view, &others));
+        // A start waits until it finds its own member there.
+        if let Some(own) = members::named(&view.members, name).filter(|_| !others.is_empty())
+            && let Seen::Unknown(cause) = look_at_self(own, source)
+        {
+            self.problem(format!("this host cannot reach its own peer URL: {cause}"));
+        }
+        if others.len() + 1 != view.members.len() {
+            self.problem("several members have the same name; give each its own");
+        }
+        self.record.sources = view.members;
+        client.view()?;
+        for alarm in client.alarms()? {
+            match alarm.contains("CORRUPT") {
+                true => self.problem(format!("the cluster reports {alarm}; repair it first")),
+                false => self.notes.push(format!("this alarm is not carried over: {alarm}")),
+            }
+        }
+        self.client = Some(client);
+        Ok(())
+    }
+
+    fn move_in(&mut self, etcd: &Service, request: &Request) -> Result<()> {
+        self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Etcd));
+        self.note_what_is_dropped(etcd);
+        let old = etcd.data.join(OLD_MEMBER);
+        if self.host.route != Route::OwnUnits && old.exists() {
+            self.problem(format!("{} exists; move it away", old.display()));
+        }
+        let configured;
+        let metastore = match self.host.route {
+            Route::OwnUnits => {
+                configured = self.configure_own_units(etcd)?;
+                &configured
+            }
+            Route::EtcdUnit => {
+                self.check_listed_members(etcd);
+                etcd
+            }
+            Route::Kubeadm => {
+                self.record.details.image.clone_from(&request.image);
+                self.attempt(|rehearsal| {
+                    kubeadm::check_image(request.image.as_deref(), rehearsal.host)
+                });
+                self.attempt(|rehearsal| {
+                    kubeadm::remember_etcds_image(&mut rehearsal.record.details)
+                });
+                configured = Service::of_manifest(&kubeadm::cores_manifest(&self.record)?)?;
+                &configured
+            }
+        };
+        if metastore.settings.member.force_new_cluster > 0 {
+            self.problem(format!("{} has --force-new-cluster; remove it", metastore.label));
+        }
+        self.attempt(|rehearsal| rehearsal.validate(metastore));
+        let converted = self.convert_a_snapshot(metastore);
+        files::remove_scratch(&metastore.data).and(converted)
+    }
+
+    fn note_what_is_dropped(&mut self, etcd: &Service) {
+        if self.client.as_ref().is_some_and(Client::may_have_v2_keys) {
+            self.notes.push("etcd has keys of the v2 API, which are not carried over".to_owned());
+        }
+        if let Some(log) = etcd.wal_dir() {
+            self.notes.push(format!(
+                "metastore keeps its log in its data directory, and not in {}. Leave --wal-dir in \
+                 etcd's settings, because the conversion and the way back require it",
+                log.display()
+            ));
+        }
+        let is_ignored = |warning: &&Finding| !warning.variable.starts_with("METASTORE_");
+        self.note_warnings(&Vec::from_iter(etcd.warnings.iter().filter(is_ignored).cloned()));
+        self.notes.push(
+            "the cluster and its members get new ids, leases begin their full time again, and \
+             clients log in again"
+                .to_owned(),
+        );
+    }
+
+    /// Core's advice to remove a setting does not apply while etcd may still need it.
+    fn note_warnings(&mut self, warnings: &[Finding]) {
+        for warning in warnings {
+            let name = warning.written_as.as_ref().unwrap_or(&warning.variable);
+            if warning.variable.starts_with("METASTORE_") {
+                self.notes.push(warning.to_string());
+            } else if !name.to_lowercase().replace('_', "-").ends_with("wal-dir") {
+                self.notes.push(format!("{name}: {}", warning.reason));
+            }
+        }
+    }
+
+    /// Returns the service with the copied settings.
+    fn configure_own_units(&mut self, etcd: &Service) -> Result<Service> {
+        let before = self.host.service(Server::Metastore)?;
+        require_no_store(before)?;
+        etcd.errors.iter().for_each(|error| self.problem(error));
+        if before.data.join(Name::Restoring).exists() {
+            set_own_store_aside(before)?;
+        }
+        // etcd ignores its own values of these once it has data, so they may be outdated.
+        let mut actual = BTreeMap::from([(INITIAL_CLUSTER, members::listed(&self.record.sources))]);
+        if let Some(own) = members::named(&self.record.sources, &self.record.name) {
+            actual.insert("METASTORE_NAME", own.name.clone());
+            actual.insert("METASTORE_INITIAL_ADVERTISE_PEER_URLS", own.peer_urls.join(","));
+        }
+        if etcd.errors.is_empty() {
+            settings::copy(etcd, before, actual)?;
+        }
+        let metastore = Service::of_unit(CORE)?;
+        metastore.create_directory(&metastore.data)?;
+        if etcd.errors.is_empty() {
+            self.attempt(|_rehearsal| require_existing_state(&metastore));
+        }
+        let sidecar = metastore.settings.sidecar.listen;
+        if TcpListener::bind(sidecar).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+            && !metastore.errors.iter().any(|error| error.variable == "METASTORE_SIDECAR_LISTEN")
+            && !systemd::is_running(systemd::SIDECAR)?
+        {
+            self.problem(format!(
+                "{sidecar} is in use; change METASTORE_SIDECAR_LISTEN in {SETTINGS_FILE}"
+            ));
+        }
+        let volume = |path: &Path| path.metadata().ok().map(|directory| files::id(&directory).0);
+        if volume(&etcd.data) != volume(&metastore.data) {
+            self.notes.push(format!(
+                "the data moves from the disk of {} to the disk of {}. To keep etcd's disk, see \
+                 docs/deploy/own-units.md#keep-etcds-disk",
+                etcd.data.display(),
+                metastore.data.display()
+            ));
+        }
+        Ok(metastore)
+    }
+
+    fn check_listed_members(&mut self, etcd: &Service) {
+        let actual = &self.record.sources;
+        let listed = members::configured(etcd);
+        let is_alone = actual.len() == 1 && listed.len() == 1;
+        if listed != *actual && !is_alone {
+            self.problem(format!(
+                "etcd's --initial-cluster is outdated, and core uses it; set it to {}",
+                members::listed(actual)
+            ));
+        }
+    }
+
+    fn validate(&mut self, metastore: &Service) -> Result<()> {
+        let validation = metastore.validate()?;
+        validation.errors_of_settings().for_each(|error| self.problem(error));
+        if self.host.route == Route::OwnUnits {
+            validation.errors_of_data().for_each(|error| self.problem(error));
+        }
+        self.note_warnings(&validation.warnings);
+        Ok(())
+    }
+
+    /// Core converts it as its own user, in its sandbox, and on the volume of its data.
+    fn convert_a_snapshot(&mut self, metastore: &Service) -> Result<()> {
+        let Some(client) = &self.client else { return Ok(()) };
+        let scratch = files::new_scratch(&metastore.data)?;
+        let snapshot = scratch.join("snapshot.db");
+        let bytes = client.save_snapshot(&snapshot)?;
+        metastore.give(&scratch)?;
+        let began = Instant::now();
+        let mut restore = metastore.core()?;
+        restore.args(["restore", "--bump-revision=0"]).arg(&snapshot);
+        programs::output(restore.arg("--data-dir").arg(scratch.join("data")))?;
+        let took = words::duration(began.elapsed());
+        say(&format!("Converted a snapshot of {} in {took}.", words::bytes(bytes)));
+        Ok(())
+    }
+
+    fn move_out(&mut self, request: &Request) -> Result<()> {
+        self.attempt(|_rehearsal| require_no_export());
+        self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Metastore));
+        let etcd = self.host.service(Server::Etcd)?;
+        self.record.details.cluster_id = cluster_id(&self.host.service(Server::Metastore)?.data);
+        self.record.details.cores_configuration = match self.host.route {
+            Route::OwnUnits => None,
+            Route::EtcdUnit => Some(fs::read_to_string(DROP_IN).on("read", DROP_IN)?),
+            Route::Kubeadm => Some(Manifest::of(manifest::ETCD)?.text),
+        };
+        self.record.target_name.clone_from(&etcd.settings.member.name);
+        if let Some(list) = &request.etcd_members {
+            self.record.targets = members::parse(list)?;
+        }
+        if self.client.is_some() && self.record.targets.len() != self.record.sources.len() {
+            let actual = members::listed(&self.record.sources);
+            self.problem(format!("--initial-cluster must name one member for each of {actual}"));
+        }
+        if self.host.route == Route::Kubeadm {
+            kubeadm::prepare_for_etcd(&mut self.record, request.patches.as_deref())?;
+        } else {
+            self.attempt(|rehearsal| rehearsal.check_etcds_unit(etcd));
+        }
+        let tool = etcd_data::tool(self.host, &self.record.details)?;
+        let restored = self.restore_a_snapshot(tool, etcd);
+        files::remove_scratch(&etcd.data).and(restored)
+    }
+
+    fn check_etcds_unit(&mut self, etcd: &Service) -> Result<()> {
+        let targets = self.record.targets.clone();
+        etcd_data::obstacles(etcd, &targets).into_iter().for_each(|text| self.problem(text));
+        let Some(own) = members::named(&targets, &self.record.target_name) else {
+            fail!("if etcd's members have other names than metastore's, add --initial-cluster");
+        };
+        let is_listened = |url: &&String| {
+            etcd.settings.listen.peer_urls.iter().any(|listened| {
+                url.ends_with(&format!(":{}", listened.port))
+                    && url.starts_with("https") == listened.has_tls()
+            })
+        };
+        if let Some(url) = own.peer_urls.iter().find(|url| targets.len() > 1 && !is_listened(url)) {
+            self.problem(format!(
+                "etcd would not listen at {url}; correct its --listen-peer-urls, or add \
+                 --initial-cluster to this command"
+            ));
+        }
+        // Core reads the same files as the same user. etcd ignores its list once it has data.
+        let validation = etcd.validate()?;
+        let errors =
+            validation.errors_of_settings().filter(|error| error.variable != INITIAL_CLUSTER);
+        errors.for_each(|error| self.problem(error));
+        Ok(())
+    }
+
+    fn restore_a_snapshot(&mut self, tool: &str, etcd: &Service) -> Result<()> {
+        let is_listed = members::named(&self.record.targets, &self.record.target_name).is_some();
+        let Some(client) = self.client.as_ref().filter(|_| is_listed) else { return Ok(()) };
+        etcd.create_directory(&etcd.data)?;
+        let snapshot = files::new_scratch(&etcd.data)?.join("snapshot.db");
+        let bytes = client.save_snapshot(&snapshot)?;
+        etcd_data::restore(tool, &snapshot, etcd, &self.record.targets)?;
+        files::remove_scratch(&etcd.data)?;
+        say(&format!("Restored a snapshot of {} with {tool}.", words::bytes(bytes)));
+        let quota = match etcd.settings.store.quota_backend_bytes {
+            0 => ETCD_DEFAULT_QUOTA,
+            quota => quota,
+        };
+        if u64::try_from(quota).is_ok_and(|quota| bytes > quota) {
+            self.problem(
+                "etcd would refuse writes; raise its --quota-backend-bytes above that size",
+            );
+        }
+        // The export may also copy the store there.
+        Ok(check_space(Path::new("/var/lib"), bytes.saturating_mul(2))?)
+    }
+}
+
+/// The settings may name a stale copy, while the running server still uses the real data.
+pub(super) fn require_data_in_use(host: &Host, server: Server) -> Result<()> {
+    let service = host.service(server)?;
+    let is_running = host.local(server)?.runs;
+    if server == Server::Etcd {
+        return etcd_data::require_convertible(service, is_running);
+    }
+    let label = &service.label;
+    let data = service.data.display();
+    // This fails if the member runs a newer version than this host's programs.
+    if identity(&service.data)?.is_none() {
+        fail!("{label} uses {data}, which does not contain metastore's data");
+    }
+    if is_running && !files::is_in_use(&[service.data.join(Name::Lock)])? {
+        fail!(
+            "{label} now names {data}, but the running core uses another directory; correct that"
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn require_no_store(metastore: &Service) -> Result<()> {
+    let data = metastore.data.display();
+    if files::has_store(&metastore.data) {
+        fail!(
+            "{data} already contains a store; if it is obsolete, stop metastore and run \
+             metastore-migrate set-aside {data}"
+        );
+    }
+    if systemd::is_running(CORE)? {
+        fail!("{CORE} is running; stop it");
+    }
+    Ok(())
+}
+
+pub(super) fn require_existing_state(metastore: &Service) -> Result<()> {
+    if metastore.settings.member.initial_cluster_state != ClusterState::Existing {
+        fail!(
+            "metastore could start empty; set METASTORE_INITIAL_CLUSTER_STATE=existing in \
+             {SETTINGS_FILE}"
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn require_no_export() -> Result<()> {
+    if Path::new(EXPORT_FILE).exists() {
+        fail!("{EXPORT_FILE} already exists, and may lack later writes; move it away");
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! Runs one step, and says what comes next.
+
+use super::gather::{add_remote_facts, local_facts};
+use super::perform::Performer;
+use super::request::Request;
+use crate::failure::{Result, fail};
+use crate::host::{Host, records};
+use crate::output::{advice_line, explained, say};
+use crate::rules::{
+    Advice, Direction, Facts, Hosts, Order, Record, Route, Seen, Server, Stage, Step, advice,
+    after_undo_stop, decide, pending_step,
+};
+
+pub(crate) fn run(request: &Request) -> Result<()> {
+    let is_undo_stop = request.step == Step::UndoStop;
+    let stored =
+        records::load().or_else(|error| if is_undo_stop { Ok(None) } else { Err(error) })?;
+    let mut host = Host::detect(stored.as_ref());
+    let mut facts = local_facts(&host, stored.clone())?;
+    if !is_undo_stop {
+        add_remote_facts(&host, request, &mut facts)?;
+    }
+    if request.route.is_some_and(|route| route != Route::Kubeadm) && host.route == Route::Kubeadm {
+        fail!("etcd runs as a static Pod on this host; add --kubeadm IMAGE");
+    }
+    let actions = decide(request.step, &facts)?;
+    if actions.is_empty() {
+        say(&format!("`{}` has nothing to do on this host.", request.step.command()));
+    } else if let Some(route) = request.route {
+        host = Host::new(route, None);
+    }
+    let mut performer = Performer { host: &host, request, record: facts.record };
+    actions.into_iter().try_for_each(|action| performer.perform(action))?;
+    if is_undo_stop {
+        say("When metastore is stopped on all of its members, start etcd.");
+        say(&advice_line(&after_undo_stop(), None));
+    } else if let Err(refusal) = current_facts().map(|facts| say_what_is_next(&facts)) {
+        say(&format!("The step is done, but the next one is unknown: {}", refusal.reason));
+    }
+    Ok(())
+}
+
+/// The facts for the step that is pending on this host.
+fn current_facts() -> Result<Facts> {
+    let stored = records::load()?;
+    let host = Host::detect(stored.as_ref());
+    let mut facts = local_facts(&host, stored)?;
+    if let Some(step) = facts.record.as_ref().map(pending_step) {
+        add_remote_facts(&host, &step.into(), &mut facts)?;
+    }
+    Ok(facts)
+}
+
+fn say_what_is_next(facts: &Facts) {
+    let Some(record) = &facts.record else {
+        if facts.etcd.runs {
+            let option = if facts.route == Route::Kubeadm { " --kubeadm IMAGE" } else { "" };
+            let line = advice_line(&Advice::run(Step::Prepare(Direction::In), Hosts::All), None);
+            say(&format!("{line}{option}"));
+        }
+        return;
+    };
+    let direction = record.direction;
+    if record.stage == Stage::Prepared {
+        say("Before the first member stops, prepare every host, and stop the clients that write.");
+    }
+    match advice(record, facts) {
+        Err(refusal) => say(&format!("Not yet: {}", explained(&refusal, Some(record)))),
+        Ok(next) if next.is_empty() && record.stage == Stage::Idle => {
+            say(&format!("{} runs on every member. You can begin again.", direction.source()));
+            say(&advice_line(&Advice::run(Step::Prepare(direction), Hosts::All), Some(record)));
+        }
+        Ok(next) if next.is_empty() => {
+            say(&format!(
+                "{} runs on every member. The migration is complete.",
+                direction.target()
+            ));
+            if facts.route == Route::Kubeadm {
+                say("If you have not done so yet, run `metastore-migrate kubeadm configure` once.");
+            }
+        }
+        Ok(next) => next.iter().for_each(|advice| say(&advice_line(advice, Some(record)))),
+    }
+}
+
+pub(crate) fn status() -> Result<()> {
+    let facts = current_facts()?;
+    for (server, local) in [(Server::Etcd, facts.etcd), (Server::Metastore, facts.metastore)] {
+        let state = if local.runs { "is running" } else { "is not running" };
+        let data = if local.has_data { "has data" } else { "has no data" };
+        say(&format!("On this host, {server} {state}, and {data}."));
+    }
+    match &facts.record {
+        Some(record) => describe(record, &facts),
+        None => say("No migration has begun."),
+    }
+    say_what_is_next(&facts);
+    Ok(())
+}
+
+fn describe(record: &Record, facts: &Facts) {
+    let source = record.direction.source();
+    let target = record.direction.target();
+    let place = match record.route {
+        Route::OwnUnits => "its own units",
+        Route::EtcdUnit => "etcd.service",
+        Route::Kubeadm => "kubeadm's static Pod",
+    };
+    let stage = match record.stage {
+        Stage::Idle => "is not prepared".to_owned(),
+        Stage::Undoing => "has not finished its undo".to_owned(),
+        Stage::Prepared => "is prepared".to_owned(),
+        Stage::Stopping => format!("has begun to stop {source}"),
+        Stage::Stopped => format!("has stopped {source}"),
+        Stage::Converting => "has begun to convert the data".to_owned(),
+        Stage::Converted => "has converted the data".to_owned(),
+        Stage::Switching => format!("has begun to switch to {target}"),
+        Stage::Started => format!("has switched to {target}"),
+    };
+    say(&format!("The migration is from {source} to {target}, with metastore in {place}."));
+    say(&format!("This host, the member {}, {stage}.", record.name));
+    if (Stage::Prepared..Stage::Started).contains(&record.stage) {
+        say(&Order::of(&record.sources).to_string());
+    }
+    for other in if record.stage == Stage::Started { &facts.targets } else { &facts.sources } {
+        say(&match &other.seen {
+            Seen::Runs(server) => format!("{} runs {server}.", other.name),
+            Seen::Unknown(cause) => format!("{} cannot be checked: {cause}", other.name),
+            Seen::Stopped | Seen::Open => format!("{} is stopped.", other.name),
+        });
+    }
+}

@@ -1,0 +1,139 @@
+//! Adds etcd's settings to the file of metastore's own units.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use metastore_messages::words::counted;
+use metastore_settings::{Effective, ValueSource};
+
+use crate::failure::{OnPath, Result, fail};
+use crate::host::programs::{self, output_of};
+use crate::host::{SETTINGS_FILE, Service, files};
+use crate::output::say;
+
+const COPIES: &str = "/etc/metastore";
+const STATE: &str = "METASTORE_INITIAL_CLUSTER_STATE";
+const TOKEN: &str = "METASTORE_AUTH_TOKEN";
+const LEFT_OUT: [&str; 5] =
+    ["DATA_DIR", "ENV_FILE", "CONFIG_FILE", "ADMIN_SOCKET", "FORCE_NEW_CLUSTER"];
+/// A purge of Debian's package deletes the first, and the units' sandbox hides the others.
+const UNAVAILABLE: [&str; 5] = ["/var/lib/etcd", "/home", "/root", "/tmp", "/var/tmp"];
+
+type Values = BTreeMap<&'static str, String>;
+
+/// The settings that do not have metastore's default.
+fn chosen(service: &Service) -> Values {
+    let is_chosen = |setting: &&Effective| {
+        setting.source.is_given() || setting.source == ValueSource::EtcdDefault
+    };
+    let settings = service.settings.effective.iter().filter(is_chosen);
+    settings.map(|setting| (setting.variable.name, setting.text().to_owned())).collect()
+}
+
+/// A value that the file already has stays, unless `actual` has one: those describe the cluster.
+pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Result<()> {
+    let own = chosen(metastore);
+    let mut added = chosen(etcd);
+    added.insert(STATE, "existing".to_owned());
+    added.retain(|name, value| {
+        let short = name.trim_start_matches("METASTORE_");
+        if LEFT_OUT.contains(&short) || short.starts_with("DEFAULT_") || actual.contains_key(name) {
+            return false;
+        }
+        let Some(kept) = own.get(name) else { return true };
+        if kept != value && !kept.contains(COPIES) {
+            say(&format!("{name} remains as it is in {SETTINGS_FILE}, although etcd's differs."));
+        }
+        false
+    });
+    added.extend(actual.into_iter().filter(|(name, value)| own.get(name) != Some(value)));
+    if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\'', '\n'])) {
+        fail!("cannot copy {name}; add it to {SETTINGS_FILE}");
+    }
+    if added.is_empty() {
+        return Ok(());
+    }
+    copy_files(etcd, &mut added)?;
+    let old = fs::read_to_string(SETTINGS_FILE).on("read", SETTINGS_FILE)?;
+    files::write(Path::new(SETTINGS_FILE), &with_values(&old, &added), 0o640)?;
+    say(&format!("Added {} to {SETTINGS_FILE}.", counted(added.len(), "setting", "settings")));
+    Ok(())
+}
+
+/// Earlier lines for the same variables become comments.
+fn with_values(old: &str, added: &Values) -> String {
+    let is_replaced = |line: &str| {
+        let line = line.trim_start().trim_start_matches("export ");
+        line.split_once('=').is_some_and(|(name, _value)| added.contains_key(name.trim()))
+    };
+    let kept =
+        old.lines().map(|line| format!("{}{line}\n", if is_replaced(line) { "#" } else { "" }));
+    let new = added.iter().map(|(name, value)| format!("{name}='{value}'\n"));
+    kept.chain(["\n# From etcd.service.\n".to_owned()]).chain(new).collect()
+}
+
+/// The name of a copy and the path, for each file that a setting names.
+fn files_of(name: &str, value: &str) -> Vec<(String, String)> {
+    if name == TOKEN {
+        let options = value.split(',').filter_map(|option| option.split_once('='));
+        let keys = options.filter(|(option, _path)| ["pub-key", "priv-key"].contains(option));
+        return keys.map(|(option, path)| (format!("jwt-{option}"), path.to_owned())).collect();
+    }
+    let copy = name.trim_start_matches("METASTORE_").to_lowercase().replace('_', "-");
+    Vec::from_iter(name.ends_with("_FILE").then(|| (copy, value.to_owned())))
+}
+
+fn stays_readable(etcd: &Service, path: &str) -> bool {
+    let Ok(real) = Path::new(path).canonicalize() else { return false };
+    let is_unavailable = |path: &Path| {
+        path.starts_with(&etcd.data) || UNAVAILABLE.iter().any(|parent| path.starts_with(parent))
+    };
+    path.starts_with('/')
+        && !is_unavailable(Path::new(path))
+        && !is_unavailable(&real)
+        && output_of("runuser", &["-u", "metastore", "--", "test", "-r", path]).is_ok()
+}
+
+/// All files are copied or none, so that a renewal cannot separate a certificate from its key.
+fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
+    let named: Vec<_> = added.iter().flat_map(|(name, value)| files_of(name, value)).collect();
+    if let Some((_copy, path)) = named.iter().find(|(_copy, path)| !etcd.absolute(path).is_file()) {
+        fail!("{} names {path}, which is missing", etcd.label);
+    }
+    if named.iter().all(|(_copy, path)| stays_readable(etcd, path)) {
+        return Ok(());
+    }
+    output_of("install", &["-d", "-m", "750", "-g", "metastore", COPIES])?;
+    for (name, value) in added {
+        for (copy, path) in files_of(name, value) {
+            let target = format!("{COPIES}/{copy}");
+            let options = ["--backup=numbered", "-m", "640", "-g", "metastore"];
+            programs::output(
+                programs::command("install", &options)?.arg(etcd.absolute(&path)).arg(&target),
+            )?;
+            say(&format!("Copied {path} to {target}. Renew that file from now on."));
+            *value = match copy.strip_prefix("jwt-") {
+                Some(option) => {
+                    value.replace(&format!("{option}={path}"), &format!("{option}={target}"))
+                }
+                None => target,
+            };
+        }
+    }
+    files::sync_volume(Path::new(COPIES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_value_replaces_the_line_of_its_variable_and_no_other() {
+        let old = "# A comment\nexport METASTORE_NAME=old\nMETASTORE_NAMES=kept";
+        let added = Values::from([("METASTORE_NAME", "new".to_owned())]);
+        let expected = "# A comment\n#export METASTORE_NAME=old\nMETASTORE_NAMES=kept\n\n\
+                        # From etcd.service.\nMETASTORE_NAME='new'\n";
+        assert_eq!(with_values(old, &added), expected);
+    }
+}

@@ -1,0 +1,117 @@
+//! Puts the data and the configuration of a stopped server in place of the other's.
+
+use std::path::{Path, PathBuf};
+
+use metastore_core::store::directory::cluster_id;
+use metastore_messages::data_dir::Name;
+
+use super::{etcd_data, kubeadm};
+use crate::failure::{Result, fail};
+use crate::host::files::{self, OLD_MEMBER, has_database, has_store, is_data};
+use crate::host::systemd::{DROP_IN, systemctl};
+use crate::host::{Host, Service, manifest, programs};
+use crate::rules::{Record, Route, Server};
+
+pub(super) fn to_metastore(host: &Host, record: &Record) -> Result<()> {
+    if host.route == Route::OwnUnits {
+        return Ok(());
+    }
+    let etcd = host.service(Server::Etcd)?;
+    rename_member(etcd)?;
+    let Some(unit) = &etcd.unit else {
+        let changed = kubeadm::cores_manifest(record)?;
+        return files::write(&changed.path, &changed.text, 0o600);
+    };
+    write_drop_in(&unit.drop_in(&programs::find("metastore-core")?))
+}
+
+pub(super) fn to_etcd(host: &Host) -> Result<()> {
+    etcd_data::install(host.service(Server::Etcd)?)?;
+    match host.route {
+        Route::OwnUnits => set_own_store_aside(host.service(Server::Metastore)?),
+        Route::EtcdUnit => remove_drop_in(),
+        Route::Kubeadm => Ok(()),
+    }
+}
+
+/// etcd's data from before the move in stays aside, because its log may have been replaced.
+pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
+    let details = &record.details;
+    let etcd = host.service(Server::Etcd)?;
+    let metastore = host.service(Server::Metastore)?;
+    files::remove_scratch(&etcd.data)?;
+    // This also completes a switch that was interrupted while it set data aside.
+    let is_restored = etcd.member_directory().is_dir();
+    let is_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
+    files::set_aside(&etcd.data, |name| {
+        name == OLD_MEMBER
+            || is_restored && name == Name::EtcdMember.as_str()
+            || is_half_moved && is_data(name)
+    })?;
+    if !has_store(&metastore.data) {
+        if files::is_setting_aside(&metastore.data) {
+            set_own_store_aside(metastore)?;
+        }
+        let mut kept = files::entries(&metastore.data)?.into_iter().map(|left| left.join("old"));
+        let is_ours =
+            |old: &PathBuf| cluster_id(old).is_some_and(|id| Some(id) == details.cluster_id);
+        let Some(old) = kept.find(is_ours) else {
+            fail!("metastore's data is no longer in {}/left.*", metastore.data.display());
+        };
+        files::move_store(&old, &metastore.data, |name| name != OLD_MEMBER)?;
+    }
+    let text = details.cores_configuration.as_deref().unwrap_or_default();
+    match host.route {
+        Route::OwnUnits => Ok(()),
+        Route::EtcdUnit => write_drop_in(text),
+        Route::Kubeadm => files::write(&manifest::stopped_path(manifest::ETCD), text, 0o600),
+    }
+}
+
+pub(super) fn revert(host: &Host) -> Result<()> {
+    if host.route == Route::OwnUnits {
+        return set_own_store_aside(host.service(Server::Metastore)?);
+    }
+    let etcd = host.service(Server::Etcd)?;
+    let old = etcd.data.join(OLD_MEMBER);
+    if host.route == Route::Kubeadm {
+        kubeadm::put_etcds_manifest_back(host, old.exists())?;
+    }
+    if has_database(&old) {
+        files::set_aside(&etcd.data, is_data)?;
+        files::rename(&old, &etcd.member_directory())?;
+    }
+    remove_drop_in()
+}
+
+/// Core refuses a directory with etcd's `member`. Beside `member.old`, it never starts empty.
+pub(super) fn rename_member(etcd: &Service) -> Result<()> {
+    files::remove_scratch(&etcd.data)?;
+    let member = etcd.member_directory();
+    if member.is_dir() {
+        files::require_unused(std::slice::from_ref(&member))?;
+        files::rename(&member, &etcd.data.join(OLD_MEMBER))?;
+    }
+    Ok(())
+}
+
+pub(super) fn set_own_store_aside(metastore: &Service) -> Result<()> {
+    if !metastore.data.exists() {
+        return Ok(());
+    }
+    let has_etcds = metastore.member_directory().is_dir();
+    let is_own = |name: &_| is_data(name) && !(has_etcds && name == Name::EtcdMember.as_str());
+    files::set_aside(&metastore.data, is_own).map(drop)
+}
+
+fn write_drop_in(text: &str) -> Result<()> {
+    files::write(Path::new(DROP_IN), text, 0o644)?;
+    systemctl(&["daemon-reload"])
+}
+
+pub(super) fn remove_drop_in() -> Result<()> {
+    if files::remove(Path::new(DROP_IN))? {
+        systemctl(&["daemon-reload"])?;
+    }
+    Ok(())
+}

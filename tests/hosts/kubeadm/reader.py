@@ -1,14 +1,13 @@
-"""Pastes the blocks of a page about kubeadm into a shell in which the commands of kubeadm.md are defined."""
+"""Pastes the blocks of kubeadm-standby.md into a shell in which its commands are defined."""
 
 import contextlib
 from collections.abc import Iterable, Iterator
 
-from lib.pages import Page, filled
+from lib.pages import Page
 
-from hosts.kubeadm import supplies
 from hosts.machine.host import Host
 
-STACKED = Page("deploy/kubeadm.md")
+PAGE = Page("deploy/kubeadm-standby.md")
 # The files that a block may change, and the processes that it may stop. A running store changes its own contents.
 STATE = """
 find /etc/kubernetes /etc/default /etc/metastore -type f -exec sha256sum {} + 2>/dev/null | sort
@@ -19,12 +18,9 @@ systemctl show --property MainPID metastore-core
 
 
 class Reader:
-    def __init__(self, page: Page = STACKED, setting: str = "") -> None:
-        """`setting` is a line that the reader enters after the definitions."""
-        self.page = page
-        if page is not STACKED:
-            setting = page.block("Define the commands") + setting
-        self.definitions = filled(STACKED.block("Define the commands"), {"REGISTRY": supplies.REGISTRY}) + setting
+    def __init__(self) -> None:
+        self.page = PAGE
+        self.definitions = PAGE.block("Define the commands")
 
     def enter(self, host: Host, text: str) -> str:
         return host.follow(f"{self.definitions}\n{text}")

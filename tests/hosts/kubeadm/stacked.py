@@ -2,16 +2,25 @@
 
 import json
 
+from lib.pages import Page, filled
 from lib.waiting import until
 
 from hosts.kubeadm import certificates, node, supplies, undo
 from hosts.kubeadm.cluster import ETCDCTL, Cluster
-from hosts.kubeadm.reader import Reader, missing
+from hosts.kubeadm.reader import STATE, Reader, missing
 from hosts.kubeadm.writer import Writer
 from hosts.machine.host import Host
+from hosts.manual.migration import PROGRAM, Move, Operator
+from hosts.manual.moves import TO_ETCD, UNDO_START, UNDO_STOP
 from hosts.registry import scenario
 from hosts.stage import Stage
 
+PAGE = Page("deploy/kubeadm.md")
+_BLOCKS = PAGE.blocks("Replace stacked etcd")
+PREPARE = filled(_BLOCKS[0], {"REGISTRY": supplies.REGISTRY})
+STOP_API_SERVER, START_API_SERVER, CONFIGURE = _BLOCKS[1], *_BLOCKS[5:]
+TO_CORE = Move(PREPARE, *_BLOCKS[2:5])
+CHANGE_IMAGE = filled(PAGE.block("Change the image"), {"REGISTRY": supplies.REGISTRY})
 # The block of the manual of 0.2.0, with commands in place of its comments "wait until".
 RELEASED = """
 cd /etc/kubernetes
@@ -34,8 +43,8 @@ def kubeadm_replaces_etcd(stage: Stage) -> None:
             provide(host)
         convert_only_the_first(cluster)
         writer.check("the undo on the first node", is_core=False)
-        check_requirements(cluster.first)
-        replace(cluster)
+        check_requirements(cluster)
+        move_with_mistakes(cluster, TO_CORE)
         writer.check("the switch to core", is_core=True)
 
         cluster.reset(last := cluster.nodes[-1])
@@ -50,30 +59,40 @@ def kubeadm_replaces_etcd(stage: Stage) -> None:
         renew(cluster)
         writer.check("the renewal of certificates", is_core=True)
         undo.restore_a_namespace(cluster)
-        go_back(cluster)
+        provide_etcdutl(cluster)
+        move_with_mistakes(cluster, TO_ETCD)
         writer.check("going back", is_core=False)
+
+    # An undo drops the writes since the move, so no client writes meanwhile.
+    move(cluster, TO_CORE)
+    cluster.kubectl("create configmap undone")
+    operator(cluster).undo_with_mistakes(UNDO_STOP, UNDO_START)
+    operator(cluster).run(START_API_SERVER)
+    configure(cluster, is_core=False)
+    assert "undone" not in cluster.kubectl("get configmaps")
+    cluster.check_members(is_core=False)
 
 
 @scenario("named")
 def kubeadm_grows_from_one_node(stage: Stage) -> None:
     cluster = Cluster(stage, supplies.OLD)
-    reader = Reader()
     first = cluster.first
     with Writer(cluster) as writer:
         writer.check("kubeadm init", is_core=False)
         provide(first)
-        replace(cluster)
+        move(cluster, TO_CORE)
         writer.check("the switch to core", is_core=True)
-        go_back(cluster)
+        provide_etcdutl(cluster)
+        move(cluster, TO_ETCD)
         writer.check("going back", is_core=False)
 
-        reader.enter(first, RELEASED.format(image=supplies.image_names()[0]))
+        Reader().enter(first, RELEASED.format(image=supplies.image_names()[0]))
         writer.check("the block of 0.2.0", is_core=True)
         cluster.upgrade(supplies.NEW, "--etcd-upgrade=false")
         writer.check("an upgrade that leaves etcd out", is_core=True)
-        reader.is_refused("Configure kubeadm", first, "this node does not run")
-        reader.follow("Change the image", [first])
-        reader.follow("Configure kubeadm", [first])
+        operator(cluster).is_refused(first, CONFIGURE, "REPOSITORY/etcd:TAG")
+        operator(cluster).run(CHANGE_IMAGE, first, first)
+        configure(cluster, is_core=True)
         renew(cluster)
         writer.check("the change of the image", is_core=True)
         cluster.grow(supplies.image_names()[1])
@@ -87,92 +106,74 @@ def provide(host: Host) -> None:
 
 def convert_only_the_first(cluster: Cluster) -> None:
     """Core refuses to become a second store, and the page's undo brings etcd's member back."""
-    reader = Reader()
     first = cluster.first
-    reader.enter(first, RELEASED.format(image=supplies.image_names()[0]))
+    Reader().enter(first, RELEASED.format(image=supplies.image_names()[0]))
 
     def exit_code() -> int:
         latest = first.run("crictl ps --all --latest --quiet --name '^etcd$'").strip()
         return int(json.loads(first.run(f"crictl inspect {latest}"))["status"]["exitCode"]) if latest else 0
 
     until(lambda: exit_code() == 64, "core refuses to start without its peers")
-    reader.is_refused("Undo the switch", first, "core may have newer writes")
-    reader.enter(first, "stop_pod kube-apiserver")
-    reader.follow("Undo the switch", [first, first])
-    reader.follow("Start the API servers", [first])
+    hands = operator(cluster)
+    hands.is_refused(first, UNDO_START, "metastore runs on this host")
+    hands.run(UNDO_STOP, first)
+    hands.run(UNDO_START, first, first)
+    hands.run(START_API_SERVER, first)
 
 
-def check_requirements(host: Host) -> None:
-    """The blocks stop if something is missing, or if they are run too early."""
-    reader = Reader()
-    prepare = "Prepare the manifest"
-    for program in ("crictl", "etcdctl", "metastore-core"):
+def operator(cluster: Cluster) -> Operator:
+    return Operator(cluster.nodes, STATE)
+
+
+def check_requirements(cluster: Cluster) -> None:
+    hands = operator(cluster)
+    host = cluster.first
+    for program in ("crictl", "kubectl", "metastore-core"):
         with missing(host, program):
-            reader.is_refused(prepare, host, f"install {program}")
-    Reader(setting=f"image={supplies.REGISTRY}/etcd:none").is_refused(prepare, host, "load the image")
-    Reader(setting="data=/var/lib/none").is_refused(prepare, host, "this node runs no etcd")
-    reader.is_refused("Stop the API servers", host, "prepare this node first")
-    for heading in ("Switch to core", "Save a snapshot"):
-        reader.is_refused(heading, host, "this node is not prepared")
-    reader.is_refused("Change the image", host, "this node does not run core")
+            hands.is_refused(host, PREPARE, f"{program} is missing")
+    hands.is_refused(host, f"{PROGRAM} move-in prepare --kubeadm {supplies.REGISTRY}/etcd:none", "load it")
+    hands.is_refused(host, f"{PROGRAM} move-in prepare", "add --kubeadm")
+    hands.is_refused(host, STOP_API_SERVER, "not prepared")
+    hands.is_refused(host, CHANGE_IMAGE, "does not run core")
 
 
-def replace(cluster: Cluster) -> None:
-    reader = Reader()
-    nodes = cluster.nodes
-    switch = "Switch to core"
-    reader.follow("Prepare the manifest", [*nodes, cluster.first])
-    reader.is_refused(switch, cluster.first, "stop the API server first")
-    reader.follow("Stop the API servers", [*nodes, cluster.first])
-    reader.is_refused("Start the API servers", cluster.first, "switch this node first")
-    *followers, leader = sorted(nodes, key=_is_leader)
-    for host in followers:
-        # On a member with peers, the steps for one node lead here.
-        reader.is_refused(switch, leader, "this is the leader")
-        reader.follow(switch, [host])
-    with missing(leader, "metastore-core"):
-        reader.is_refused(switch, leader, "install metastore-core")
-    reader.follow(switch, [leader])
-    reader.follow("Start the API servers", [*nodes, cluster.first])
-    reader.follow("Configure kubeadm", [cluster.first, nodes[-1]])
-    reader.is_refused(switch, leader, "this node is not prepared, or has already switched")
-    reader.is_refused("Prepare the manifest", leader, "this node runs no etcd")
-    reader.is_refused("Undo the switch", leader, "core serves on this node")
+def move(cluster: Cluster, blocks: Move) -> None:
+    hands = operator(cluster)
+    hands.move(blocks, stop_clients=lambda: hands.run(STOP_API_SERVER))
+    hands.run(START_API_SERVER)
+    configure(cluster, is_core=blocks is TO_CORE)
 
 
-def _is_leader(host: Host) -> bool:
-    status = json.loads(host.run(f"{ETCDCTL} --endpoints https://localhost:2379 endpoint status -w json"))[0]["Status"]
-    return bool(status["leader"] == status["header"]["member_id"])
+def move_with_mistakes(cluster: Cluster, blocks: Move) -> None:
+    value = blocks.start.split()[1]
+    client = f"{ETCDCTL} --endpoints https://localhost:2379"
+
+    def write(host: Host) -> None:
+        until(lambda: host.run(f"{client} put between-the-stops {value}"), "the others accept a write")
+        operator(cluster).is_refused(cluster.first, START_API_SERVER, "has not finished")
+
+    operator(cluster).move_with_mistakes(blocks, write)
+    assert cluster.first.run(f"{client} get between-the-stops --print-value-only") == f"{value}\n"
+    configure(cluster, is_core=blocks is TO_CORE)
+
+
+def configure(cluster: Cluster, is_core: bool) -> None:
+    operator(cluster).run(CONFIGURE, cluster.first, cluster.nodes[-1])
+    assert ("metastore" in cluster.kubectl("get configmap kubeadm-config --namespace kube-system -o yaml")) == is_core
 
 
 def renew(cluster: Cluster) -> None:
     before = [node.containers(it, "etcd") for it in cluster.nodes]
     with certificates.renewed(cluster.nodes, 2379, 2380):
-        Reader().follow("Renew certificates", cluster.nodes)
+        operator(cluster).run(PAGE.block("Renew certificates"))
     assert all(before) and before == [node.containers(it, "etcd") for it in cluster.nodes], "core has restarted"
 
 
-def go_back(cluster: Cluster) -> None:
-    reader = Reader()
-    first, *others = cluster.nodes
-    reader.is_refused("Prepare the nodes", first, "install etcdutl")
-    first.run("ln -s /opt/etcd/etcdutl /usr/local/bin/")
-    reader.is_refused("Prepare the nodes", first, "install the etcdutl of")
+def provide_etcdutl(cluster: Cluster) -> None:
+    """The rehearsal refuses a node without the tool, and one with a newer tool than its etcd."""
+    hands = operator(cluster)
+    hands.is_refused(cluster.first, TO_ETCD.prepare, "install the etcdutl of")
+    cluster.first.run("ln -s /opt/etcd/etcdutl /usr/local/bin/")
+    hands.is_refused(cluster.first, TO_ETCD.prepare, "install the etcdutl of")
     for host in cluster.nodes:
         host.run(f"ln -sf /opt/{cluster.release.etcd}/etcdutl /usr/local/bin/")
-    reader.follow("Prepare the nodes", cluster.nodes)
-    reader.is_refused("Save a snapshot", first, "stop the API server")
-    for host in cluster.nodes:
-        reader.follow("Stop the API servers", [host])
-        if host is not cluster.nodes[-1]:
-            reader.is_refused("Save a snapshot", first, "stop the API server at")
-    reader.follow("Save a snapshot", [first])
-    for host in others:
-        reader.is_refused("Switch to etcd", host, "copy /var/lib/metastore.db")
-        first.send("/var/lib/metastore.db", host)
-    reader.follow("Switch to etcd", cluster.nodes)
-    reader.follow("Start the API servers", cluster.nodes)
-    reader.is_refused("Switch to etcd", first, "this node is not prepared, or has already switched")
-    reader.is_refused("Prepare the nodes", first, "this node runs no core")
-    reader.follow("Configure kubeadm for etcd", [first])
-    assert "metastore" not in cluster.kubectl("get configmap kubeadm-config --namespace kube-system -o yaml")

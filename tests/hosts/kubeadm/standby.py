@@ -1,7 +1,5 @@
 """The move of kubeadm-standby.md, while a client writes through all three API servers."""
 
-from lib.pages import Page
-
 from hosts.kubeadm import certificates, node, supplies
 from hosts.kubeadm.cluster import Cluster
 from hosts.kubeadm.reader import Reader, missing
@@ -9,7 +7,6 @@ from hosts.kubeadm.writer import Writer
 from hosts.registry import scenario
 from hosts.stage import Stage
 
-PAGE = Page("deploy/kubeadm-standby.md")
 CLIENT_PORT = 2479
 PEER_PORT = 2480
 # An election and a take-over fit into it on a busy machine. The restart of all API servers or members does not.
@@ -39,7 +36,7 @@ def kubeadm_moves_without_an_outage(stage: Stage) -> None:
             assert not node.containers(host, "etcd"), f"the upgrade has started etcd on {host.name}"
         writer.check("kubeadm upgrade", is_core=True, port=CLIENT_PORT)
         with certificates.renewed(cluster.nodes, CLIENT_PORT, PEER_PORT):
-            Reader(PAGE).follow("Renew certificates", cluster.nodes)
+            Reader().follow("Renew certificates", cluster.nodes)
         writer.check("the renewal of certificates", is_core=True, port=CLIENT_PORT)
         assert members == _processes(cluster), "core has restarted"
 
@@ -49,7 +46,7 @@ def _processes(cluster: Cluster) -> list[str]:
 
 
 def start(cluster: Cluster) -> None:
-    reader = Reader(PAGE)
+    reader = Reader()
     first = cluster.first
     with missing(first, "metastore-core"):
         reader.is_refused("Start the standby", first, "install metastore-core")
@@ -60,7 +57,7 @@ def start(cluster: Cluster) -> None:
 
 
 def switch(cluster: Cluster) -> None:
-    reader = Reader(PAGE)
+    reader = Reader()
     for host in cluster.nodes:
         reader.is_refused("Take over", cluster.first, "switch every API server first")
         reader.follow("Switch the API servers", [host])
@@ -69,7 +66,7 @@ def switch(cluster: Cluster) -> None:
 
 
 def take_over(cluster: Cluster) -> None:
-    reader = Reader(PAGE)
+    reader = Reader()
     first = cluster.first
     reader.follow("Take over", [first])
     reader.follow("Remove etcd", [*cluster.nodes, first])

@@ -1,4 +1,4 @@
-"""Finds the shell blocks for hosts that no scenario runs."""
+"""Finds the shell blocks for hosts that no scenario runs, and those that are programs."""
 
 import re
 from pathlib import Path
@@ -6,9 +6,12 @@ from pathlib import Path
 from lib.pages import Page
 
 from hosts.manual import steps
-from hosts.manual.steps import BACKUP, DEBIAN, HOSTS, INSTALL, MIGRATE, REPLACE, Step
+from hosts.manual.steps import BACK, BACKUP, COMPOSE, DEBIAN, HOSTS, INSTALL, MIGRATE, NO_OUTAGE, OWN, REPLACE, Step
 
 SHELLS = ("sh", "bash", "shell", "console", "")
+FOR_SYSTEMD = (INSTALL, HOSTS, MIGRATE, OWN, REPLACE, NO_OUTAGE, BACK, DEBIAN)
+LINES_MAX = 5
+FUNCTION = re.compile(r"\w\(\) *[{(]|^ *function ", re.MULTILINE)
 KUBERNETES = "it requires Kubernetes"
 # By page, heading and number.
 LEFT_OUT = {
@@ -21,13 +24,29 @@ LEFT_OUT = {
 
 
 def problems() -> list[str]:
+    return _unused() + _programs()
+
+
+def _programs() -> list[str]:
+    """Decisions belong in metastore-migrate, where tests reach them, and not in the manual."""
+    return [
+        f'docs/{page}: a block of "{it.heading}" defines a function, or has more than {LINES_MAX} lines'
+        for page in (*FOR_SYSTEMD, "deploy/kubeadm.md")
+        for it in Page(page).all_blocks()
+        if it.text.count("\n") > LINES_MAX or FUNCTION.search(it.text)
+    ]
+
+
+def _unused() -> list[str]:
     here = Path(__file__).parent
-    users = "".join(it.read_text() for it in [here / "procedures.py", *here.parent.glob("scenarios/*.py")])
+    files = [here / "procedures.py", here / "moves.py", *here.parent.glob("scenarios/*.py")]
+    users = "".join(it.read_text() for it in files)
     used = [getattr(steps, it) for it in set(re.findall(r"\bsteps\.([A-Z_]+)\b", users))]
-    known = {(it.page, it.heading, it.number) for it in used if isinstance(it, Step) and it.language == "sh"}
+    used = [step for it in used for step in (it if isinstance(it, list) else [it]) if isinstance(step, Step)]
+    known = {(it.page, it.heading, it.number) for it in used if it.language == "sh" and it.page != steps.RELEASED}
     known |= set(LEFT_OUT)
     found = set()
-    for page in (INSTALL, HOSTS, REPLACE, MIGRATE, DEBIAN, BACKUP):
+    for page in (*FOR_SYSTEMD, COMPOSE, BACKUP):
         headings = [it.heading for it in Page(page).all_blocks() if it.language in SHELLS]
         found |= {(page, heading, headings[:at].count(heading)) for at, heading in enumerate(headings)}
     return [

@@ -1,6 +1,7 @@
 """The blocks of the pages, each with the faults on which it must stop before it changes anything."""
 
 from dataclasses import dataclass
+from pathlib import Path
 
 from lib.pages import Page
 
@@ -29,6 +30,11 @@ INSTALL = "deploy/install.md"
 HOSTS = "deploy/hosts.md"
 REPLACE = "deploy/replace.md"
 MIGRATE = "deploy/migrate.md"
+OWN = "deploy/own-units.md"
+NO_OUTAGE = "deploy/no-outage.md"
+COMPOSE = "deploy/compose.md"
+BACK = "deploy/go-back.md"
+RELEASED = str(Path(__file__).with_name("released.md"))
 DEBIAN = "deploy/debian.md"
 BACKUP = "operations/backup.md"
 
@@ -53,6 +59,7 @@ INSTALL_DEB = Step(INSTALL, "Install the .deb", 0, (CHECKSUMS,))
 INSTALL_ARCHIVE = Step(INSTALL, "Install the archive", 0, (CHECKSUMS, without("/usr/bin/systemd-sysusers")))
 
 START_ONE = Step(HOSTS, "Start one member", 0, (*OWN_UNITS, ETCDCTL))
+CLUSTER_SETTINGS = Step(HOSTS, "Bootstrap a cluster", language="ini")
 BOOTSTRAP = Step(HOSTS, "Bootstrap a cluster", 0, OWN_UNITS)
 RUN_COMMANDS = Step(HOSTS, "Run under systemd")
 VALIDATE = Step(HOSTS, "Change settings")
@@ -63,44 +70,55 @@ BACK_UP_NOW = Step(BACKUP, "Make a backup now, and list them")
 VERIFY = Step(BACKUP, "Verify backups")
 SAVE_SNAPSHOTS = Step(BACKUP, "Snapshots of etcd")
 
-FOLLOW_SETTINGS = Step(MIGRATE, "Move without an outage", language="ini")
-CHECK_TAKE_OVER = Step(MIGRATE, "Move without an outage", 0)
-TAKE_OVER = Step(MIGRATE, "Move without an outage", 1, (CORE,))
-DISARM = Step(MIGRATE, "Go back from a standby")
-REHEARSE = Step(MIGRATE, "Rehearse", 0, (CORE, ETCDCTL))
-CHECK_PORTS = Step(MIGRATE, "Check the peer ports")
+FOLLOW_SETTINGS = Step(NO_OUTAGE, "Move to a standby", language="ini")
+CHECK_TAKE_OVER = Step(NO_OUTAGE, "Move to a standby", 0)
+TAKE_OVER = Step(NO_OUTAGE, "Move to a standby", 1, (CORE,))
+DISARM = Step(BACK, "Go back from a standby")
+REHEARSE = Step(MIGRATE, "Replace etcd in a cluster", 0, (CORE, ETCDCTL))
+CHECK_PORTS = Step(MIGRATE, "Replace etcd in a cluster", 1)
 
+COMPOSE_IN = Step(COMPOSE, "Move in with Compose", 0, (without_image("busybox"), without_image(IMAGE)))
+COMPOSE_BACK = Step(COMPOSE, "Go back with Compose", 0, (without_image("busybox"), without_image("etcd:test")))
+
+TO_OWN_UNITS = [Step(OWN, "Move in", number) for number in range(4)]
+KEEP_DISK = Step(OWN, "Keep etcd's disk")
+TO_ETCDS_UNIT = [Step(REPLACE, "Move in", number) for number in range(4)]
+WRITTEN_DROP_IN = Step(REPLACE, "After the move", language="ini")
+TO_ETCD = [Step(BACK, "Move out", number) for number in range(4)]
+CANCEL = Step(BACK, "Cancel the move out")
+UNDO = [Step(BACK, "Undo the move", number) for number in range(2)]
+LEAVE_THE_DROP_IN = Step(DEBIAN, "Leave the drop-in")
+CHECK_AND_PURGE = Step(DEBIAN, "Remove etcd's package")
+INSTALL_ETCD = Step(DEBIAN, "Install etcd again")
+
+# The remaining blocks are those of 0.3.0.
 _BOTH_UNITS = (*ETCD_UNIT, *OWN_UNITS[1:], ETCD_PROGRAM)
-MOVE_IN_PREPARE = Step(MIGRATE, "Move in on hosts", 0, (*_BOTH_UNITS, ETCD_DATA, ETCDCTL, INVALID_ETCD))
-MOVE_IN_STOP = Step(MIGRATE, "Move in on hosts", 1, (*_BOTH_UNITS, ETCD_DATA, ETCDCTL, INVALID_ETCD))
-MOVE_IN_CONVERT = Step(MIGRATE, "Move in on hosts", 2, (*_BOTH_UNITS, ETCD_DATA))
-MOVE_IN_START = Step(MIGRATE, "Move in on hosts", 3, (SCRIPT, *OWN_UNITS))
-UNDO_MOVE = Step(MIGRATE, "Undo the move", 0, (*_BOTH_UNITS, ETCD_DATA))
+MOVE_IN_PREPARE = Step(RELEASED, "Move in on hosts", 0, (*_BOTH_UNITS, ETCD_DATA, ETCDCTL, INVALID_ETCD))
+MOVE_IN_STOP = Step(RELEASED, "Move in on hosts", 1, (*_BOTH_UNITS, ETCD_DATA, ETCDCTL, INVALID_ETCD))
+MOVE_IN_CONVERT = Step(RELEASED, "Move in on hosts", 2, (*_BOTH_UNITS, ETCD_DATA))
+MOVE_IN_START = Step(RELEASED, "Move in on hosts", 3, (SCRIPT, *OWN_UNITS))
+UNDO_MOVE = Step(RELEASED, "Undo the move", 0, (*_BOTH_UNITS, ETCD_DATA))
 
 _MOVING_OUT = (*_BOTH_UNITS, OWN_DATA, RESTORE_TOOLS, OTHER_NAME)
-MOVE_OUT_CHECK = Step(MIGRATE, "Move out", 0, _MOVING_OUT)
-MOVE_OUT_STOP = Step(MIGRATE, "Move out", 1, _MOVING_OUT)
-MOVE_OUT_EXPORT = Step(MIGRATE, "Move out", 2, (SCRIPT, *OWN_UNITS, OWN_DATA))
-MOVE_OUT_RESTORE = Step(MIGRATE, "Move out", 3, (*_MOVING_OUT, EXPORTED))
+MOVE_OUT_CHECK = Step(RELEASED, "Move out", 0, _MOVING_OUT)
+MOVE_OUT_STOP = Step(RELEASED, "Move out", 1, _MOVING_OUT)
+MOVE_OUT_EXPORT = Step(RELEASED, "Move out", 2, (SCRIPT, *OWN_UNITS, OWN_DATA))
+MOVE_OUT_RESTORE = Step(RELEASED, "Move out", 3, (*_MOVING_OUT, EXPORTED))
 
 _IN_PLACE = (*ETCD_UNIT, ETCD_DATA, DROP_IN)
-DROP_IN_TEXT = Step(REPLACE, "Replace etcd in its systemd unit", language="ini")
-REPLACE_ONE = Step(REPLACE, "Replace etcd in its systemd unit", 0, (*_IN_PLACE, ETCDCTL, INVALID_ETCD))
-REPLACE_CHECK = Step(REPLACE, "Several members", 0, (*_IN_PLACE, ETCDCTL))
-REPLACE_STOP = Step(REPLACE, "Several members", 1, (*_IN_PLACE, ETCDCTL))
-REPLACE_CONVERT = Step(REPLACE, "Several members", 2, (*ETCD_UNIT, ETCD_DATA))
-REPLACE_START = Step(REPLACE, "Several members", 3, _IN_PLACE)
-UNDO_REPLACE = Step(REPLACE, "Undo the migration", 0, (*_IN_PLACE, ETCD_PROGRAM))
+DROP_IN_TEXT = Step(RELEASED, "Replace etcd in its systemd unit", language="ini")
+REPLACE_ONE = Step(RELEASED, "Replace etcd in its systemd unit", 0, (*_IN_PLACE, ETCDCTL, INVALID_ETCD))
+REPLACE_CHECK = Step(RELEASED, "Several members", 0, (*_IN_PLACE, ETCDCTL))
+REPLACE_STOP = Step(RELEASED, "Several members", 1, (*_IN_PLACE, ETCDCTL))
+REPLACE_CONVERT = Step(RELEASED, "Several members", 2, (*ETCD_UNIT, ETCD_DATA))
+REPLACE_START = Step(RELEASED, "Several members", 3, _IN_PLACE)
+UNDO_REPLACE = Step(RELEASED, "Undo the migration", 0, (*_IN_PLACE, ETCD_PROGRAM))
 
 _GOING_BACK = (*_IN_PLACE, ETCD_PROGRAM, RESTORE_TOOLS, OTHER_NAME)
-GO_BACK_CHECK = Step(REPLACE, "Go back", 0, _GOING_BACK)
-GO_BACK_STOP = Step(REPLACE, "Go back", 1, _GOING_BACK)
-GO_BACK_EXPORT = Step(REPLACE, "Go back", 2, (*ETCD_UNIT, ETCD_DATA))
-GO_BACK_RESTORE = Step(REPLACE, "Go back", 3, (*_GOING_BACK, EXPORTED))
+GO_BACK_CHECK = Step(RELEASED, "Go back", 0, _GOING_BACK)
+GO_BACK_STOP = Step(RELEASED, "Go back", 1, _GOING_BACK)
+GO_BACK_EXPORT = Step(RELEASED, "Go back", 2, (*ETCD_UNIT, ETCD_DATA))
+GO_BACK_RESTORE = Step(RELEASED, "Go back", 3, (*_GOING_BACK, EXPORTED))
 
-COMPOSE_IN = Step(REPLACE, "Move in with Compose", 0, (without_image("busybox"), without_image(IMAGE)))
-COMPOSE_BACK = Step(REPLACE, "Go back with Compose", 0, (without_image("busybox"), without_image("etcd:test")))
-
-LEAVE_DROP_IN = Step(DEBIAN, "Leave the drop-in", 0, (*_IN_PLACE, *OWN_UNITS[1:], ETCDCTL))
-PURGE = Step(DEBIAN, "Remove etcd's package", 0, (ETCDCTL,))
-INSTALL_ETCD = Step(DEBIAN, "Install etcd again")
+LEAVE_DROP_IN = Step(RELEASED, "Leave the drop-in", 0, (*_IN_PLACE, *OWN_UNITS[1:], ETCDCTL))
+PURGE = Step(RELEASED, "Remove etcd's package", 0, (ETCDCTL,))

@@ -1,4 +1,4 @@
-"""The image in place of etcd's under Docker Compose, and back (replace.md)."""
+"""The image in place of etcd's under Docker Compose, and back (compose.md)."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""The move without an outage from Debian's etcd to another host, and back without the new writes (migrate.md)."""
+"""The move without an outage from Debian's etcd to another host, and back without the new writes (no-outage.md)."""
 
 import re
 

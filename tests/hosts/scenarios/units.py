@@ -2,9 +2,10 @@
 
 import re
 
+from lib.pages import filled
 from lib.waiting import throughout, until
 
-from hosts.manual import procedures, steps
+from hosts.manual import moves, procedures, steps
 from hosts.manual.member import Member
 from hosts.manual.procedures import OWN_UNITS
 from hosts.registry import scenario
@@ -72,7 +73,7 @@ def the_archive_installs_and_upgrades(stage: Stage) -> None:
     member.is_careless = True
     member.follow(steps.INSTALL_ARCHIVE)
     member.is_careless = False
-    procedures.move_in([member])
+    moves.move([member], moves.TO_OWN_UNITS)
     settings = member.run(f"cat {SETTINGS}")
     member.follow(steps.INSTALL_ARCHIVE)
     assert member.run(f"cat {SETTINGS}") == settings
@@ -84,7 +85,9 @@ def the_archive_installs_and_upgrades(stage: Stage) -> None:
 def a_new_cluster_survives_power_cuts(stage: Stage) -> None:
     members = [installed(stage, is_careless=number == 0) for number in range(3)]
     for member, name in zip(members, "abc", strict=True):
-        member.follow(steps.BOOTSTRAP, {"NAME=a": f"NAME={name}", "host-a:2379": f"host-{name}:2379"})
+        own = {"NAME=a": f"NAME={name}", "host-a:2379": f"host-{name}:2379"}
+        member.host.run(f"cat >>{SETTINGS}", stdin=filled(steps.CLUSTER_SETTINGS.text(), own))
+        member.follow(steps.BOOTSTRAP)
     for member in members:
         member.wait_until_healthy()
     members[0].run("etcdctl put a old")

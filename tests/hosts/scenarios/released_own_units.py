@@ -1,6 +1,5 @@
-"""From Debian's etcd to metastore's own units, and out again (migrate.md and debian.md)."""
+"""From Debian's etcd to metastore's own units, and out again, with the blocks of 0.3.0."""
 
-from lib.commands import command
 from lib.waiting import throughout, until
 
 from hosts.manual import procedures, steps
@@ -16,45 +15,13 @@ from hosts.manual.procedures import (
     together,
     write,
 )
+from hosts.manual.tls import MUTUAL_TLS, serve_tls
 from hosts.registry import scenario
 from hosts.stage import Stage
 
-# One certificate serves as the authority, and for all servers, peers and clients.
-MUTUAL_TLS = """
-ETCD_CERT_FILE=/var/lib/etcd/tls/server.crt
-ETCD_KEY_FILE=/etc/etcd/server.key
-ETCD_TRUSTED_CA_FILE=/var/lib/etcd/tls/server.crt
-ETCD_PEER_CERT_FILE=/var/lib/etcd/tls/server.crt
-ETCD_PEER_KEY_FILE=/etc/etcd/server.key
-ETCD_PEER_TRUSTED_CA_FILE=/var/lib/etcd/tls/server.crt
-ETCD_PEER_CLIENT_CERT_AUTH=true
-ETCD_AUTH_TOKEN=jwt,pub-key=/var/lib/etcd/tls/server.crt,priv-key=/etc/etcd/server.key,sign-method=RS256
-"""
-TLS = """
-ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379
-ETCD_ADVERTISE_CLIENT_URLS=https://127.0.0.1:2379
-ETCD_CERT_FILE=/var/lib/etcd/tls/server.crt
-ETCD_KEY_FILE=/etc/etcd/server.key
-"""
 
-
-def serve_tls(stage: Stage, member: Member, settings: str = TLS) -> None:
-    """A purge deletes the certificate, and only the user etcd can read the key."""
-    keys = stage.network.directory / "keys"
-    if not keys.exists():
-        keys.mkdir()
-        names = "IP:127.0.0.1,DNS:host-a,DNS:host-b,DNS:host-c"
-        request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=etcd -addext subjectAltName={names}".split()
-        command("openssl", *request, "-keyout", keys / "server.key", "-out", keys / "server.crt")
-    member.host.copy(keys, "/root")
-    member.run("install -D -o etcd -m 644 -t /var/lib/etcd/tls keys/server.crt")
-    member.run("install -D -o etcd -m 600 -t /etc/etcd keys/server.key")
-    configure_etcd(member, settings)
-    member.exports |= {"ETCDCTL_ENDPOINTS": "https://127.0.0.1:2379", "ETCDCTL_CACERT": "/root/keys/server.crt"}
-
-
-@scenario("always")
-def debian_moves_in_purges_and_moves_out(stage: Stage) -> None:
+@scenario()
+def the_blocks_of_0_3_0_move_in_purge_and_move_out(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     serve_tls(stage, member)
     member.run("systemctl restart etcd")
@@ -181,7 +148,7 @@ def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
     assert "has 3 members" in first.paste(steps.MOVE_IN_PREPARE).errors
     assert "has 3 members" in first.is_refused(steps.MOVE_IN_STOP)
 
-    # The reader stops etcd by hand, so that the script cannot count the members.
+    # The reader stops etcd by hand, so that the program cannot count the members.
     before = first.contents()
     first.run("systemctl stop etcd")
     first.follow(steps.MOVE_IN_STOP)

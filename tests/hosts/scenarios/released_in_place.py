@@ -1,4 +1,4 @@
-"""Core in etcd's unit, and from there back to etcd or on to the own units (replace.md and debian.md)."""
+"""Core in etcd's unit, and from there back to etcd or on to the own units, with the blocks of 0.3.0."""
 
 from hosts.manual import procedures, steps
 from hosts.manual.faults import DROP_IN_FILE

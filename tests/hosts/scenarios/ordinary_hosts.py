@@ -1,0 +1,201 @@
+"""Migrations of hosts with a history: other disks, expiring leases, and members that were added or replaced."""
+
+import json
+
+from lib.waiting import until
+
+from hosts.manual import moves, procedures, steps
+from hosts.manual.member import Member
+from hosts.manual.migration import EXPORT
+from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
+from hosts.manual.procedures import ETCD, OWN_UNITS, Members, configure_etcd, debian_etcd, expect, together, write
+from hosts.registry import scenario
+from hosts.scenarios.units import SETTINGS, installed
+from hosts.stage import Stage
+
+
+@scenario()
+def a_separate_log_moves_in_and_out(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage, plain=["/srv/wal"])
+    # A stale copy remains in the data directory.
+    member.run("systemctl stop etcd; cp -a /var/lib/etcd/default/member/wal /srv/wal/etcd; chmod 755 /srv/wal")
+    configure_etcd(member, "ETCD_WAL_DIR=/srv/wal/etcd\n")
+    member.run("systemctl start etcd; etcdctl put key old")
+    for blocks in (TO_OWN_UNITS, TO_ETCDS_UNIT):
+        member.run(f"rm -f {EXPORT}; etcdctl put gone 1")
+        before = member.contents()
+        assert "Leave --wal-dir" in move(members, blocks)
+        moves.undo(members, before)
+        move(members, blocks)
+        member.run("etcdctl put key new; etcdctl del gone")
+        move(members, TO_ETCD)
+        member.run("test ! -e /var/lib/etcd/default/member/wal; ls /srv/wal/etcd/left.*/old/*.wal")
+        procedures.reboot(members)
+
+    member.run(f"rm {EXPORT}")
+    move(members, TO_OWN_UNITS)
+    member.run("etcdctl put key newer")
+    procedures.move_out(members)
+
+
+def grant_expiring_leases(member: Member) -> None:
+    """One expires in each second of the next ten minutes."""
+    member.run("""
+        for ttl in $(seq 2 600); do
+          curl -sSf localhost:2379/v3/lease/grant -d "{\\"ID\\": $ttl, \\"TTL\\": $ttl}"
+          curl -sSf localhost:2379/v3/kv/put -d "{\\"key\\": \\"$(printf "lease-$ttl" | base64)\\", \\"lease\\": $ttl}"
+        done
+    """)
+
+
+def expect_leases(members: Members, server: str) -> None:
+    for member in members:
+        member.wait_until_healthy()
+        assert member.server() == server
+    assert members[0].run("etcdctl get a --print-value-only") == "written in etcd\n"
+    assert "lease-600" in members[0].run("etcdctl lease timetolive 258 --keys")
+    assert not members[0].run("etcdctl get lease-2")
+
+
+@scenario()
+def leases_expire_while_etcd_is_being_stopped(stage: Stage) -> None:
+    members = debian_etcd(stage, 3)
+    grant_expiring_leases(members[0])
+    operator(members).move(TO_OWN_UNITS)
+    expect_leases(members, OWN_UNITS)
+
+
+@scenario()
+def a_leader_without_its_followers_logs_revocations(stage: Stage) -> None:
+    """It can never commit them. The blocks of 0.3.0 convert that leader's data."""
+    members = debian_etcd(stage, 3)
+    grant_expiring_leases(members[0])
+    together(members, steps.MOVE_IN_PREPARE)
+    *followers, leader = procedures.leader_last(members)
+    for member in followers:
+        member.follow(steps.MOVE_IN_STOP)
+    pending = "curl -sSf localhost:2379/metrics | grep '^etcd_server_proposals_pending [1-9]'"
+    until(lambda: leader.run(pending), "the leader has proposed a revocation")
+    leader.follow(steps.MOVE_IN_STOP)
+    leader.follow(steps.MOVE_IN_CONVERT)
+    together(members, steps.MOVE_IN_START)
+    expect_leases(members, OWN_UNITS)
+
+
+@scenario()
+def a_store_on_etcds_disk_survives_the_purge(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage, plain=["/srv/disk"])
+    member.run("""
+        systemctl stop etcd
+        cp -a /var/lib/etcd/. /srv/disk
+        echo '/srv/disk /var/lib/etcd none bind 0 0' >>/etc/fstab
+        systemctl daemon-reload; mount /var/lib/etcd; systemctl start etcd
+    """)
+    assert "keep-etcds-disk" in member.run(TO_OWN_UNITS.prepare)
+    member.follow(steps.KEEP_DISK)
+    assert "keep-etcds-disk" not in move(members, TO_OWN_UNITS)
+    member.run("test -f /srv/disk/metastore/IDENTITY")
+    procedures.reboot(members)
+    assert "and with it /var/lib/metastore" in member.is_refused(steps.CHECK_AND_PURGE)
+
+    # The page has these steps in its text.
+    member.run("""
+        sed -i 's|/var/lib/etcd|/srv/store|' /etc/fstab
+        mkdir /srv/store; systemctl daemon-reload; mount /srv/store; umount /var/lib/etcd
+    """)
+    moves.purge(members)
+    procedures.reboot(members)
+
+
+def add_member(stage: Stage, first: Member) -> Member:
+    new = installed(stage)
+    url = f"http://{new.host.name}:2380"
+    adding = f"etcdctl member add {new.host.name} --learner --peer-urls={url} --write-out=json"
+    added = json.loads(until(lambda: first.run(adding), "the member is added"))
+    names = ",".join(f"{it.get('name', new.host.name)}={it['peerURLs'][0]}" for it in added["members"])
+    settings = {"NAME": new.host.name, "INITIAL_CLUSTER": names, "INITIAL_CLUSTER_STATE": "existing"}
+    new.host.run(f"cat >>{SETTINGS}", stdin="".join(f"METASTORE_{name}={it}\n" for name, it in settings.items()))
+    new.run("systemctl enable --now metastore-core")
+    first.host.attempt(f"etcdctl --endpoints={first.host.address}:2379 member promote {added['member']['ID']:x}")
+    until(lambda: "true\n" not in first.run("etcdctl member list"), "the new member votes")
+    return new
+
+
+@scenario()
+def an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
+    [first] = members = debian_etcd(stage)
+    # It listens only on its network address.
+    first.exports["ETCDCTL_ENDPOINTS"] = f"http://{first.host.address}:2379"
+    first.run("systemctl stop etcd; rm -r /var/lib/etcd/default")
+    urls = {"CLIENT": f"http://{first.host.address}:2379", "PEER": f"http://{first.host.address}:2380"}
+    configure_etcd(first, "".join(f"ETCD_LISTEN_{kind}_URLS={url}\n" for kind, url in urls.items()))
+    configure_etcd(first, f"ETCD_ADVERTISE_CLIENT_URLS={urls['CLIENT']}\n")
+    configure_etcd(first, f"ETCD_INITIAL_ADVERTISE_PEER_URLS={urls['PEER']}\n")
+    first.run("systemctl start etcd")
+    before = procedures.with_history(members)[0].contents()
+    move(members, TO_OWN_UNITS)
+    second, third = (add_member(stage, first) for _ in range(2))
+
+    hands = operator([first, second, third])
+    hands.is_refused(first.host, steps.UNDO_MOVE.text(), "has more members")
+    first.run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
+    hands.is_refused(first.host, steps.UNDO_MOVE.text(), "cannot list the members")
+
+    start = f"{UNDO_START.strip()} --discard-writes"
+    hands.run(UNDO_STOP, first.host)
+    hands.is_refused(first.host, start, "metastore still runs on host-")
+    hands.run(UNDO_STOP, second.host)
+    hands.is_refused(first.host, f"{start} --assume-stopped host-c", "metastore still runs on host-c")
+    third.host.cut_power()
+    hands.is_refused(first.host, start, "add --assume-stopped host-c")
+    hands.run(f"{start} --assume-stopped host-c", first.host)
+    expect(members, ETCD, before)
+
+
+@scenario()
+def the_rehearsal_lists_all_problems_at_once(stage: Stage) -> None:
+    first, *_others = members = debian_etcd(stage, 3)
+    stale = procedures.listed(members).replace("host-c", "host-d")
+    for member in members[:2]:
+        configure_etcd(member, f"ETCD_INITIAL_CLUSTER={stale}\n")
+    first.run("install -d -o etcd -m 755 /var/log/etcd")
+    configure_etcd(first, "ETCD_LOGGER=zap\nETCD_LOG_OUTPUTS=/var/log/etcd/etcd.log\nETCD_ENABLE_V2=true\n")
+    configure_etcd(first, "ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381\nETCD_INITIAL_CLUSTER_TOKEN=other\n")
+    first.run("systemctl restart etcd; curl -sSf -X PUT localhost:2379/v2/keys/old -d value=1")
+
+    in_place = first.host.paste(TO_ETCDS_UNIT.prepare)
+    assert in_place.status == 1 and f"set it to {procedures.listed(members)}" in in_place.errors, in_place
+    assert "names other members" in members[1].paste(steps.MOVE_IN_PREPARE).errors
+    own = first.host.paste(TO_OWN_UNITS.prepare)
+    assert own.status == 1 and "v2 API, which are not carried over" in own.output, own
+    for problem in ("2 problems", "/var/log/etcd/etcd.log is not writable", "would listen on the same port"):
+        assert problem in own.errors, own
+    operator(members).is_refused(first.host, TO_OWN_UNITS.stop, "not prepared")
+
+    first.run(f"sed -i -e s/:2381$/:2382/ -e 's|/var/log/etcd/etcd.log|stderr|' {SETTINGS}")
+    move(members, TO_OWN_UNITS)
+
+
+@scenario()
+def a_killed_conversion_of_0_3_0_does_not_block_the_next_attempt(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage)
+    before = member.contents()
+    for undo in (steps.UNDO_MOVE.text(), UNDO_STOP + UNDO_START):
+        member.follow(steps.MOVE_IN_PREPARE)
+        member.follow(steps.MOVE_IN_STOP)
+        member.run("""
+            metastore-core restore /var/lib/etcd/default --data-dir /var/lib/metastore &
+            until [[ -e /var/lib/metastore/restoring ]]; do :; done
+            kill -KILL $!; ! wait $!
+        """)
+        operator(members).run(undo)
+        expect(members, ETCD, before)
+    member.run("test ! -e /var/lib/metastore/restoring")
+    procedures.move_in(members)
+    write(members, "b")
+
+    # After the leader's step 4, the message on another host says where the export is.
+    procedures.move_out(members)
+    missing = member.host.attempt(f"metastore-migrate restore {procedures.listed(members)} {EXPORT}")
+    assert "left.*/old" in missing.errors, missing
+    member.run("ls /var/lib/etcd/default/left.*/old/metastore.db")

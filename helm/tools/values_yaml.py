@@ -24,7 +24,8 @@ UNIT = "w|weeks?|d|days?|h|hr|hours?|m|min|minutes?|s|sec|seconds?|ms|msec|us|µ
 DURATION = rf"\+?(0|({DECIMAL} *({UNIT}) *)+)"
 SIZE = rf"{WHOLE}|[0-9]+\.? *[bB]|([0-9]+(\.[0-9]{{0,9}})?|\.[0-9]{{1,9}}) *[kKmMgGtT][iI]?[bB]?"
 PERCENTAGE = r"0*(100(\.00?)?|[0-9]{1,2}(\.[0-9]{1,2})?) *%"
-PRIORITY = "[+-]?(0|[1-9][0-9]{0,5})"
+# The numbers of digits keep it within the range of the programs.
+PRIORITY = "[+-]?([1-9](_*[0-9]){0,5}|0|0[xX][0-9a-fA-F]{1,4}|0[oO][0-7]{1,6}|0[bB][01]{1,19})"
 POD_PRIORITY = f" *[-a-z0-9.]{{1,63}} *= *{PRIORITY} *"
 
 INT32, INT64, UINT64 = 2**31 - 1, 2**63 - 1, 2**64 - 1
@@ -92,7 +93,7 @@ KINDS = {
         "pattern": rf"^\s*({PRIORITY}|{POD_PRIORITY}(,{POD_PRIORITY})*)?\s*$",
         "minimum": -999_999,
         "maximum": 999_999,
-        "title": "POD=NUMBER pairs separated by commas, such as metastore-0=10,metastore-1=10",
+        "title": "POD=NUMBER pairs separated by commas, such as metastore-0=10,metastore-1=10, without a leading 0, which would mean octal",
     },
     "switch": {"enum": ["", True, False, "true", "false"]},
     "scrape-time": {"type": "string", "pattern": "^([0-9]{1,9}h)?([0-9]{1,9}m)?([0-9]{1,9}s)?([0-9]{1,9}ms)?$"},

@@ -13,7 +13,7 @@ use metastore_messages::admin::{ConfigureRequest, ObserveRequest};
 use metastore_tests::client::Client;
 use metastore_tests::client::requests::put;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar, free_port, sidecar_binary};
+use metastore_tests::member::{Core, Sidecar, core_binary, free_port, sidecar_binary};
 use metastore_tests::volume::Volume;
 use tonic::transport::{Channel, Endpoint};
 
@@ -276,14 +276,20 @@ async fn validate_refuses_the_data_of_another_program_with_the_words_of_core() {
     }
 }
 
-/// `metastore-sidecar validate` by a user that may not use the sockets of other users. Root may use
-/// all, so it becomes another user.
-fn validate_as_another(dir: &Path, variables: &[(&str, &str)]) -> (Option<i32>, String) {
-    const NOBODY: u32 = 65534;
-    let program = dir.join("metastore-sidecar");
-    std::fs::copy(sidecar_binary(), &program).unwrap();
+const NOBODY: u32 = 65534;
+
+/// `validate` by a user that may not use the files of other users. Root may use all, so it becomes
+/// another user.
+fn validate_as_another(
+    original: &Path,
+    arguments: &[&str],
+    dir: &Path,
+    variables: &[(&str, &str)],
+) -> (Option<i32>, String) {
+    let program = dir.join(original.file_name().unwrap());
+    std::fs::copy(original, &program).unwrap();
     let mut command = Command::new(program);
-    command.env_clear().arg("validate").envs(variables.iter().copied());
+    command.env_clear().arg("validate").args(arguments).envs(variables.iter().copied());
     if rustix::process::geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
@@ -299,6 +305,28 @@ fn validate_as_another(dir: &Path, variables: &[(&str, &str)]) -> (Option<i32>, 
 }
 
 #[test]
+fn core_names_a_log_file_that_it_may_not_write_beside_other_errors() {
+    let dir = tempfile::tempdir().unwrap();
+    if rustix::process::geteuid().is_root() {
+        std::os::unix::fs::chown(dir.path(), Some(NOBODY), None).unwrap();
+    }
+    let log = dir.path().join("etcd.log");
+    std::fs::write(&log, "").unwrap();
+    std::fs::set_permissions(&log, std::fs::Permissions::from_mode(0o444)).unwrap();
+    let variables = [
+        (DATA, text(dir.path())),
+        ("METASTORE_LOG_OUTPUTS", text(&log)),
+        ("METASTORE_QUOTA_BACKEND_BYTES", "lots"),
+    ];
+    let (code, printed) =
+        validate_as_another(core_binary().as_ref(), &["--json"], dir.path(), &variables);
+    let printed: serde_json::Value = serde_json::from_str(&printed).unwrap();
+    assert_eq!((code, &printed["valid"]), (Some(64), &false.into()));
+    let named = variables_of(&printed["errors"]);
+    assert_eq!(named, ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_LOG_OUTPUTS"]);
+}
+
+#[test]
 fn a_socket_that_may_not_be_used_is_no_core() {
     let dir = tempfile::tempdir().unwrap();
     let mode = |path: &Path, mode| {
@@ -309,7 +337,12 @@ fn a_socket_that_may_not_be_used_is_no_core() {
     let _listener = UnixListener::bind(&socket).unwrap();
     mode(&socket, 0);
     let own = [(DATA, "/proc/metastore"), ("METASTORE_ADMIN_SOCKET", text(&socket))];
-    let (code, printed) = validate_as_another(dir.path(), &[&FREE_PORTS[..], &own].concat());
+    let (code, printed) = validate_as_another(
+        sidecar_binary().as_ref(),
+        &[],
+        dir.path(),
+        &[&FREE_PORTS[..], &own].concat(),
+    );
     assert_eq!(code, Some(64), "{printed}");
     assert!(printed.contains("error: METASTORE_DATA_DIR"), "{printed}");
     assert!(printed.contains("cannot tell whether core runs"), "{printed}");

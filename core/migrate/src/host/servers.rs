@@ -33,13 +33,12 @@ impl Host {
         if let Some(record) = record.filter(is_current) {
             return Self::new(record.route, image);
         }
-        if Path::new(DROP_IN).exists() {
-            return Self::new(Route::EtcdUnit, image);
-        }
         let own = Self::new(Route::OwnUnits, image.clone());
         let local = own.local(Server::Metastore).unwrap_or_default();
         match record {
-            _ if local.runs || local.has_data => own,
+            _ if local.runs => own,
+            _ if Path::new(DROP_IN).exists() => Self::new(Route::EtcdUnit, image),
+            _ if local.has_data => own,
             _ if manifest::path(manifest::ETCD).is_some() => Self::new(Route::Kubeadm, image),
             Some(record) => Self::new(record.route, image),
             None => own,

@@ -209,6 +209,11 @@ impl Rehearsal<'_> {
     fn configure_own_units(&mut self, etcd: &Service) -> Result<Service> {
         let before = self.host.service(Server::Metastore)?;
         require_no_store(before)?;
+        if Path::new(DROP_IN).exists() {
+            self.problem(format!(
+                "{DROP_IN} makes etcd's unit run core; remove it, or add --in-place"
+            ));
+        }
         etcd.errors.iter().for_each(|error| self.problem(error));
         if before.data.join(Name::Restoring).exists() {
             set_own_store_aside(before)?;

@@ -3,14 +3,17 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
 use metastore_tests::client::requests::{
-    Operation, branches, delete, everything, missing, put, txn,
+    Operation, branches, delete, everything, key, missing, put, txn,
 };
 use metastore_tests::etcd::site::{MOVE, Site, files_below, text};
+use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
+use metastore_tests::operator::{ROOT, enable_auth};
 
 const LACKS: &str = "so writes would be lost; start etcd on this directory";
 
@@ -117,6 +120,46 @@ async fn revocations_at_the_end_of_the_log_are_applied() {
             assert_eq!(found.header.unwrap().revision, expected.header.unwrap().revision);
         }
     }
+}
+
+/// etcd logs a revocation before it checks the permission.
+#[tokio::test]
+async fn with_users_an_expiry_is_applied_and_a_denied_revocation_is_not() {
+    let Some(site) = Site::new() else { return };
+    let mut etcd = site.etcd().await;
+    let client = etcd.client();
+    let [name, password] = ["other"; 2].map(str::to_owned);
+    let other = pb::AuthUserAddRequest { name, password, ..<_>::default() };
+    pb::auth_client::AuthClient::new(client.channel()).user_add(other).await.unwrap();
+    enable_auth(&client).await;
+    let root = logged_in(&client, ROOT).await;
+    let kept = root.granted(600).await;
+    root.put(pb::PutRequest { lease: kept, ..put("kept", "1") }).await.unwrap();
+    root.put(pb::PutRequest { lease: root.granted(5).await, ..put("short", "1") }).await.unwrap();
+    etcd.process.stop().await;
+
+    with_old_database(&site, async |client| {
+        let root = logged_in(client, ROOT).await;
+        let is_gone = async || (root.range(key("short")).await.ok()?.count == 0).then_some(());
+        eventually("the lease has expired", Duration::from_secs(60), is_gone).await;
+    })
+    .await;
+    let ended = site.restore(&site.path("etcd"), &site.path("expired"), MOVE).await;
+    ended.assert(0, "1 key, 1 lease");
+
+    with_old_database(&site, async |client| {
+        let other = logged_in(client, ["other"; 2]).await;
+        other.revoke(pb::LeaseRevokeRequest { id: kept }).await.unwrap_err();
+    })
+    .await;
+    site.assert_refused(&site.path("etcd"), &[], 65, LACKS).await;
+}
+
+async fn logged_in(client: &Client, login: [&str; 2]) -> Client {
+    let [name, password] = login.map(str::to_owned);
+    let mut auth = pb::auth_client::AuthClient::new(client.channel());
+    let response = auth.authenticate(pb::AuthenticateRequest { name, password }).await.unwrap();
+    client.clone().with_token(&response.get_ref().token)
 }
 
 #[tokio::test]

@@ -35,16 +35,13 @@ def boot(stage: Stage, release: Kubernetes) -> Host:
     host = stage.host(PACKAGES, (), supplies.shared(stage.programs), plain=["/var/lib/containerd"])
     host.run("systemctl stop containerd")
     _give_a_network(host)
-    for name, value in kubelets.SYSCTLS.items():
-        host.put(f"/run/sysctls/{name}", f"{value}\n")
-        host.run(f"test ! -e /proc/sys/{name} || mount --bind /run/sysctls/{name} /proc/sys/{name}")
+    _make_up_for_the_kernel(host)
     containerd = kubelets.CONTAINERD.format(pause=supplies.PAUSE, plugins="/usr/lib/cni", networks="/etc/cni/net.d")
     host.put("/etc/containerd/config.toml", containerd)
     host.put("/etc/systemd/system/containerd.service.d/unprivileged.conf", CONTAINERD)
     host.put("/etc/systemd/system/kubelet.service", KUBELET)
     host.put("/etc/crictl.yaml", f"runtime-endpoint: {kubelets.SOCKET}\ntimeout: 60\n")
     host.run("""
-        ln -s null /dev/kmsg
         ln -s /opt/crictl/crictl /opt/etcd/etcdctl /usr/local/bin/
         systemctl daemon-reload
         systemctl start containerd
@@ -56,11 +53,25 @@ def boot(stage: Stage, release: Kubernetes) -> Host:
     return host
 
 
+def reboot(host: Host) -> None:
+    host.reboot()
+    _make_up_for_the_kernel(host)
+    until(lambda: host.run("crictl info"), f"containerd answers on {host.name}")
+
+
+def _make_up_for_the_kernel(host: Host) -> None:
+    """All of this is lost at a reboot."""
+    # kubeadm finds the node's address by the default route. No host has the gateway's address.
+    host.run(f"ip route add default via {host.address.rpartition('.')[0]}.254; echo 1 >/proc/sys/net/ipv4/ip_forward")
+    for name, value in kubelets.SYSCTLS.items():
+        host.put(f"/run/sysctls/{name}", f"{value}\n")
+        host.run(f"test ! -e /proc/sys/{name} || mount --bind /run/sysctls/{name} /proc/sys/{name}")
+    host.run("ln -s null /dev/kmsg")
+
+
 def _give_a_network(host: Host) -> None:
     addresses = list(ADDRESSES.values())[:NODES]
     host.run("cat >>/etc/hosts", stdin="".join(f"{it} {ENDPOINT}\n" for it in addresses))
-    # kubeadm finds the node's address by the default route. No host has the gateway's address.
-    host.run(f"ip route add default via {host.address.rpartition('.')[0]}.254; echo 1 >/proc/sys/net/ipv4/ip_forward")
     pods = kubelets.pod_network([f"198.19.{addresses.index(host.address)}.0/24"])
     host.put("/etc/cni/net.d/pods.conflist", json.dumps(pods))
 

@@ -122,7 +122,7 @@ def convert_only_the_first(cluster: Cluster) -> None:
 
 
 def operator(cluster: Cluster) -> Operator:
-    return Operator(cluster.nodes, STATE)
+    return Operator(cluster.nodes, STATE, reboot=node.reboot)
 
 
 def check_requirements(cluster: Cluster) -> None:

@@ -48,6 +48,7 @@ class Operator:
     state: str
     # Lines that the operator has entered into each shell.
     shell: str = ""
+    reboot: Callable[[Host], None] = Host.reboot
 
     def in_order(self) -> tuple[list[Host], Host, list[Host]]:
         """The hosts that stop before the converter, the converter, and the others."""
@@ -151,7 +152,7 @@ class Operator:
         self.is_refused(converter, blocks.start, "not ready")
         self.kill_halfway(converter, blocks.convert)
         self.is_refused(converter, blocks.start, "not ready")
-        converter.reboot()
+        self.reboot(converter)
         self.run(blocks.convert, converter, converter)
         self.is_refused(last, blocks.start, f"must first start on {converter.name}")
         self.kill_halfway(converter, blocks.start)

@@ -5,8 +5,9 @@ import json
 from lib.waiting import until
 
 from hosts.manual import moves, procedures, steps
+from hosts.manual.faults import DROP_IN_FILE
 from hosts.manual.member import Member
-from hosts.manual.migration import EXPORT
+from hosts.manual.migration import EXPORT, PROGRAM
 from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
 from hosts.manual.procedures import ETCD, OWN_UNITS, Members, configure_etcd, debian_etcd, expect, together, write
 from hosts.registry import scenario
@@ -150,6 +151,54 @@ def an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
     hands.is_refused(first.host, start, "add --assume-stopped host-c")
     hands.run(f"{start} --assume-stopped host-c", first.host)
     expect(members, ETCD, before)
+
+    assert "Next" not in second.run(f"{PROGRAM} status"), "no message leads back to the discarded store"
+    hands.is_refused(second.host, TO_OWN_UNITS.start, "the move was undone on host-a")
+    hands.is_refused(second.host, steps.CANCEL.text(), "etcd runs on host-a")
+
+
+@scenario()
+def a_member_without_peers_does_not_count_as_stopped(stage: Stage) -> None:
+    first, *others = members = debian_etcd(stage, 3)
+    move(members, TO_OWN_UNITS)
+    hands = operator(members)
+    for member in others:
+        removal = f"etcdctl member remove $(etcdctl member list | grep {member.host.name} | cut -d, -f1)"
+        until(lambda removal=removal: first.run(removal), "the member is removed")
+        hands.run(UNDO_STOP, member.host)
+    first.run(f"sed -i '/^METASTORE_INITIAL_CLUSTER=/d' {SETTINGS}; systemctl restart metastore-core")
+    assert not first.run("ss -Hltn 'sport = 2380'")
+    hands.is_refused(others[0].host, f"{UNDO_START.strip()} --discard-writes", "its port 2379 accepts clients")
+
+
+@scenario()
+def five_members_move_in_and_out(stage: Stage) -> None:
+    members = debian_etcd(stage, 5)
+    move(members, TO_OWN_UNITS)
+    write(members, "b")
+    move(members, TO_ETCD)
+
+
+@scenario()
+def a_log_in_the_data_directory_and_an_unknown_directive_are_no_obstacle(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage)
+    member.run("systemctl stop etcd; cd /var/lib/etcd/default; mv member/wal .")
+    configure_etcd(member, "ETCD_WAL_DIR=/var/lib/etcd/default/wal\n")
+    # As the package's directives are to an older systemd.
+    member.host.put("/etc/systemd/system/etcd.service.d/new.conf", "[Service]\nPrivateNovelty=yes\n")
+    member.run("systemctl daemon-reload; systemctl start etcd")
+    member.run("mkdir /var/lib/etcd/default/snap")
+    operator(members).is_refused(member.host, TO_ETCDS_UNIT.prepare, "snap belongs to another program")
+    member.run("rmdir /var/lib/etcd/default/snap")
+
+    before = member.contents()
+    member.run(TO_ETCDS_UNIT.prepare + TO_ETCDS_UNIT.stop + TO_ETCDS_UNIT.convert)
+    # As after a kill between writing the drop-in and reloading it.
+    member.host.put(DROP_IN_FILE, steps.WRITTEN_DROP_IN.text())
+    member.run(TO_ETCDS_UNIT.start)
+    expect(members, procedures.IN_PLACE, before)
+    write(members, "b")
+    move(members, TO_ETCD)
 
 
 @scenario()

@@ -107,6 +107,8 @@ def a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
     write_without_the_converter(members, TO_OWN_UNITS, "etcd")
+    # The cancellation must not put an older copy of the store back.
+    converter.run("cd /var/lib/metastore; for it in left.{a..h}/old; do install -D -t $it IDENTITY; done")
     write_without_the_converter(members, TO_ETCD, "metastore-core")
     hands.run(f"rm {EXPORT}")
     write_without_the_converter(members, TO_ETCDS_UNIT, "etcd")

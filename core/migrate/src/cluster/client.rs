@@ -97,9 +97,7 @@ impl Client {
             name => name.to_owned(),
         };
         let member = |member: &pb::Member| {
-            let mut peer_urls = member.peer_ur_ls.clone();
-            peer_urls.sort();
-            Member { name: name(member), peer_urls }
+            Member::new(&name(member), member.peer_ur_ls.clone(), &member.client_ur_ls)
         };
         let mut members: Vec<_> = listed.iter().map(member).collect();
         members.sort();

@@ -29,13 +29,33 @@ enum Response {
 pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec<Other> {
     let look = |member: &Member| {
         let all: Vec<_> = member.peer_urls.iter().map(|url| ask(url, services, false)).collect();
-        Other { name: member.name.clone(), seen: verdict(all) }
+        let seen = match verdict(all) {
+            Seen::Stopped => look_at_client_ports(member),
+            seen => seen,
+        };
+        Other { name: member.name.clone(), seen }
     };
     std::thread::scope(|threads| {
         let looking: Vec<_> = members.iter().map(|member| threads.spawn(|| look(member))).collect();
         let joined = looking.into_iter().map(|thread| thread.join());
         joined.map(|other| other.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     })
+}
+
+/// Core keeps its peer port closed while it is the only member. The host is that of the peer URL,
+/// because a client URL may be that of a load balancer.
+fn look_at_client_ports(member: &Member) -> Seen {
+    for url in &member.peer_urls {
+        for port in &member.client_ports {
+            if look_at_port(url, Some(*port)) == Seen::Open {
+                return Seen::Unknown(format!(
+                    "its peer port is closed, but its port {port} accepts clients, as that of a \
+                     single member does"
+                ));
+            }
+        }
+    }
+    Seen::Stopped
 }
 
 /// What responds at this host's own peer URLs.

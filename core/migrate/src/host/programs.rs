@@ -7,9 +7,11 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::failure::{OnPath, Result, fail};
+use crate::output::say;
 use crate::rules::Refusal;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The file of a program, given by its path or by its name in `PATH`.
@@ -83,7 +85,12 @@ impl Progress {
 /// An error of `check` ends the wait.
 pub(crate) fn wait_until(mut check: impl FnMut() -> Result<Progress>) -> Result<()> {
     let began = Instant::now();
+    let mut reported = began;
     while let Progress::Waiting(why) = check()? {
+        if reported.elapsed() > REPORT_INTERVAL {
+            say(&format!("Still waiting: {why}"));
+            reported = Instant::now();
+        }
         if began.elapsed() > WAIT_TIMEOUT {
             fail!("timeout after 5 minutes: {why}. To wait longer, repeat the command");
         }

@@ -122,7 +122,8 @@ impl Unit {
             properties.push(format!("EnvironmentFile={optional}{file}"));
         }
         if is_sandboxed {
-            properties.extend(sandbox(&output_of("systemctl", &["cat", self.name])?));
+            let known = output_of("systemctl", &["show", "--all", self.name])?;
+            properties.extend(sandbox(&output_of("systemctl", &["cat", self.name])?, &known));
         }
         let mut command = programs::command("systemd-run", &["--quiet", "--pipe", "--wait"])?;
         command.args(["--collect", "--uid", &self.user]);
@@ -142,14 +143,16 @@ impl Unit {
     }
 }
 
-/// The sandbox directives in the files of a unit. `systemd-run` does not expand specifiers.
-fn sandbox(files: &str) -> Vec<String> {
+/// The sandbox directives in the files of a unit. `systemd-run` does not expand specifiers. It also
+/// fails on a directive that is not among the `known` properties, which a unit would ignore.
+fn sandbox(files: &str, known: &str) -> Vec<String> {
     let joined = files.replace("\\\n", " ");
     let assignments = joined.lines().filter_map(|line| line.split_once('='));
     let chosen = assignments.filter(|(name, value)| {
         SANDBOX.iter().any(|start| name.trim().starts_with(start))
             && name.trim() != "BindsTo"
             && !value.contains('%')
+            && known.lines().any(|line| line.split('=').next() == Some(name.trim()))
     });
     chosen.map(|(name, value)| format!("{}={}", name.trim(), value.trim())).collect()
 }
@@ -214,7 +217,9 @@ mod tests {
     #[test]
     fn the_sandbox_has_nothing_that_affects_the_running_unit() {
         let files = "[Unit]\nBindsTo=a\n[Service]\nRuntimeDirectory=etcd\nExecStopPost=/bin/rm\n\
-                     # PrivateTmp=no\nProtectHome = yes\nReadWritePaths=/a \\\n/b\nStateDirectory=%p\n";
-        assert_eq!(sandbox(files), ["ProtectHome=yes", "ReadWritePaths=/a  /b"]);
+                     # PrivateTmp=no\nProtectHome = yes\nReadWritePaths=/a \\\n/b\nStateDirectory=%p\n\
+                     PrivateNovelty=yes\n";
+        let known = "BindsTo=\nProtectHome=\nReadWritePaths=\nRuntimeDirectory=\nStateDirectory=";
+        assert_eq!(sandbox(files, known), ["ProtectHome=yes", "ReadWritePaths=/a  /b"]);
     }
 }

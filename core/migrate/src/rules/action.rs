@@ -7,6 +7,7 @@ use super::step::Refusal;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Record(Stage),
+    RecordHalt,
     /// Looks for all that would stop a later step, and then writes a new record.
     Rehearse(Direction),
     /// Fails unless the server's settings name the data that it uses.

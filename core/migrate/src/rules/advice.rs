@@ -8,7 +8,8 @@ use super::step::{Advice, Hosts, Refusal, Step};
 
 /// The list is empty if all members serve. The error says why the next step would be refused.
 pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refusal> {
-    if !matches!(record.stage, Stage::Idle | Stage::Started) {
+    let is_halted = record.is_halted && record.stage == Stage::Started && !facts.metastore.runs;
+    if is_halted || !matches!(record.stage, Stage::Idle | Stage::Started) {
         return on_this_host(pending_step(record), facts);
     }
     let (server, step, others) = expected_server(record, facts);
@@ -24,11 +25,6 @@ pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refu
         return Ok(vec![Advice::run(Step::StartApiServer, Hosts::Named(stopped))]);
     }
     Ok(Vec::new())
-}
-
-/// `undo stop` leaves no record, so [`advice`] would lead back to metastore.
-pub(crate) fn after_undo_stop() -> Advice {
-    Advice::run(Step::UndoStart, Hosts::All)
 }
 
 fn on_this_host(step: Step, facts: &Facts) -> Result<Vec<Advice>, Refusal> {

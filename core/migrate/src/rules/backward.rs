@@ -11,32 +11,59 @@ use super::step::{Hosts, Refusal, Step};
 /// cannot get a quorum without that write.
 pub(super) fn cancel(facts: &Facts) -> Decision {
     let start = Action::Start(Server::Metastore);
-    let record = match &facts.record {
-        Some(record) if record.direction == Direction::Out => record,
+    let Some(record) = facts.record.as_ref().filter(|record| {
         // Other hosts may have begun without this one.
-        Some(record) if record.stage == Stage::Started && facts.metastore.has_data => {
-            return require_cancelled_converter(record, facts).map(|()| vec![start]);
-        }
-        _ => return Err(Refusal::new("this host has not begun to move out")),
+        record.direction == Direction::Out
+            || record.stage == Stage::Started && facts.metastore.has_data
+    }) else {
+        return Err(Refusal::new("this host has not begun to move out"));
     };
     if facts.has_etcd_served {
         return Err(Refusal::new("etcd has already had a quorum, and may have new writes")
             .then(Step::Start(Direction::Out), Hosts::This));
     }
+    let was_stopped = record.direction == Direction::Out
+        && !matches!(record.stage, Stage::Idle | Stage::Prepared);
+    if !was_stopped && !facts.metastore.runs {
+        require_no_etcd(facts)?;
+    }
     require_cancelled_converter(record, facts)?;
+    if record.direction == Direction::In {
+        return Ok(vec![Action::Record(Stage::Started), start]);
+    }
+    if !was_stopped {
+        return Ok(vec![Action::Record(Stage::Idle), start]);
+    }
     let mut actions = Vec::new();
     if record.stage >= Stage::Switching {
         actions.extend([Action::Stop(Server::Etcd), Action::RequireUnusedEtcd]);
         actions.extend([Action::Record(Stage::Switching), Action::SwitchBack]);
     }
-    actions.extend([Action::Record(Stage::Idle), Action::SetExportAside, start]);
+    actions.extend([Action::Record(Stage::Cancelling), Action::SetExportAside, start]);
+    actions.push(Action::Record(Stage::Idle));
     Ok(actions)
 }
 
-/// The converter cancels first, so that the hosts do not go in different directions.
+/// A host that this move out has not stopped cannot know why etcd runs. It may be after an undo.
+fn require_no_etcd(facts: &Facts) -> Result<(), Refusal> {
+    let others = [facts.sources.as_slice(), &facts.targets].concat();
+    let mut with_etcd = running(&others, Server::Etcd);
+    with_etcd.sort();
+    with_etcd.dedup();
+    if !with_etcd.is_empty() {
+        return Err(Refusal::new(format!("etcd runs on {}", with_etcd.join(", ")))
+            .then(Step::Cancel, Hosts::Named(with_etcd)));
+    }
+    require_known(&facts.sources).and_then(|()| require_known(&facts.targets))
+}
+
+/// The converter cancels first, so that the hosts do not go in different directions. A host whose
+/// etcd waits for a quorum need not wait too, because the converter may be waiting for it.
 fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     let converter = Order::of(&record.sources).converter;
+    let has_switched = record.direction == Direction::Out && record.stage >= Stage::Switching;
     if converter == record.name
+        || has_switched
         || facts.metastore.runs
         || running(&facts.sources, Server::Metastore).contains(&converter)
     {
@@ -49,11 +76,12 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
 
 pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
     if !facts.metastore.runs && !facts.metastore.may_start {
-        return Vec::new();
+        return Vec::from_iter(facts.metastore.has_data.then_some(Action::RecordHalt));
     }
     // An API server's caches would be ahead of etcd's older data.
     let api_server = (facts.route == Route::Kubeadm).then_some(Action::StopApiServer);
-    api_server.into_iter().chain([Action::Stop(Server::Metastore)]).collect()
+    // The record comes last, because a full disk must not prevent the stop.
+    api_server.into_iter().chain([Action::Stop(Server::Metastore), Action::RecordHalt]).collect()
 }
 
 pub(super) fn undo_start(facts: &Facts) -> Decision {
@@ -82,7 +110,15 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
     }
     require_known(members)?;
     if !facts.etcd.has_data {
-        return Err(Refusal::new("etcd's data is no longer on this host; move out instead"));
+        let refusal = Refusal::new(
+            "this host has no data of etcd. If it was added after the move, leave it stopped. If \
+             etcd cannot get a quorum without it, run `metastore-migrate move-in start` on every \
+             host, and move out instead",
+        );
+        return Err(match record.direction {
+            Direction::In => refusal,
+            Direction::Out => refusal.then(Step::Cancel, Hosts::This),
+        });
     }
     if facts.has_served && record.stage != Stage::Undoing && !facts.discards_writes {
         let resume = match record.direction {
@@ -93,7 +129,7 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
             "metastore has served clients, and etcd's data lacks their writes. To continue without \
              those writes, add --discard-writes. To keep them, start metastore again, and move out",
         )
-        .then(resume, Hosts::All));
+        .then(resume, Hosts::This));
     }
     let mut actions =
         Vec::from_iter(facts.metastore.may_start.then_some(Action::Stop(Server::Metastore)));

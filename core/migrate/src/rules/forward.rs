@@ -25,6 +25,7 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
     // The others may have moved out without a host that was skipped, and was then stopped by hand.
     let is_left_behind = direction == Direction::Out
         && facts.metastore.has_data
+        && facts.record.as_ref().is_some_and(|record| own_position(record) != Position::Converter)
         && !running(&facts.sources, Server::Etcd).is_empty()
         && running(&facts.sources, source).len() + 1 < quorum(facts.sources.len() + 1);
     if is_left_behind && facts.metastore.runs {
@@ -203,16 +204,32 @@ pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     if record.stage == Stage::Started && facts.local(direction.target()).runs {
         return Ok(vec![start]);
     }
+    require_not_undone(record, facts)?;
     require_stopped_sources(record, facts)?;
     require_data(record, facts)?;
     if record.stage == Stage::Started {
-        return Ok(vec![start]);
+        return Ok(vec![Action::Record(Stage::Started), start]);
     }
     let mut actions =
         Vec::from_iter((direction == Direction::Out).then_some(Action::RestoreExport));
     actions.extend([Action::Record(Stage::Switching), Action::Switch(direction)]);
     actions.extend([Action::Record(Stage::Started), start]);
     Ok(actions)
+}
+
+/// etcd can only have returned through an undo, and may have accepted writes since.
+fn require_not_undone(record: &Record, facts: &Facts) -> Result<(), Refusal> {
+    let with_etcd = running(&facts.sources, Server::Etcd).join(", ");
+    if record.direction == Direction::Out || record.stage != Stage::Started || with_etcd.is_empty()
+    {
+        return Ok(());
+    }
+    Err(Refusal::new(format!(
+        "the move was undone on {with_etcd}, where etcd runs. If etcd cannot get a quorum, stop it \
+         there with `metastore-migrate retire-etcd` or by moving its manifest away, repeat this \
+         command, and then replace that member. Otherwise, continue the undo"
+    ))
+    .then(Step::UndoStart, Hosts::This))
 }
 
 /// The converter starts first. The others then know that the data is ready.
@@ -239,6 +256,7 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     if running(&facts.targets, target).is_empty() {
         require_known(&facts.targets)?;
         return Err(Refusal::new(format!("{target} must first start on {converter}"))
+            .then(Step::Convert(direction), Hosts::Named(vec![converter.clone()]))
             .then(Step::Start(direction), Hosts::Named(vec![converter])));
     }
     // Unlike metastore, etcd does not wait for all members. It must not get a quorum without the

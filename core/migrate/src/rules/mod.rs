@@ -18,7 +18,7 @@ mod record;
 mod step;
 
 pub(crate) use action::Action;
-pub(crate) use advice::{advice, after_undo_stop};
+pub(crate) use advice::advice;
 pub(crate) use decide::{decide, reads_cluster};
 pub(crate) use facts::{Facts, Local, Other, Seen, View};
 pub(crate) use forward::obstacles;

@@ -90,7 +90,13 @@ impl Cluster {
     }
 
     fn members(&self) -> Vec<Member> {
-        (0..self.size()).map(|host| Member { name: name(host), peer_urls: Vec::new() }).collect()
+        (0..self.size())
+            .map(|host| Member {
+                name: name(host),
+                peer_urls: Vec::new(),
+                client_ports: Vec::new(),
+            })
+            .collect()
     }
 
     fn running(&self, server: Server) -> Vec<usize> {
@@ -191,6 +197,7 @@ impl Cluster {
             direction,
             route: self.route,
             stage,
+            is_halted: false,
             name: name(host),
             sources: self.members(),
             target_name: name(host),
@@ -204,6 +211,7 @@ impl Cluster {
         let own = &mut self.hosts[host];
         match action {
             Action::Record(stage) => own.record.as_mut().unwrap().set_stage(stage),
+            Action::RecordHalt => own.record.iter_mut().for_each(|record| record.is_halted = true),
             Action::Rehearse(direction) => {
                 let view = View { members: self.members(), not_voting: Vec::new() };
                 if self.hosts[host].get(direction.source()).runs
@@ -329,9 +337,6 @@ impl Cluster {
                 return self.let_clients_write();
             }
             next = match self.follow(&next, &mut host) {
-                Ok(()) if next.len() == 1 && next[0].task == Task::Run(Step::UndoStop) => {
-                    vec![after_undo_stop()]
-                }
                 Ok(()) => self.status(host, direction),
                 Err(refusal) => self.advice_of(refusal),
             };

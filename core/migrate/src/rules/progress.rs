@@ -12,6 +12,8 @@ pub(crate) fn pending_step(record: &Record) -> Step {
     match record.stage {
         Stage::Idle => Step::Prepare(direction),
         Stage::Undoing => Step::UndoStart,
+        Stage::Cancelling => Step::Cancel,
+        Stage::Started if record.is_halted && direction == Direction::In => Step::UndoStart,
         Stage::Prepared | Stage::Stopping => Step::Stop(direction),
         Stage::Stopped | Stage::Converting if converts => Step::Convert(direction),
         _ => Step::Start(direction),

@@ -1,5 +1,6 @@
 //! What a host remembers of a migration. It is stored as JSON, so the names must not change.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -61,6 +62,7 @@ pub(crate) enum Stage {
     /// The migration was undone or cancelled, or its last rehearsal has failed.
     Idle,
     Undoing,
+    Cancelling,
     Prepared,
     /// On the member that converts, this stage is the proof that it has every committed entry.
     Stopping,
@@ -75,6 +77,18 @@ pub(crate) enum Stage {
 pub(crate) struct Member {
     pub name: String,
     pub peer_urls: Vec<String>,
+    /// A member without peers opens only these.
+    pub client_ports: Vec<u16>,
+}
+
+impl Member {
+    pub(crate) fn new(name: &str, mut peer_urls: Vec<String>, client_urls: &[String]) -> Self {
+        peer_urls.sort();
+        let with_tcp = client_urls.iter().filter(|url| url.starts_with("http"));
+        let ports = with_tcp.filter_map(|url| url.rsplit(':').next()?.parse().ok());
+        let client_ports = ports.collect::<BTreeSet<_>>().into_iter().collect();
+        Self { name: name.to_owned(), peer_urls, client_ports }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +96,8 @@ pub(crate) struct Record {
     pub direction: Direction,
     pub route: Route,
     pub stage: Stage,
+    /// `undo stop` has run since the stage was recorded.
+    pub is_halted: bool,
     /// The name of this host's member in `sources`.
     pub name: String,
     /// The members of the cluster that is being replaced, sorted by name.
@@ -102,11 +118,12 @@ impl Record {
             std::mem::swap(&mut self.name, &mut self.target_name);
         }
         self.stage = stage;
+        self.is_halted = false;
     }
 
     /// Whether the host is between the stop of one server and the start of the other.
     pub(crate) fn is_in_outage(&self) -> bool {
-        self.stage == Stage::Undoing || (Stage::Stopping..Stage::Started).contains(&self.stage)
+        !matches!(self.stage, Stage::Idle | Stage::Prepared | Stage::Started)
     }
 }
 
@@ -126,8 +143,8 @@ pub(crate) struct Details {
     pub export_checksum: Option<String>,
     /// The last entry in the log that the restore has written for etcd.
     pub restored_index: Option<u64>,
-    /// To cancel a move out: the id by which metastore's data is found again, and the text of its
-    /// drop-in or manifest.
-    pub cluster_id: Option<u64>,
+    /// To cancel a move out: the inode of the store's `IDENTITY`, which tells it from older copies,
+    /// and the text of core's drop-in or manifest.
+    pub identity_inode: Option<u64>,
     pub cores_configuration: Option<String>,
 }

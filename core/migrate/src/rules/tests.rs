@@ -85,7 +85,7 @@ fn the_manual_works_for_any_number_of_members_and_each_step_can_run_twice() {
 fn each_step_continues_after_a_kill_and_also_after_a_reboot() {
     at_each_point(3, |cluster, direction, rest| {
         let Some(&(host, step)) = rest.first() else { return };
-        for (actions, reboots) in (0..6).flat_map(|actions| [(actions, false), (actions, true)]) {
+        for (actions, reboots) in (0..8).flat_map(|actions| [(actions, false), (actions, true)]) {
             let mut cluster = cluster.clone();
             if step == Step::Start(Direction::Out) {
                 cluster.copy_export(cluster.converter(), host);
@@ -185,6 +185,24 @@ fn a_failed_read_or_changed_members_keep_the_converter_from_stopping() {
     for (view, reason) in [(Err("wrong password".to_owned()), "password"), (Ok(grown), "changed")] {
         let refusal = decide(step, &Facts { view: Some(view), ..facts.clone() }).unwrap_err();
         assert!(refusal.reason.contains(reason), "{refusal:?}");
+    }
+}
+
+#[test]
+fn after_an_undo_elsewhere_no_step_or_message_starts_the_discarded_store() {
+    let mut cluster = serving(Route::OwnUnits, 3, Direction::Out);
+    cluster.run(1, Step::UndoStop, WHOLE).unwrap();
+    let mut facts = cluster.facts(1, Step::UndoStart);
+    facts.etcd.has_data = false;
+    let record = facts.record.clone().unwrap();
+    for seen in [Seen::Runs(Server::Etcd), Seen::Stopped] {
+        for other in facts.sources.iter_mut().chain(&mut facts.targets) {
+            other.seen = seen.clone();
+        }
+        assert_eq!(advice(&record, &facts).unwrap_err().next, []);
+        for step in [Step::Start(Direction::In), Step::Cancel] {
+            assert_eq!(decide(step, &facts).is_ok(), seen == Seen::Stopped, "{step:?}");
+        }
     }
 }
 

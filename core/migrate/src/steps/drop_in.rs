@@ -14,7 +14,7 @@ use super::switch::remove_drop_in;
 use super::{health, settings};
 use crate::failure::{Result, fail};
 use crate::host::files::{self, OLD_MEMBER, has_store, is_data};
-use crate::host::systemd::{CORE, DROP_IN, RETIRED};
+use crate::host::systemd::{self, CORE, DROP_IN, RETIRED};
 use crate::host::{Host, SETTINGS_FILE, Service, programs, records};
 use crate::output::say;
 use crate::rules::{Record, Route, Server};
@@ -25,6 +25,7 @@ pub(crate) fn leave() -> Result<()> {
     if records::load()?.as_ref().is_some_and(Record::is_in_outage) {
         fail!("the migration of this host has not finished; see `metastore-migrate status`");
     }
+    systemd::systemctl(&["daemon-reload"])?;
     let own_units = Host::new(Route::OwnUnits, None);
     let new = own_units.service(Server::Metastore)?;
     if Path::new(DROP_IN).exists() {

@@ -66,6 +66,7 @@ fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<
         direction: Direction::In,
         route: host.route,
         stage,
+        is_halted: false,
         name: name.clone(),
         sources: members::configured(service),
         target_name: name.clone(),
@@ -139,7 +140,10 @@ fn add_stored_members(host: &Host, record: &mut Record) -> Result<()> {
         Direction::Out => &mut record.sources,
     };
     for member in stored.others {
-        if !known.contains(&member) {
+        if !known
+            .iter()
+            .any(|other| other.name == member.name && other.peer_urls == member.peer_urls)
+        {
             known.push(member);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use metastore_settings::ListedMember;
 use serde::Deserialize;
 
 use crate::failure::{OnPath, Result, fail};
@@ -9,7 +10,7 @@ use crate::host::{Service, programs};
 use crate::rules::Member;
 
 pub(super) fn listed(members: &[Member]) -> String {
-    let pairs = members.iter().flat_map(|Member { name, peer_urls }| {
+    let pairs = members.iter().flat_map(|Member { name, peer_urls, .. }| {
         peer_urls.iter().map(move |url| format!("{name}={url}"))
     });
     pairs.collect::<Vec<_>>().join(",")
@@ -24,21 +25,19 @@ pub(super) fn parse(list: &str) -> Result<Vec<Member>> {
         };
         urls.entry(name.trim()).or_default().push(url.trim().to_owned());
     }
-    Ok(urls.into_iter().map(|(name, peer_urls)| sorted(name, peer_urls)).collect())
+    Ok(urls.into_iter().map(|(name, peer_urls)| Member::new(name, peer_urls, &[])).collect())
 }
 
 /// The first members in the settings. etcd ignores them once it has data, so they may be outdated.
 pub(super) fn configured(service: &Service) -> Vec<Member> {
-    let cluster = service.settings.member.cluster.iter();
-    let mut members: Vec<_> =
-        cluster.map(|member| sorted(&member.name, member.peer_urls.clone())).collect();
+    // The settings do not name the client ports of the others, which usually are the same.
+    let own = &service.settings.member;
+    let member = |listed: &ListedMember| {
+        Member::new(&listed.name, listed.peer_urls.clone(), &own.advertise_client_urls)
+    };
+    let mut members: Vec<_> = own.cluster.iter().map(member).collect();
     members.sort();
     members
-}
-
-pub(super) fn sorted(name: &str, mut peer_urls: Vec<String>) -> Member {
-    peer_urls.sort();
-    Member { name: name.to_owned(), peer_urls }
 }
 
 pub(super) fn named<'m>(members: &'m [Member], name: &str) -> Option<&'m Member> {
@@ -61,6 +60,7 @@ struct StoredMember {
     id: String,
     name: String,
     peer_urls: Vec<String>,
+    client_urls: Vec<String>,
 }
 
 #[derive(Default)]
@@ -77,8 +77,9 @@ pub(super) fn stored(metastore: &Service) -> Result<Stored> {
     let printed = programs::output(&mut inspect)?;
     let inspected: Inspected = serde_json::from_str(&printed).on("inspect", data)?;
     let mut stored = Stored::default();
-    for StoredMember { id, name, peer_urls } in inspected.members {
-        let member = sorted(if name.is_empty() { &id } else { &name }, peer_urls);
+    for StoredMember { id, name, peer_urls, client_urls } in inspected.members {
+        let member =
+            Member::new(if name.is_empty() { &id } else { &name }, peer_urls, &client_urls);
         if id == inspected.member_id {
             stored.own = Some(member);
         } else {

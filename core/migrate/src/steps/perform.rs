@@ -28,6 +28,14 @@ impl Performer<'_> {
                 record.set_stage(stage);
                 records::save(record)
             }
+            Action::RecordHalt => {
+                let Some(record) = &mut self.record else { return Ok(()) };
+                record.is_halted = true;
+                records::save(record).or_else(|failure| {
+                    say(&format!("metastore is stopped, but: {}", failure.reason));
+                    Ok(())
+                })
+            }
             Action::Rehearse(direction) => {
                 let details = self.record.take().map(|record| record.details).unwrap_or_default();
                 records::save(&rehearsal::rehearse(self.host, direction, self.request, details)?)
@@ -147,8 +155,10 @@ impl Performer<'_> {
                  prepared with different members; move the file away, and repeat the command"
             );
         }
+        let inode = switch::identity_inode(&self.host.service(Server::Metastore)?.data);
         if let Some(record) = &mut self.record {
             record.details.restored_index = Some(restored.last_index);
+            record.details.identity_inode = inode.or(record.details.identity_inode);
         }
         Ok(())
     }

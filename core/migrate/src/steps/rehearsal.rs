@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use metastore_core::disk::volume::check_space;
-use metastore_core::store::directory::{cluster_id, identity};
-use metastore_messages::data_dir::Name;
+use metastore_core::store::directory::identity;
+use metastore_messages::data_dir::{Name, foreign_entries};
 use metastore_messages::words::{self, counted};
 use metastore_settings::{ClusterState, Finding};
 
@@ -54,6 +54,7 @@ pub(super) fn rehearse(
         direction,
         route: host.route,
         stage: Stage::Prepared,
+        is_halted: false,
         target_name: name.clone(),
         name,
         sources: members::configured(source),
@@ -143,6 +144,11 @@ impl Rehearsal<'_> {
         if self.host.route != Route::OwnUnits && old.exists() {
             self.problem(format!("{} exists; move it away", old.display()));
         }
+        if self.host.route != Route::OwnUnits
+            && let Ok(Some(foreign)) = foreign_entries(&etcd.data)
+        {
+            self.problem(format!("in {}, {}; move it away", etcd.data.display(), foreign.reason));
+        }
         let configured;
         let metastore = match self.host.route {
             Route::OwnUnits => {
@@ -197,7 +203,9 @@ impl Rehearsal<'_> {
     fn note_warnings(&mut self, warnings: &[Finding]) {
         for warning in warnings {
             let name = warning.written_as.as_ref().unwrap_or(&warning.variable);
-            if warning.variable.starts_with("METASTORE_") {
+            if warning.variable == "METASTORE_ENV_FILE" {
+                // It tells a person how to run `validate` as the units would.
+            } else if warning.variable.starts_with("METASTORE_") {
                 self.notes.push(warning.to_string());
             } else if !name.to_lowercase().replace('_', "-").ends_with("wal-dir") {
                 self.notes.push(format!("{name}: {}", warning.reason));
@@ -257,7 +265,7 @@ impl Rehearsal<'_> {
         let actual = &self.record.sources;
         let listed = members::configured(etcd);
         let is_alone = actual.len() == 1 && listed.len() == 1;
-        if listed != *actual && !is_alone {
+        if members::listed(&listed) != members::listed(actual) && !is_alone {
             self.problem(format!(
                 "etcd's --initial-cluster is outdated, and core uses it; set it to {}",
                 members::listed(actual)
@@ -295,7 +303,6 @@ impl Rehearsal<'_> {
         self.attempt(|_rehearsal| require_no_export());
         self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Metastore));
         let etcd = self.host.service(Server::Etcd)?;
-        self.record.details.cluster_id = cluster_id(&self.host.service(Server::Metastore)?.data);
         self.record.details.cores_configuration = match self.host.route {
             Route::OwnUnits => None,
             Route::EtcdUnit => Some(fs::read_to_string(DROP_IN).on("read", DROP_IN)?),

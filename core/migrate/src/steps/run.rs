@@ -4,20 +4,28 @@ use super::gather::{add_remote_facts, local_facts};
 use super::perform::Performer;
 use super::request::Request;
 use crate::failure::{Result, fail};
-use crate::host::{Host, records};
+use crate::host::{Host, records, systemd};
 use crate::output::{advice_line, explained, say};
 use crate::rules::{
     Advice, Direction, Facts, Hosts, Order, Record, Route, Seen, Server, Stage, Step, advice,
-    after_undo_stop, decide, pending_step,
+    decide, pending_step,
 };
 
 pub(crate) fn run(request: &Request) -> Result<()> {
     let is_undo_stop = request.step == Step::UndoStop;
     let stored =
         records::load().or_else(|error| if is_undo_stop { Ok(None) } else { Err(error) })?;
+    // A kill may have come between a change of the drop-in and its reload.
+    if stored
+        .as_ref()
+        .is_some_and(|record| record.is_in_outage() && record.route == Route::EtcdUnit)
+    {
+        systemd::systemctl(&["daemon-reload"])?;
+    }
     let mut host = Host::detect(stored.as_ref());
     let mut facts = local_facts(&host, stored.clone())?;
     if !is_undo_stop {
+        require_readable(&host, request.step)?;
         add_remote_facts(&host, request, &mut facts)?;
     }
     if request.route.is_some_and(|route| route != Route::Kubeadm) && host.route == Route::Kubeadm {
@@ -31,13 +39,23 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     }
     let mut performer = Performer { host: &host, request, record: facts.record };
     actions.into_iter().try_for_each(|action| performer.perform(action))?;
-    if is_undo_stop {
-        say("When metastore is stopped on all of its members, start etcd.");
-        say(&advice_line(&after_undo_stop(), None));
-    } else if let Err(refusal) = current_facts().map(|facts| say_what_is_next(&facts)) {
+    if let Err(refusal) = current_facts().map(|facts| say_what_is_next(&facts)) {
         say(&format!("The step is done, but the next one is unknown: {}", refusal.reason));
     }
     Ok(())
+}
+
+/// A server whose settings cannot be read would seem to have no data.
+fn require_readable(host: &Host, step: Step) -> Result<()> {
+    match (host.route, step) {
+        // The rehearsal reports this itself, with its other problems.
+        (_, Step::Prepare(_)) => Ok(()),
+        // etcd's package may have been removed.
+        (Route::OwnUnits, Step::UndoStart) if systemd::is_loaded(systemd::ETCD)? => {
+            host.service(Server::Etcd).and(host.service(Server::Metastore)).map(drop)
+        }
+        _ => host.service(Server::Metastore).map(drop),
+    }
 }
 
 /// The facts for the step that is pending on this host.
@@ -46,6 +64,7 @@ fn current_facts() -> Result<Facts> {
     let host = Host::detect(stored.as_ref());
     let mut facts = local_facts(&host, stored)?;
     if let Some(step) = facts.record.as_ref().map(pending_step) {
+        require_readable(&host, step)?;
         add_remote_facts(&host, &step.into(), &mut facts)?;
     }
     Ok(facts)
@@ -109,6 +128,8 @@ fn describe(record: &Record, facts: &Facts) {
     let stage = match record.stage {
         Stage::Idle => "is not prepared".to_owned(),
         Stage::Undoing => "has not finished its undo".to_owned(),
+        Stage::Cancelling => "has not finished its cancellation".to_owned(),
+        Stage::Started if record.is_halted => "has stopped metastore for an undo".to_owned(),
         Stage::Prepared => "is prepared".to_owned(),
         Stage::Stopping => format!("has begun to stop {source}"),
         Stage::Stopped => format!("has stopped {source}"),

@@ -1,8 +1,8 @@
 //! Puts the data and the configuration of a stopped server in place of the other's.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use metastore_core::store::directory::cluster_id;
 use metastore_messages::data_dir::Name;
 
 use super::{etcd_data, kubeadm};
@@ -34,6 +34,11 @@ pub(super) fn to_etcd(host: &Host) -> Result<()> {
     }
 }
 
+/// It stays the same while the store is moved within its volume.
+pub(super) fn identity_inode(directory: &Path) -> Option<u64> {
+    directory.join(Name::Identity).metadata().ok().map(|file| file.ino())
+}
+
 /// etcd's data from before the move in stays aside, because its log may have been replaced.
 pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     let details = &record.details;
@@ -54,7 +59,7 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
         }
         let mut kept = files::entries(&metastore.data)?.into_iter().map(|left| left.join("old"));
         let is_ours =
-            |old: &PathBuf| cluster_id(old).is_some_and(|id| Some(id) == details.cluster_id);
+            |old: &PathBuf| has_store(old) && identity_inode(old) == details.identity_inode;
         let Some(old) = kept.find(is_ours) else {
             fail!("metastore's data is no longer in {}/left.*", metastore.data.display());
         };

@@ -65,6 +65,11 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     if let Some(found) = lone_guard(directory) {
         return Ok(Some(found));
     }
+    foreign_entries(directory)
+}
+
+/// The part of [`foreign`] that still applies once etcd's `member` is renamed for a conversion.
+pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
     let mut names = Vec::new();
     for entry in directory.read_dir()? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -88,7 +93,11 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     // remove.
     let is_shared = !own.iter().any(|name| *name == Name::Lock.as_str())
         && others.iter().any(|name| !is_socket(&directory.join(name)));
-    let of_store = others.iter().find(|name| OF_STORES.contains(&name.as_str()));
+    // Beside etcd's data, `wal` is its `--wal-dir`.
+    let has_etcds =
+        renamed_member(directory).is_some() || directory.join(Name::EtcdMember).is_dir();
+    let is_of_store = |name: &str| OF_STORES.contains(&name) && !(has_etcds && name == "wal");
+    let of_store = others.iter().find(|name| is_of_store(name));
     let in_the_way =
         own.iter().find(|name| is_shared && name.as_str() != Name::SelfSigned.as_str());
     Ok(of_store.or(in_the_way).map(|name| Foreign {

@@ -8,6 +8,6 @@ pub mod guard;
 mod names;
 mod restored;
 
-pub use foreign::{Foreign, foreign, renamed_member, unconverted};
+pub use foreign::{Foreign, foreign, foreign_entries, renamed_member, unconverted};
 pub use names::{Name, Scope};
 pub use restored::etcd_members;

@@ -176,7 +176,7 @@ class Operator:
         self.run(stop, first, first)
         self.is_refused(first, f"{start.strip()} --discard-writes", "metastore still runs on")
         self.run(stop, *others)
-        self.is_refused(first, start, "add --discard-writes")
+        self.is_refused(first, start, "undo start --discard-writes")
         self.kill_halfway(first, f"{start.strip()} --discard-writes")
         self.run(start, first)
         self.run(f"{start.strip()} --discard-writes")

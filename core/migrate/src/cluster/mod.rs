@@ -5,4 +5,6 @@ mod probe;
 mod runtime;
 
 pub(crate) use client::Client;
-pub(crate) use probe::{etcd_cluster_id, look_at_members, look_at_port, look_at_self};
+pub(crate) use probe::{
+    etcd_cluster_id, look_at_client_ports, look_at_members, look_at_port, look_at_self,
+};

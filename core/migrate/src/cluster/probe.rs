@@ -29,11 +29,7 @@ enum Response {
 pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec<Other> {
     let look = |member: &Member| {
         let all: Vec<_> = member.peer_urls.iter().map(|url| ask(url, services, false)).collect();
-        let seen = match verdict(all) {
-            Seen::Stopped => look_at_client_ports(member),
-            seen => seen,
-        };
-        Other { name: member.name.clone(), seen }
+        Other { name: member.name.clone(), seen: verdict(all) }
     };
     std::thread::scope(|threads| {
         let looking: Vec<_> = members.iter().map(|member| threads.spawn(|| look(member))).collect();
@@ -44,14 +40,18 @@ pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec
 
 /// Core keeps its peer port closed while it is the only member. The host is that of the peer URL,
 /// because a client URL may be that of a load balancer.
-fn look_at_client_ports(member: &Member) -> Seen {
+pub(crate) fn look_at_client_ports(member: &Member) -> Seen {
     for url in &member.peer_urls {
         for port in &member.client_ports {
-            if look_at_port(url, Some(*port)) == Seen::Open {
-                return Seen::Unknown(format!(
-                    "its peer port is closed, but its port {port} accepts clients, as that of a \
-                     single member does"
-                ));
+            match look_at_port(url, Some(*port)) {
+                Seen::Stopped => {}
+                Seen::Open => {
+                    return Seen::Unknown(format!(
+                        "its peer port is closed, but its port {port} accepts clients, as that of \
+                         a single member does"
+                    ));
+                }
+                unknown => return unknown,
             }
         }
     }

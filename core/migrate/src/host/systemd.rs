@@ -14,22 +14,22 @@ pub(crate) const SIDECAR: &str = "metastore-sidecar.service";
 pub(crate) const DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
 pub(crate) const RETIRED: &str = "/etc/systemd/system/etcd.service.d/retired.conf";
 
-/// The beginnings of the directives that decide what a unit's process may do.
-const SANDBOX: [&str; 19] = [
+/// The beginnings of the directives that decide what a unit's process may do. RHEL 8's
+/// `systemd-run` refuses `LockPersonality` and `RestrictSUIDSGID`, which affect no check.
+const SANDBOX: [&str; 18] = [
     "AmbientCapabilities",
     "Bind",
     "CapabilityBoundingSet",
     "Group",
     "Inaccessible",
     "Limit",
-    "LockPersonality",
     "LogsDirectory",
     "MemoryDenyWriteExecute",
     "NoNewPrivileges",
     "Private",
     "Protect",
     "Read",
-    "Restrict",
+    "RestrictAddressFamilies",
     "StateDirectory",
     "SupplementaryGroups",
     "SystemCall",
@@ -146,13 +146,18 @@ impl Unit {
 /// The sandbox directives in the files of a unit. `systemd-run` does not expand specifiers. It also
 /// fails on a directive that is not among the `known` properties, which a unit would ignore.
 fn sandbox(files: &str, known: &str) -> Vec<String> {
+    let is_known = |name: &str| {
+        // systemd accepts the older names, but does not list them.
+        let start = format!("{}=", name.replace("Directories", "Paths"));
+        known.lines().any(|line| line.starts_with(&start))
+    };
     let joined = files.replace("\\\n", " ");
     let assignments = joined.lines().filter_map(|line| line.split_once('='));
     let chosen = assignments.filter(|(name, value)| {
         SANDBOX.iter().any(|start| name.trim().starts_with(start))
             && name.trim() != "BindsTo"
             && !value.contains('%')
-            && known.lines().any(|line| line.split('=').next() == Some(name.trim()))
+            && is_known(name.trim())
     });
     chosen.map(|(name, value)| format!("{}={}", name.trim(), value.trim())).collect()
 }
@@ -218,8 +223,11 @@ mod tests {
     fn the_sandbox_has_nothing_that_affects_the_running_unit() {
         let files = "[Unit]\nBindsTo=a\n[Service]\nRuntimeDirectory=etcd\nExecStopPost=/bin/rm\n\
                      # PrivateTmp=no\nProtectHome = yes\nReadWritePaths=/a \\\n/b\nStateDirectory=%p\n\
-                     PrivateNovelty=yes\n";
+                     PrivateNovelty=yes\nReadWriteDirectories=/c\n";
         let known = "BindsTo=\nProtectHome=\nReadWritePaths=\nRuntimeDirectory=\nStateDirectory=";
-        assert_eq!(sandbox(files, known), ["ProtectHome=yes", "ReadWritePaths=/a  /b"]);
+        assert_eq!(
+            sandbox(files, known),
+            ["ProtectHome=yes", "ReadWritePaths=/a  /b", "ReadWriteDirectories=/c"]
+        );
     }
 }

@@ -8,8 +8,7 @@ use super::step::{Advice, Hosts, Refusal, Step};
 
 /// The list is empty if all members serve. The error says why the next step would be refused.
 pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refusal> {
-    let is_halted = record.is_halted && record.stage == Stage::Started && !facts.metastore.runs;
-    if is_halted || !matches!(record.stage, Stage::Idle | Stage::Started) {
+    if record.awaits_undo() || !matches!(record.stage, Stage::Idle | Stage::Started) {
         return on_this_host(pending_step(record), facts);
     }
     let (server, step, others) = expected_server(record, facts);

@@ -3,7 +3,7 @@
 use super::action::{Action, Decision};
 use super::facts::{Facts, running};
 use super::order::Order;
-use super::progress::{pending_step, require_known};
+use super::progress::{pending_step, require_known, require_not_undone};
 use super::record::{Direction, Record, Route, Server, Stage};
 use super::step::{Hosts, Refusal, Step};
 
@@ -22,10 +22,12 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
         return Err(Refusal::new("etcd has already had a quorum, and may have new writes")
             .then(Step::Start(Direction::Out), Hosts::This));
     }
-    let was_stopped = record.direction == Direction::Out
-        && !matches!(record.stage, Stage::Idle | Stage::Prepared);
+    let was_stopped = record.direction == Direction::Out && record.has_begun();
     if !was_stopped && !facts.metastore.runs {
         require_no_etcd(facts)?;
+    }
+    if was_stopped {
+        require_not_undone(record, facts)?;
     }
     require_cancelled_converter(record, facts)?;
     if record.direction == Direction::In {
@@ -46,10 +48,7 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
 
 /// A host that this move out has not stopped cannot know why etcd runs. It may be after an undo.
 fn require_no_etcd(facts: &Facts) -> Result<(), Refusal> {
-    let others = [facts.sources.as_slice(), &facts.targets].concat();
-    let mut with_etcd = running(&others, Server::Etcd);
-    with_etcd.sort();
-    with_etcd.dedup();
+    let with_etcd = facts.others_with_etcd();
     if !with_etcd.is_empty() {
         return Err(Refusal::new(format!("etcd runs on {}", with_etcd.join(", ")))
             .then(Step::Cancel, Hosts::Named(with_etcd)));
@@ -76,7 +75,7 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
 
 pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
     if !facts.metastore.runs && !facts.metastore.may_start {
-        return Vec::from_iter(facts.metastore.has_data.then_some(Action::RecordHalt));
+        return Vec::from_iter((!facts.etcd.runs).then_some(Action::RecordHalt));
     }
     // An API server's caches would be ahead of etcd's older data.
     let api_server = (facts.route == Route::Kubeadm).then_some(Action::StopApiServer);
@@ -92,7 +91,8 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
             Err(Refusal::new("this host has not moved to metastore, so there is nothing to undo"))
         };
     };
-    if record.direction == Direction::Out && record.stage > Stage::Prepared {
+    let may_follow_others = record.stage < Stage::Switching && !facts.others_with_etcd().is_empty();
+    if record.direction == Direction::Out && record.stage > Stage::Prepared && !may_follow_others {
         return Err(Refusal::new("this host is moving out, which keeps metastore's writes")
             .then(pending_step(record), Hosts::This));
     }
@@ -109,25 +109,24 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
             .then(Step::UndoStop, Hosts::Named(still_running)));
     }
     require_known(members)?;
+    let resume = match record.direction {
+        Direction::In => Step::Start(Direction::In),
+        Direction::Out => Step::Cancel,
+    };
+    // An added member must not be led back to the store that the others have discarded.
     if !facts.etcd.has_data {
-        let refusal = Refusal::new(
+        return Err(Refusal::new(format!(
             "this host has no data of etcd. If it was added after the move, leave it stopped. If \
-             etcd cannot get a quorum without it, run `metastore-migrate move-in start` on every \
-             host, and move out instead",
-        );
-        return Err(match record.direction {
-            Direction::In => refusal,
-            Direction::Out => refusal.then(Step::Cancel, Hosts::This),
-        });
+             etcd cannot get a quorum without it, run `metastore-migrate {}` on every host, and \
+             move out instead",
+            resume.command()
+        )));
     }
     if facts.has_served && record.stage != Stage::Undoing && !facts.discards_writes {
-        let resume = match record.direction {
-            Direction::In => Step::Start(Direction::In),
-            Direction::Out => Step::Cancel,
-        };
         return Err(Refusal::new(
             "metastore has served clients, and etcd's data lacks their writes. To continue without \
-             those writes, add --discard-writes. To keep them, start metastore again, and move out",
+             those writes, run `metastore-migrate undo start --discard-writes` on every host. To \
+             keep them, start metastore again, and move out",
         )
         .then(resume, Hosts::This));
     }

@@ -25,12 +25,19 @@ pub(crate) fn decide(step: Step, facts: &Facts) -> Decision {
         Step::StopApiServer => stop_api_server(facts),
         Step::Stop(direction) => stop(prepared(direction, facts)?, facts),
         Step::Convert(direction) => convert(prepared(direction, facts)?, facts),
+        Step::Start(Direction::In) if has_only_prepared_to_leave(facts) => cancel(facts),
         Step::Start(direction) => start(prepared(direction, facts)?, facts),
         Step::StartApiServer => start_api_server(facts),
         Step::Cancel => cancel(facts),
         Step::UndoStop => Ok(undo_stop(facts)),
         Step::UndoStart => undo_start(facts),
     }
+}
+
+/// Other hosts, which know of no move out, advise `move-in start` for a stopped member.
+fn has_only_prepared_to_leave(facts: &Facts) -> bool {
+    let has_not_begun = |record: &Record| record.direction == Direction::Out && !record.has_begun();
+    !facts.metastore.runs && facts.record.as_ref().is_some_and(has_not_begun)
 }
 
 fn stop_api_server(facts: &Facts) -> Decision {

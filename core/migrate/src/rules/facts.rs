@@ -63,6 +63,13 @@ pub(crate) struct View {
 }
 
 impl Facts {
+    pub(super) fn others_with_etcd(&self) -> Vec<String> {
+        let mut names = running(&[self.sources.as_slice(), &self.targets].concat(), Server::Etcd);
+        names.sort();
+        names.dedup();
+        names
+    }
+
     pub(super) fn local(&self, server: Server) -> Local {
         match server {
             Server::Etcd => self.etcd,

@@ -3,7 +3,7 @@
 use super::action::{Action, Decision};
 use super::facts::{Facts, Other, Seen, View, names, not_running, running};
 use super::order::{Order, Position, own_position, quorum};
-use super::progress::{begin_again, pending_step, require_known, unfinished};
+use super::progress::{begin_again, pending_step, require_known, require_not_undone, unfinished};
 use super::record::{Direction, Record, Route, Server, Stage};
 use super::step::{Advice, Hosts, Refusal, Step, Task};
 
@@ -12,7 +12,7 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
     let mut actions = Vec::new();
     if let Some(record) = &facts.record {
         let is_same = record.direction == direction;
-        if is_same && record.stage >= Stage::Prepared && has_begun(record, facts) {
+        if is_same && record.stage >= Stage::Prepared && has_any_stopped(record, facts) {
             return Ok(actions);
         }
         if record.is_in_outage() {
@@ -49,7 +49,7 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
 }
 
 /// Whether a member has stopped, so that a rehearsal could no longer succeed.
-fn has_begun(record: &Record, facts: &Facts) -> bool {
+fn has_any_stopped(record: &Record, facts: &Facts) -> bool {
     let source = record.direction.source();
     match record.stage {
         Stage::Prepared => {
@@ -215,21 +215,6 @@ pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     actions.extend([Action::Record(Stage::Switching), Action::Switch(direction)]);
     actions.extend([Action::Record(Stage::Started), start]);
     Ok(actions)
-}
-
-/// etcd can only have returned through an undo, and may have accepted writes since.
-fn require_not_undone(record: &Record, facts: &Facts) -> Result<(), Refusal> {
-    let with_etcd = running(&facts.sources, Server::Etcd).join(", ");
-    if record.direction == Direction::Out || record.stage != Stage::Started || with_etcd.is_empty()
-    {
-        return Ok(());
-    }
-    Err(Refusal::new(format!(
-        "the move was undone on {with_etcd}, where etcd runs. If etcd cannot get a quorum, stop it \
-         there with `metastore-migrate retire-etcd` or by moving its manifest away, repeat this \
-         command, and then replace that member. Otherwise, continue the undo"
-    ))
-    .then(Step::UndoStart, Hosts::This))
 }
 
 /// The converter starts first. The others then know that the data is ready.

@@ -159,6 +159,8 @@ impl Cluster {
         if self.hosts[host].record.is_none() && !self.hosts[host].etcd.runs {
             self.hosts[host].record = Some(self.record(host, Direction::In, Stage::Idle));
         }
+        let is_serving = self.hosts[host].metastore.runs;
+        self.hosts[host].record.iter_mut().for_each(|record| record.is_halted &= !is_serving);
         let own = &self.hosts[host];
         let local = |Store { runs, may_start, writes }| Local {
             runs,
@@ -319,6 +321,10 @@ impl Cluster {
     }
 
     fn advice_of(&self, refusal: Refusal) -> Vec<Advice> {
+        // The operator knows that no member was added, and runs the command in the text.
+        if refusal.reason.contains("without it, run `metastore-migrate move-out cancel`") {
+            return vec![Advice::run(Step::Cancel, Hosts::This)];
+        }
         assert!(!refusal.next.is_empty(), "{refusal:?}:\n{}", self.history.join("\n"));
         refusal.next
     }

@@ -10,10 +10,10 @@ pub(crate) fn pending_step(record: &Record) -> Step {
     let direction = record.direction;
     let converts = own_position(record) == Position::Converter;
     match record.stage {
+        _ if record.awaits_undo() => Step::UndoStart,
         Stage::Idle => Step::Prepare(direction),
         Stage::Undoing => Step::UndoStart,
         Stage::Cancelling => Step::Cancel,
-        Stage::Started if record.is_halted && direction == Direction::In => Step::UndoStart,
         Stage::Prepared | Stage::Stopping => Step::Stop(direction),
         Stage::Stopped | Stage::Converting if converts => Step::Convert(direction),
         _ => Step::Start(direction),
@@ -84,4 +84,26 @@ pub(super) fn require_known(others: &[Other]) -> Result<(), Refusal> {
         causes.collect::<String>(),
         unknown.join(",")
     )))
+}
+
+/// etcd on another member proves an undo there, if this move cannot have started it: after a move
+/// in, and before the converter has switched in a move out. That etcd may have accepted writes.
+pub(super) fn require_not_undone(record: &Record, facts: &Facts) -> Result<(), Refusal> {
+    let is_unexpected = match record.direction {
+        Direction::In => record.stage == Stage::Started,
+        Direction::Out => {
+            own_position(record) == Position::Converter
+                && (Stage::Stopping..Stage::Switching).contains(&record.stage)
+        }
+    };
+    let with_etcd = facts.others_with_etcd().join(", ");
+    if !is_unexpected || with_etcd.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::new(format!(
+        "the move was undone on {with_etcd}, where etcd runs. If etcd cannot get a quorum, stop it \
+         there with `metastore-migrate retire-etcd` or by moving its manifest away, repeat this \
+         command, and then replace that member. Otherwise, continue the undo"
+    ))
+    .then(Step::UndoStart, Hosts::This))
 }

@@ -121,9 +121,19 @@ impl Record {
         self.is_halted = false;
     }
 
+    /// Whether `undo start` should follow. A move out that has begun is cancelled instead.
+    pub(crate) fn awaits_undo(&self) -> bool {
+        self.is_halted && (self.direction == Direction::In || !self.has_begun())
+    }
+
+    /// Whether this migration has stopped the host's member.
+    pub(crate) fn has_begun(&self) -> bool {
+        !matches!(self.stage, Stage::Idle | Stage::Prepared)
+    }
+
     /// Whether the host is between the stop of one server and the start of the other.
     pub(crate) fn is_in_outage(&self) -> bool {
-        !matches!(self.stage, Stage::Idle | Stage::Prepared | Stage::Started)
+        self.has_begun() && self.stage != Stage::Started
     }
 }
 

@@ -206,6 +206,33 @@ fn after_an_undo_elsewhere_no_step_or_message_starts_the_discarded_store() {
     }
 }
 
+#[test]
+fn a_move_out_neither_continues_nor_is_cancelled_beside_an_undo() {
+    let mut cluster = serving(Route::OwnUnits, 3, Direction::Out);
+    for step in manual(&cluster, Route::OwnUnits, Direction::Out).into_iter().take(7) {
+        follow(&mut cluster, step);
+    }
+    let mut facts = cluster.facts(1, Step::Cancel);
+    facts.sources[1].seen = Seen::Runs(Server::Etcd);
+    for step in [Step::Start(Direction::Out), Step::Cancel] {
+        assert!(decide(step, &facts).unwrap_err().reason.contains("undone on host-2"));
+    }
+    assert!(decide(Step::UndoStart, &facts).is_err());
+    assert!(decide(Step::UndoStart, &Facts { discards_writes: true, ..facts }).is_ok());
+}
+
+#[test]
+fn an_undo_leads_to_etcd_at_each_point_of_a_move_in() {
+    at_each_point(3, |cluster, direction, _rest| {
+        for host in (0..3).filter(|_| direction == Direction::In) {
+            let mut cluster = cluster.clone();
+            cluster.run(host, Step::UndoStop, WHOLE).unwrap();
+            let facts = cluster.facts(host, Step::UndoStart);
+            assert!(facts.etcd.runs || pending_step(&facts.record.unwrap()) == Step::UndoStart);
+        }
+    });
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Event {
     /// The next step of the manual, whether or not it is refused.

@@ -6,7 +6,7 @@ use metastore_messages::data_dir::Name;
 
 use super::request::Request;
 use super::{etcd_data, members};
-use crate::cluster::{Client, look_at_members, look_at_port};
+use crate::cluster::{Client, look_at_client_ports, look_at_members, look_at_port};
 use crate::failure::{OnPath, Result};
 use crate::host::{Host, Service, manifest, pods};
 use crate::rules::{
@@ -37,6 +37,9 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
         discards_writes: false,
     };
     facts.record = current_record(host, stored, &facts);
+    if let Some(record) = &mut facts.record {
+        record.is_halted &= !metastore.runs;
+    }
     Ok(facts)
 }
 
@@ -89,7 +92,19 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         }
     }
     let services = host.services();
-    let look = |all: &[Member], own| look_at_members(&members::without(all, own), &services);
+    let look = |all: &[Member], own| {
+        let others = members::without(all, own);
+        let mut seen = look_at_members(&others, &services);
+        // Only an undo can meet a cluster that has shrunk to one member.
+        if request.step == Step::UndoStart {
+            for (other, member) in seen.iter_mut().zip(others) {
+                if other.seen == Seen::Stopped {
+                    other.seen = look_at_client_ports(member);
+                }
+            }
+        }
+        seen
+    };
     facts.sources = look(&record.sources, &record.name);
     facts.targets = match record.targets == record.sources {
         true => facts.sources.clone(),

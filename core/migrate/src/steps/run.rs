@@ -39,6 +39,9 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     }
     let mut performer = Performer { host: &host, request, record: facts.record };
     actions.into_iter().try_for_each(|action| performer.perform(action))?;
+    if is_undo_stop {
+        say("When all members of metastore are stopped, run `metastore-migrate undo start`.");
+    }
     if let Err(refusal) = current_facts().map(|facts| say_what_is_next(&facts)) {
         say(&format!("The step is done, but the next one is unknown: {}", refusal.reason));
     }
@@ -51,7 +54,7 @@ fn require_readable(host: &Host, step: Step) -> Result<()> {
         // The rehearsal reports this itself, with its other problems.
         (_, Step::Prepare(_)) => Ok(()),
         // etcd's package may have been removed.
-        (Route::OwnUnits, Step::UndoStart) if systemd::is_loaded(systemd::ETCD)? => {
+        (Route::OwnUnits, Step::UndoStart | Step::Cancel) if systemd::is_loaded(systemd::ETCD)? => {
             host.service(Server::Etcd).and(host.service(Server::Metastore)).map(drop)
         }
         _ => host.service(Server::Metastore).map(drop),
@@ -126,10 +129,10 @@ fn describe(record: &Record, facts: &Facts) {
         Route::Kubeadm => "kubeadm's static Pod",
     };
     let stage = match record.stage {
+        _ if record.awaits_undo() => "has stopped metastore for an undo".to_owned(),
         Stage::Idle => "is not prepared".to_owned(),
         Stage::Undoing => "has not finished its undo".to_owned(),
         Stage::Cancelling => "has not finished its cancellation".to_owned(),
-        Stage::Started if record.is_halted => "has stopped metastore for an undo".to_owned(),
         Stage::Prepared => "is prepared".to_owned(),
         Stage::Stopping => format!("has begun to stop {source}"),
         Stage::Stopped => format!("has stopped {source}"),

@@ -55,9 +55,20 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    pub(crate) fn needs_root(&self) -> bool {
+        !matches!(self, Self::Completions { .. })
+    }
+
     /// The others change nothing, or must also work beside a step that waits.
     pub(crate) fn needs_lock(&self) -> bool {
-        !matches!(self, Self::Status | Self::CheckPurge | Self::Part(_) | Self::Undo(Undo::Stop))
+        !matches!(
+            self,
+            Self::Status
+                | Self::CheckPurge
+                | Self::Completions { .. }
+                | Self::Part(_)
+                | Self::Undo(Undo::Stop)
+        )
     }
 }
 

@@ -11,7 +11,7 @@ mod output;
 mod rules;
 mod steps;
 
-use std::io::stdout;
+use std::io::{Write, stdout};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
@@ -42,13 +42,7 @@ fn main() -> ExitCode {
 }
 
 fn execute(command: Command) -> Result<()> {
-    if let Command::Completions { shell } = command {
-        let mut script = Vec::new();
-        clap_complete::generate(shell, &mut Arguments::command(), "metastore-migrate", &mut script);
-        drop(std::io::Write::write_all(&mut stdout(), &script));
-        return Ok(());
-    }
-    if !rustix::process::geteuid().is_root() {
+    if command.needs_root() && !rustix::process::geteuid().is_root() {
         fail!("run this command as root");
     }
     let _lock = command.needs_lock().then(records::lock).transpose()?;
@@ -66,7 +60,17 @@ fn execute(command: Command) -> Result<()> {
         Command::LeaveDropIn => drop_in::leave(),
         Command::CheckPurge => purge::check(),
         Command::Part(part) => execute_part(part),
-        Command::Completions { .. } => Ok(()),
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(
+                shell,
+                &mut Arguments::command(),
+                "metastore-migrate",
+                &mut script,
+            );
+            drop(stdout().write_all(&script));
+            Ok(())
+        }
     }
 }
 

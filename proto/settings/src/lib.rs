@@ -39,7 +39,9 @@ pub use check::first_start::{
 };
 pub use check::rules::sidecar_conflict;
 pub use check::stores::wrong_store;
-pub use check::units::{misses_unit_settings, paths_in, unit_warnings};
+pub use check::units::{
+    ETCD_DROP_IN, SETTINGS_FILE, misses_unit_settings, paths_in, unit_warnings,
+};
 pub use completions::completions;
 pub use docs::markdown;
 pub use effective::{Effective, ValueSource};

@@ -165,9 +165,7 @@ fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
     let tls = &service.settings.tls;
     let given =
         |name, label| variable(name).map(|path| TlsFile { variable: label, path: path.into() });
-    let own = |file: &Option<TlsFile>| {
-        file.as_ref().map(|file| TlsFile { path: service.absolute(&file.path), ..*file })
-    };
+    let own = |file: &Option<TlsFile>| service.absolute_tls_file(file.as_ref());
     let skips_verification = tls.client.auto_tls
         || variable("INSECURE_SKIP_TLS_VERIFY")
             .is_some_and(|value| value == "true" || value == "1");

@@ -153,9 +153,7 @@ fn ask(url: &str, services: &[&Service], is_own: bool) -> Result<Response, Strin
 fn peer_tls(service: Option<&Service>) -> Result<Outgoing, String> {
     let service = service.ok_or("the certificates of this host are unknown")?;
     let peer = &service.settings.tls.peer;
-    let absolute = |file: &Option<TlsFile>| {
-        file.as_ref().map(|file| TlsFile { path: service.absolute(&file.path), ..*file })
-    };
+    let absolute = |file: &Option<TlsFile>| service.absolute_tls_file(file.as_ref());
     let files = PortTlsSettings {
         cert_file: absolute(&peer.cert_file),
         key_file: absolute(&peer.key_file),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -84,6 +84,15 @@ pub(crate) fn entries(directory: &Path) -> Result<Vec<PathBuf>> {
     listed.map(|entry| entry.map(|entry| entry.path()).on("read", directory)).collect()
 }
 
+pub(crate) fn chosen_entries(
+    directory: &Path,
+    is_chosen: impl Fn(&OsStr) -> bool,
+) -> Result<Vec<PathBuf>> {
+    let mut chosen = entries(directory)?;
+    chosen.retain(|path| path.file_name().is_some_and(&is_chosen));
+    Ok(chosen)
+}
+
 pub(crate) fn scratch(directory: &Path) -> PathBuf {
     directory.join(SCRATCH)
 }
@@ -112,8 +121,7 @@ pub(crate) fn set_aside(
     is_chosen: impl Fn(&OsStr) -> bool,
 ) -> Result<Option<PathBuf>> {
     let part = directory.join(SETTING_ASIDE);
-    let mut chosen = entries(directory)?;
-    chosen.retain(|path| path.file_name().is_some_and(&is_chosen));
+    let mut chosen = chosen_entries(directory, is_chosen)?;
     if chosen.is_empty() && !part.exists() {
         return Ok(None);
     }
@@ -148,8 +156,7 @@ pub(crate) fn move_store(
     directory: &Path,
     is_chosen: impl Fn(&OsStr) -> bool,
 ) -> Result<()> {
-    let mut entries = entries(from)?;
-    entries.retain(|path| path.file_name().is_some_and(&is_chosen));
+    let mut entries = chosen_entries(from, is_chosen)?;
     // A store that is half moved must not pass for a whole one.
     entries.sort_by_key(|path| path.ends_with(Name::Identity));
     for path in entries {
@@ -205,14 +212,8 @@ pub(crate) fn require_unused(paths: &[PathBuf]) -> Result<()> {
 pub(crate) fn checksum(path: &Path) -> Result<String> {
     let mut file = File::open(path).on("read", path)?;
     let mut hash = Sha256::new();
-    let mut buffer = vec![0; 1 << 20];
-    loop {
-        let len = file.read(&mut buffer).on("read", path)?;
-        match buffer.get(..len) {
-            Some([]) | None => return Ok(format!("{:x}", hash.finalize())),
-            Some(part) => hash.update(part),
-        }
-    }
+    io::copy(&mut file, &mut hash).on("read", path)?;
+    Ok(format!("{:x}", hash.finalize()))
 }
 
 #[cfg(test)]

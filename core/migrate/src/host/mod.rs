@@ -13,7 +13,6 @@ mod servers;
 mod service;
 pub(crate) mod systemd;
 
+pub(crate) use metastore_settings::SETTINGS_FILE;
 pub(crate) use servers::Host;
 pub(crate) use service::{Invocation, Service};
-
-pub(crate) const SETTINGS_FILE: &str = "/etc/default/metastore";

@@ -10,7 +10,7 @@ use super::pods;
 use super::service::Service;
 use super::systemd::{self, CORE, DROP_IN, ETCD, RETIRED, SIDECAR, Unit, systemctl};
 use crate::failure::{Result, fail};
-use crate::rules::{Local, Record, Route, Server, Stage};
+use crate::rules::{Local, Record, Route, Server};
 
 /// It reads the settings of each server once, when they are first needed.
 pub(crate) struct Host {
@@ -29,8 +29,7 @@ impl Host {
     /// A finished record may be outdated, because a host can also move without this program.
     pub(crate) fn detect(record: Option<&Record>) -> Self {
         let image = record.and_then(|record| record.details.image.clone());
-        let is_current = |record: &&Record| !matches!(record.stage, Stage::Idle | Stage::Started);
-        if let Some(record) = record.filter(is_current) {
+        if let Some(record) = record.filter(|record| record.is_under_way()) {
             return Self::new(record.route, image);
         }
         let own = Self::new(Route::OwnUnits, image.clone());
@@ -48,9 +47,9 @@ impl Host {
     /// Both servers have the same one, unless metastore runs in its own units.
     pub(crate) fn service(&self, server: Server) -> Result<&Service> {
         let read = match (self.route, server) {
-            (Route::OwnUnits, Server::Metastore) => {
-                self.own_units.get_or_init(|| Unit::read(SIDECAR).and(Service::of_unit(CORE)))
-            }
+            (Route::OwnUnits, Server::Metastore) => self
+                .own_units
+                .get_or_init(|| Unit::read(SIDECAR).and_then(|_| Service::of_unit(CORE))),
             (Route::Kubeadm, _) => {
                 self.etcd.get_or_init(|| Service::of_manifest(&Manifest::of(manifest::ETCD)?))
             }
@@ -96,6 +95,16 @@ impl Host {
             }
         };
         Ok(Local { runs, may_start, has_data })
+    }
+
+    /// If both run in their own units, metastore counts.
+    pub(crate) fn running_server(&self) -> Result<Option<Server>> {
+        for server in [Server::Metastore, Server::Etcd] {
+            if self.local(server)?.runs {
+                return Ok(Some(server));
+            }
+        }
+        Ok(None)
     }
 
     /// The server that runs, or would run, in etcd's unit or Pod.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use metastore_messages::data_dir::Name;
-use metastore_settings::{Finding, Input, Review, Settings, read_file};
+use metastore_settings::{Finding, Input, Review, Settings, TlsFile, read_file};
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Manifest;
@@ -118,6 +118,10 @@ impl Service {
 
     pub(crate) fn absolute(&self, path: impl AsRef<Path>) -> PathBuf {
         self.invocation.directory.join(path)
+    }
+
+    pub(crate) fn absolute_tls_file(&self, file: Option<&TlsFile>) -> Option<TlsFile> {
+        file.map(|file| TlsFile { path: self.absolute(&file.path), ..*file })
     }
 
     pub(crate) fn member_directory(&self) -> PathBuf {

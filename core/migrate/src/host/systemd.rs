@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+pub(crate) use metastore_settings::ETCD_DROP_IN as DROP_IN;
+
 use super::files;
 use super::programs::{self, output_of};
 use crate::failure::{Result, fail};
@@ -10,8 +12,6 @@ use crate::failure::{Result, fail};
 pub(crate) const ETCD: &str = "etcd.service";
 pub(crate) const CORE: &str = "metastore-core.service";
 pub(crate) const SIDECAR: &str = "metastore-sidecar.service";
-/// Makes etcd's unit run core.
-pub(crate) const DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
 pub(crate) const RETIRED: &str = "/etc/systemd/system/etcd.service.d/retired.conf";
 
 /// The beginnings of the directives that decide what a unit's process may do. RHEL 8's

@@ -3,12 +3,12 @@
 use super::decide::decide;
 use super::facts::{Facts, Seen, names, not_running};
 use super::progress::{expected_server, pending_step};
-use super::record::{Record, Stage};
+use super::record::Record;
 use super::step::{Advice, Hosts, Refusal, Step};
 
 /// The list is empty if all members serve. The error says why the next step would be refused.
 pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refusal> {
-    if record.awaits_undo() || !matches!(record.stage, Stage::Idle | Stage::Started) {
+    if record.awaits_undo() || record.is_under_way() {
         return on_this_host(pending_step(record), facts);
     }
     let (server, step, others) = expected_server(record, facts);

@@ -41,10 +41,9 @@ fn has_only_prepared_to_leave(facts: &Facts) -> bool {
 }
 
 fn stop_api_server(facts: &Facts) -> Decision {
-    let is_under_way = |record: &Record| !matches!(record.stage, Stage::Idle | Stage::Started);
     if facts.route != Route::Kubeadm {
         Err(Refusal::new("the store of this host does not run as kubeadm's static Pod"))
-    } else if facts.record.as_ref().is_some_and(is_under_way) {
+    } else if facts.record.as_ref().is_some_and(Record::is_under_way) {
         Ok(vec![Action::StopApiServer])
     } else {
         let direction = if facts.metastore.has_data { Direction::Out } else { Direction::In };

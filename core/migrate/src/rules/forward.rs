@@ -225,7 +225,7 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     if record.stage == Stage::Started && has_data {
         return Ok(());
     }
-    let converter = Order::of(&record.sources).converter;
+    let Order { first, converter, .. } = Order::of(&record.sources);
     if converter == record.name {
         let is_ready = record.stage >= Stage::Converted;
         return match direction {
@@ -246,10 +246,9 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     }
     // Unlike metastore, etcd does not wait for all members. It must not get a quorum without the
     // first ones, which start only if their stop was in order.
-    let order = Order::of(&record.sources);
-    let is_early = running(&facts.targets, target).len() <= order.first.len();
+    let is_early = running(&facts.targets, target).len() <= first.len();
     if direction == Direction::Out && own_position(record) == Position::Last && is_early {
-        let first = [vec![converter], order.first].concat();
+        let first = [vec![converter], first].concat();
         return Err(Refusal::new(format!("etcd must first start on {}", first.join(", ")))
             .then(Step::Start(direction), Hosts::Named(first)));
     }

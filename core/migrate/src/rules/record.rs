@@ -126,6 +126,11 @@ impl Record {
         self.is_halted && (self.direction == Direction::In || !self.has_begun())
     }
 
+    /// Whether the host is prepared, or has steps left.
+    pub(crate) fn is_under_way(&self) -> bool {
+        !matches!(self.stage, Stage::Idle | Stage::Started)
+    }
+
     /// Whether this migration has stopped the host's member.
     pub(crate) fn has_begun(&self) -> bool {
         !matches!(self.stage, Stage::Idle | Stage::Prepared)

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use metastore_core::disk::volume::check_space;
 
-use super::rehearsal::{require_existing_state, require_no_store};
+use super::checks::{lacks_store, require_existing_state, require_no_errors, require_no_store};
 use super::switch::remove_drop_in;
 use super::{health, settings};
 use crate::failure::{Result, fail};
@@ -36,11 +36,7 @@ pub(crate) fn leave() -> Result<()> {
             own_units.stop(Server::Etcd)?;
             copy(old, new)?;
         } else if !new.data.join(COPY).exists() && !is_moved(new) {
-            fail!(
-                "{} uses {}, which does not contain metastore's data",
-                old.label,
-                old.data.display()
-            );
+            return Err(lacks_store(old));
         }
         files::set_aside(&old.data, |name| is_data(name) || name == OLD_MEMBER)?;
         if new.data.join(COPY).exists() {
@@ -79,28 +75,19 @@ fn check(host: &Host, old: &Service, new: &Service) -> Result<()> {
     new.create_directory(&new.data)?;
     let validation = new.validate()?;
     let errors = validation.errors_of_settings().chain(validation.errors_of_data());
-    let errors: String = errors.map(|error| format!("\n{error}")).collect();
-    if !errors.is_empty() {
-        fail!("correct {SETTINGS_FILE}:{errors}");
-    }
+    require_no_errors(errors, SETTINGS_FILE)?;
     require_existing_state(&new)?;
     let mut bytes = 0;
-    for path in store_entries(old)? {
+    for path in files::chosen_entries(&old.data, is_data)? {
         bytes += files::tree(&path)?.iter().map(fs::Metadata::len).sum::<u64>();
     }
     Ok(check_space(&new.data, bytes)?)
 }
 
-fn store_entries(old: &Service) -> Result<Vec<PathBuf>> {
-    let mut entries = files::entries(&old.data)?;
-    entries.retain(|path| path.file_name().is_some_and(is_data));
-    Ok(entries)
-}
-
 fn copy(old: &Service, new: &Service) -> Result<()> {
     let complete = new.data.join(COPY);
     let scratch = files::new_scratch(&new.data)?;
-    let entries = store_entries(old)?;
+    let entries = files::chosen_entries(&old.data, is_data)?;
     files::require_unused(&entries)?;
     programs::run(programs::command("cp", &["-a", "-t"])?.arg(&scratch).args(entries))?;
     new.give(&scratch)?;

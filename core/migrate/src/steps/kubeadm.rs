@@ -142,12 +142,12 @@ pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> R
 }
 
 fn running_server(host: &Host) -> Result<Server> {
-    for server in [Server::Metastore, Server::Etcd] {
-        if host.local(server)?.runs {
-            return Ok(server);
+    match host.running_server()? {
+        Some(server) => Ok(server),
+        None => {
+            fail!("neither etcd nor metastore runs on this node; see `metastore-migrate status`")
         }
     }
-    fail!("neither etcd nor metastore runs on this node; see `metastore-migrate status`")
 }
 
 pub(super) fn start_api_server(host: &Host) -> Result<()> {

@@ -7,13 +7,14 @@ use std::fs;
 use std::path::Path;
 
 use metastore_messages::data_dir::Name;
-use metastore_settings::Finding;
 
-use super::rehearsal::{require_existing_state, require_no_export, require_no_store};
+use super::checks::{
+    require_existing_state, require_no_errors, require_no_export, require_no_store, require_store,
+};
 use super::{etcd_data, health, members, settings};
 use crate::cluster::{Client, look_at_members};
 use crate::failure::{OnPath, Result, fail};
-use crate::host::files::{self, OLD_MEMBER, has_store};
+use crate::host::files::{self, OLD_MEMBER};
 use crate::host::systemd::{self, CORE, ETCD, Unit};
 use crate::host::{Host, SETTINGS_FILE, Service, programs};
 use crate::output::say;
@@ -36,16 +37,8 @@ pub(crate) fn data_dir(unit: &str) -> Result<()> {
     Ok(())
 }
 
-fn require_none<'f>(errors: impl Iterator<Item = &'f Finding>, place: &str) -> Result<()> {
-    let lines: String = errors.map(|error| format!("\n{error}")).collect();
-    if !lines.is_empty() {
-        fail!("correct {place}:{lines}");
-    }
-    Ok(())
-}
-
 fn require_valid(etcd: &Service) -> Result<()> {
-    require_none(etcd.validate()?.errors_of_settings(), "the settings of etcd.service")
+    require_no_errors(etcd.validate()?.errors_of_settings(), "the settings of etcd.service")
 }
 
 /// etcd's unit, with valid settings, and with the program that the route requires.
@@ -66,13 +59,7 @@ fn etcds_unit(host: &Host) -> Result<&Service> {
 /// The members of the cluster that runs on this host. It is `None` only for a known reason: the
 /// unit is stopped, its member refuses connections, or the configured members have no quorum.
 fn actual_members(host: &Host) -> Result<Option<Vec<Member>>> {
-    let mut running = None;
-    for server in [Server::Etcd, Server::Metastore] {
-        if host.local(server)?.runs {
-            running = Some(server);
-        }
-    }
-    let Some(server) = running else { return Ok(None) };
+    let Some(server) = host.running_server()? else { return Ok(None) };
     let service = host.service(server)?;
     let is_excused = || {
         let all = members::configured(service);
@@ -157,7 +144,7 @@ pub(crate) fn check_metastore() -> Result<()> {
     // The next restore replaces what a killed one has left.
     let is_interrupted = metastore.data.join(Name::Restoring).exists();
     let of_data = validation.errors_of_data().filter(|_| !is_interrupted);
-    require_none(validation.errors_of_settings().chain(of_data), SETTINGS_FILE)?;
+    require_no_errors(validation.errors_of_settings().chain(of_data), SETTINGS_FILE)?;
     require_no_store(metastore)?;
     require_existing_state(metastore)?;
     require_current_list(&host, metastore, "METASTORE_INITIAL_CLUSTER")
@@ -200,14 +187,6 @@ fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
         fail!("{obstacle}");
     }
     Ok(tool)
-}
-
-fn require_store(metastore: &Service) -> Result<()> {
-    if !has_store(&metastore.data) {
-        let data = metastore.data.display();
-        fail!("{} uses {data}, which does not contain metastore's data", metastore.label);
-    }
-    Ok(())
 }
 
 pub(crate) fn check_restore(route: Route, list: &str) -> Result<()> {
@@ -273,8 +252,9 @@ fn require_newer_than_log(file: &Path, metastore: &Service) -> Result<()> {
 }
 
 pub(crate) fn set_aside(directory: &Path, kept: Option<&OsStr>) -> Result<()> {
-    let marks = [Name::Identity.as_str(), Name::Restoring.as_str(), OLD_MEMBER, "left.part"];
-    if !marks.iter().any(|name| directory.join(name).exists()) {
+    let marks = [Name::Identity.as_str(), Name::Restoring.as_str(), OLD_MEMBER];
+    let is_marked = marks.iter().any(|name| directory.join(name).exists());
+    if !is_marked && !files::is_setting_aside(directory) {
         fail!("{} contains no store of metastore", directory.display());
     }
     let is_chosen = |name: &OsStr| {

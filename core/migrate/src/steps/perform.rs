@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::gather::has_etcd_served;
 use super::request::Request;
-use super::{etcd_data, health, kubeadm, members, rehearsal, switch};
+use super::{checks, etcd_data, health, kubeadm, members, rehearsal, switch};
 use crate::cluster::etcd_cluster_id;
 use crate::failure::{OnPath, Result, fail};
 use crate::host::files::{self, OLD_MEMBER, has_store};
@@ -40,7 +40,7 @@ impl Performer<'_> {
                 let details = self.record.take().map(|record| record.details).unwrap_or_default();
                 records::save(&rehearsal::rehearse(self.host, direction, self.request, details)?)
             }
-            Action::CheckDirectory(server) => rehearsal::require_data_in_use(self.host, server),
+            Action::CheckDirectory(server) => checks::require_data_in_use(self.host, server),
             Action::Stop(server) => self.stop(server),
             Action::Start(server) => self.start(server),
             Action::Convert(Direction::In) => self.convert(),

@@ -27,8 +27,7 @@ pub(crate) fn check() -> Result<()> {
     }
     let metastore = host.service(Server::Metastore)?;
     let mut needed = vec![metastore.data.clone(), SETTINGS_FILE.into()];
-    let entries = files::entries(&metastore.data)?.into_iter();
-    needed.extend(entries.filter(|path| path.file_name().is_some_and(files::is_data)));
+    needed.extend(files::chosen_entries(&metastore.data, files::is_data)?);
     let named = metastore_settings::paths_in(&metastore.settings);
     needed.extend(named.iter().map(|path| metastore.absolute(path)));
     if let Some(path) = first_purged(Path::new(PURGED), &needed)? {

@@ -9,11 +9,13 @@ use std::path::Path;
 use std::time::Instant;
 
 use metastore_core::disk::volume::check_space;
-use metastore_core::store::directory::identity;
 use metastore_messages::data_dir::{Name, foreign_entries};
 use metastore_messages::words::{self, counted};
-use metastore_settings::{ClusterState, Finding};
+use metastore_settings::Finding;
 
+use super::checks::{
+    require_data_in_use, require_existing_state, require_no_export, require_no_store,
+};
 use super::request::Request;
 use super::switch::set_own_store_aside;
 use super::{etcd_data, kubeadm, members, settings};
@@ -25,7 +27,7 @@ use crate::host::systemd::{self, CORE, DROP_IN};
 use crate::host::{Host, SETTINGS_FILE, Service, programs};
 use crate::output::say;
 use crate::rules::{
-    Details, Direction, EXPORT_FILE, Order, Record, Refusal, Route, Seen, Server, Stage, obstacles,
+    Details, Direction, Order, Record, Refusal, Route, Seen, Server, Stage, obstacles,
 };
 
 const INITIAL_CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
@@ -373,56 +375,4 @@ impl Rehearsal<'_> {
         // The export may also copy the store there.
         Ok(check_space(Path::new("/var/lib"), bytes.saturating_mul(2))?)
     }
-}
-
-/// The settings may name a stale copy, while the running server still uses the real data.
-pub(super) fn require_data_in_use(host: &Host, server: Server) -> Result<()> {
-    let service = host.service(server)?;
-    let is_running = host.local(server)?.runs;
-    if server == Server::Etcd {
-        return etcd_data::require_convertible(service, is_running);
-    }
-    let label = &service.label;
-    let data = service.data.display();
-    // This fails if the member runs a newer version than this host's programs.
-    if identity(&service.data)?.is_none() {
-        fail!("{label} uses {data}, which does not contain metastore's data");
-    }
-    if is_running && !files::is_in_use(&[service.data.join(Name::Lock)])? {
-        fail!(
-            "{label} now names {data}, but the running core uses another directory; correct that"
-        );
-    }
-    Ok(())
-}
-
-pub(super) fn require_no_store(metastore: &Service) -> Result<()> {
-    let data = metastore.data.display();
-    if files::has_store(&metastore.data) {
-        fail!(
-            "{data} already contains a store; if it is obsolete, stop metastore and run \
-             metastore-migrate set-aside {data}"
-        );
-    }
-    if systemd::is_running(CORE)? {
-        fail!("{CORE} is running; stop it");
-    }
-    Ok(())
-}
-
-pub(super) fn require_existing_state(metastore: &Service) -> Result<()> {
-    if metastore.settings.member.initial_cluster_state != ClusterState::Existing {
-        fail!(
-            "metastore could start empty; set METASTORE_INITIAL_CLUSTER_STATE=existing in \
-             {SETTINGS_FILE}"
-        );
-    }
-    Ok(())
-}
-
-pub(super) fn require_no_export() -> Result<()> {
-    if Path::new(EXPORT_FILE).exists() {
-        fail!("{EXPORT_FILE} already exists, and may lack later writes; move it away");
-    }
-    Ok(())
 }

@@ -15,11 +15,12 @@ use crate::settings::log::LogOutput;
 use crate::table::{DATA_DIR, ENV_FILE};
 use crate::variable::{Kind, Process};
 
-const SETTINGS_FILE: &str = "/etc/default/metastore";
+/// The variables of metastore's own units.
+pub const SETTINGS_FILE: &str = "/etc/default/metastore";
 const CREDENTIALS_FILE: &str = "/etc/default/metastore-backup";
 const STATE_DIRECTORY: &str = "/var/lib/metastore";
 /// Makes etcd's unit run core (docs/deploy/replace.md).
-const ETCD_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
+pub const ETCD_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
 /// The variables of Debian's unit for etcd.
 const ETCD_SETTINGS_FILE: &str = "/etc/default/etcd";
 const RUN: &str = "sudo systemd-run --pipe --wait --collect";

@@ -1,0 +1,91 @@
+//! The checks that the rehearsal shares with the commands that stand alone.
+
+use std::path::Path;
+
+use metastore_core::store::directory::identity;
+use metastore_messages::data_dir::Name;
+use metastore_settings::{ClusterState, Finding};
+
+use super::etcd_data;
+use crate::failure::{Result, fail};
+use crate::host::systemd::{self, CORE};
+use crate::host::{Host, SETTINGS_FILE, Service, files};
+use crate::rules::{EXPORT_FILE, Refusal, Server};
+
+/// The settings may name a stale copy, while the running server still uses the real data.
+pub(super) fn require_data_in_use(host: &Host, server: Server) -> Result<()> {
+    let service = host.service(server)?;
+    let is_running = host.local(server)?.runs;
+    if server == Server::Etcd {
+        return etcd_data::require_convertible(service, is_running);
+    }
+    // This fails if the member runs a newer version than this host's programs.
+    if identity(&service.data)?.is_none() {
+        return Err(lacks_store(service));
+    }
+    if is_running && !files::is_in_use(&[service.data.join(Name::Lock)])? {
+        fail!(
+            "{} now names {}, but the running core uses another directory; correct that",
+            service.label,
+            service.data.display()
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn lacks_store(metastore: &Service) -> Refusal {
+    let data = metastore.data.display();
+    Refusal::new(format!(
+        "{} uses {data}, which does not contain metastore's data",
+        metastore.label
+    ))
+}
+
+pub(super) fn require_store(metastore: &Service) -> Result<()> {
+    if !files::has_store(&metastore.data) {
+        return Err(lacks_store(metastore));
+    }
+    Ok(())
+}
+
+pub(super) fn require_no_store(metastore: &Service) -> Result<()> {
+    let data = metastore.data.display();
+    if files::has_store(&metastore.data) {
+        fail!(
+            "{data} already contains a store; if it is obsolete, stop metastore and run \
+             metastore-migrate set-aside {data}"
+        );
+    }
+    if systemd::is_running(CORE)? {
+        fail!("{CORE} is running; stop it");
+    }
+    Ok(())
+}
+
+pub(super) fn require_existing_state(metastore: &Service) -> Result<()> {
+    if metastore.settings.member.initial_cluster_state != ClusterState::Existing {
+        fail!(
+            "metastore could start empty; set METASTORE_INITIAL_CLUSTER_STATE=existing in \
+             {SETTINGS_FILE}"
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn require_no_export() -> Result<()> {
+    if Path::new(EXPORT_FILE).exists() {
+        fail!("{EXPORT_FILE} already exists, and may lack later writes; move it away");
+    }
+    Ok(())
+}
+
+pub(super) fn require_no_errors<'f>(
+    errors: impl Iterator<Item = &'f Finding>,
+    place: &str,
+) -> Result<()> {
+    let lines: String = errors.map(|error| format!("\n{error}")).collect();
+    if !lines.is_empty() {
+        fail!("correct {place}:{lines}");
+    }
+    Ok(())
+}

@@ -6,5 +6,5 @@ mod runtime;
 
 pub(crate) use client::Client;
 pub(crate) use probe::{
-    etcd_cluster_id, look_at_client_ports, look_at_members, look_at_port, look_at_self,
+    etcd_cluster_ids, look_at_client_ports, look_at_members, look_at_port, look_at_self,
 };

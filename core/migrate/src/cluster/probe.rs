@@ -77,12 +77,13 @@ fn verdict(responses: Vec<Result<Response, String>>) -> Seen {
     seen
 }
 
-/// The id of the etcd cluster that this member belongs to, if it responds.
-pub(crate) fn etcd_cluster_id(member: &Member, services: &[&Service]) -> Option<u64> {
-    member.peer_urls.iter().find_map(|url| match ask(url, services, false) {
+/// The cluster ids of those `members` at which etcd responds.
+pub(crate) fn etcd_cluster_ids(members: &[&Member], services: &[&Service]) -> Vec<u64> {
+    let id = |url: &String| match ask(url, services, false) {
         Ok(Response::Etcd { cluster_id }) => Some(cluster_id),
         _ => None,
-    })
+    };
+    members.iter().filter_map(|member| member.peer_urls.iter().find_map(id)).collect()
 }
 
 /// Whether the host of `url` accepts a connection, at `port` if that is given.

@@ -145,6 +145,16 @@ impl Host {
         }
     }
 
+    /// Writes no file. Returns `false` on a kubeadm node, where a stop requires that.
+    pub(crate) fn stop_metastore_until_next_boot(&self) -> Result<bool> {
+        match self.route {
+            Route::OwnUnits => systemctl(&["stop", SIDECAR, CORE])?,
+            Route::EtcdUnit => systemctl(&["stop", ETCD])?,
+            Route::Kubeadm => return Ok(false),
+        }
+        Ok(true)
+    }
+
     /// It does not wait, because a member is not ready without the others.
     pub(crate) fn start(&self, server: Server) -> Result<()> {
         match (self.route, server) {

@@ -2,7 +2,7 @@
 
 use super::action::{Action, Decision};
 use super::facts::{Facts, running};
-use super::order::Order;
+use super::order::{Order, Position, own_position};
 use super::progress::{pending_step, require_known, require_not_undone};
 use super::record::{Direction, Record, Route, Server, Stage};
 use super::step::{Hosts, Refusal, Step};
@@ -46,7 +46,7 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
     Ok(actions)
 }
 
-/// A host that this move out has not stopped cannot know why etcd runs. It may be after an undo.
+/// For a host that cannot know why etcd runs. It may be after an undo.
 fn require_no_etcd(facts: &Facts) -> Result<(), Refusal> {
     let with_etcd = facts.others_with_etcd();
     if !with_etcd.is_empty() {
@@ -68,9 +68,16 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
     {
         return Ok(());
     }
+    // The converter would have noticed an undo.
+    if facts.assumed_stopped.contains(&converter) {
+        return require_no_etcd(facts);
+    }
     require_known(&facts.sources)?;
-    Err(Refusal::new(format!("metastore must first start on {converter}"))
-        .then(Step::Cancel, Hosts::Named(vec![converter])))
+    Err(Refusal::new(format!(
+        "metastore must first start on {converter}. If that host is lost, add --assume-stopped \
+         {converter}"
+    ))
+    .then(Step::Cancel, Hosts::Named(vec![converter])))
 }
 
 pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
@@ -91,8 +98,8 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
             Err(Refusal::new("this host has not moved to metastore, so there is nothing to undo"))
         };
     };
-    let may_follow_others = record.stage < Stage::Switching && !facts.others_with_etcd().is_empty();
-    if record.direction == Direction::Out && record.stage > Stage::Prepared && !may_follow_others {
+    let is_moving_out = record.direction == Direction::Out && record.stage > Stage::Prepared;
+    if is_moving_out && !may_follow_an_undo(record, facts) {
         return Err(Refusal::new("this host is moving out, which keeps metastore's writes")
             .then(pending_step(record), Hosts::This));
     }
@@ -122,7 +129,47 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
             resume.command()
         )));
     }
-    if facts.has_served && record.stage != Stage::Undoing && !facts.discards_writes {
+    require_same_etcd(facts)?;
+    if record.stage != Stage::Undoing && !facts.discards_writes {
+        require_no_writes(record, facts, resume)?;
+    }
+    let mut actions =
+        Vec::from_iter(facts.metastore.may_start.then_some(Action::Stop(Server::Metastore)));
+    actions.extend([Action::Record(Stage::Undoing), Action::Revert]);
+    actions.extend([Action::Record(Stage::Idle), Action::Start(Server::Etcd)]);
+    Ok(actions)
+}
+
+/// Only the converter knows that a running etcd is not the one of this move out.
+fn may_follow_an_undo(record: &Record, facts: &Facts) -> bool {
+    let is_undone = match own_position(record) {
+        Position::Converter => !facts.others_with_etcd().is_empty(),
+        Position::First | Position::Last => facts.is_undone_elsewhere,
+    };
+    is_undone && record.stage < Stage::Switching
+}
+
+/// The others may have moved out without this host. Its old data would be a second store.
+fn require_same_etcd(facts: &Facts) -> Result<(), Refusal> {
+    let with_etcd = facts.others_with_etcd();
+    if with_etcd.is_empty() || facts.is_undone_elsewhere || facts.etcd.runs {
+        return Ok(());
+    }
+    let reason = format!(
+        "this host's data of etcd does not belong to the cluster that runs on {}",
+        with_etcd.join(", ")
+    );
+    Err(match facts.metastore.has_data {
+        true => Refusal::new(format!("{reason}, so this host must also move out"))
+            .then(Step::Prepare(Direction::Out), Hosts::This),
+        false => Refusal::new(format!("{reason}; replace this host's member in that cluster")),
+    })
+}
+
+/// The converted member serves while the others still copy its data, so they cannot tell whether
+/// it has accepted writes. A member on which etcd runs again has already passed this check.
+fn require_no_writes(record: &Record, facts: &Facts, resume: Step) -> Result<(), Refusal> {
+    if facts.has_served {
         return Err(Refusal::new(
             "metastore has served clients, and etcd's data lacks their writes. To continue without \
              those writes, run `metastore-migrate undo start --discard-writes` on every host. To \
@@ -130,9 +177,19 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
         )
         .then(resume, Hosts::This));
     }
-    let mut actions =
-        Vec::from_iter(facts.metastore.may_start.then_some(Action::Stop(Server::Metastore)));
-    actions.extend([Action::Record(Stage::Undoing), Action::Revert]);
-    actions.extend([Action::Record(Stage::Idle), Action::Start(Server::Etcd)]);
-    Ok(actions)
+    let has_started = record.direction == Direction::In && record.stage == Stage::Started;
+    let is_copying = has_started && !facts.metastore.has_data || facts.has_begun_to_join;
+    if !is_copying || !facts.others_with_etcd().is_empty() {
+        return Ok(());
+    }
+    let refusal = Refusal::new(
+        "metastore may have served clients before this host had its data, so the undo must begin \
+         on the host whose data was converted. If that data is lost, add --discard-writes",
+    );
+    let converter = Order::of(&record.sources).converter;
+    // A move without this program may have converted the data of any member.
+    Err(match has_started && converter != record.name {
+        true => refusal.then(Step::UndoStart, Hosts::Named(vec![converter])),
+        false => refusal,
+    })
 }

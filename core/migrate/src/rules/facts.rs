@@ -10,8 +10,13 @@ pub(crate) struct Facts {
     pub metastore: Local,
     /// metastore's data may contain writes that etcd's data lacks.
     pub has_served: bool,
+    /// Core has run on this host, but has no store yet.
+    pub has_begun_to_join: bool,
     /// etcd has stored an entry since a move out restored its data.
     pub has_etcd_served: bool,
+    /// Another member runs the etcd cluster to which this host's data of etcd belongs. It is only
+    /// checked before an undo.
+    pub is_undone_elsewhere: bool,
     /// The exported snapshot is on this host.
     pub has_export: bool,
     /// The other members of the record's `sources` and `targets`.
@@ -24,6 +29,8 @@ pub(crate) struct Facts {
     pub view: Option<Result<View, String>>,
     /// The operator has confirmed that an undo drops metastore's writes.
     pub discards_writes: bool,
+    /// The members that the operator has named with `--assume-stopped`.
+    pub assumed_stopped: Vec<String>,
 }
 
 /// A server on this host.

@@ -246,7 +246,9 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     }
     // Unlike metastore, etcd does not wait for all members. It must not get a quorum without the
     // first ones, which start only if their stop was in order.
-    let is_early = running(&facts.targets, target).len() <= first.len();
+    let started = running(&facts.sources, target);
+    let is_early = running(&facts.targets, target).len() <= first.len()
+        && !first.iter().all(|name| started.contains(name));
     if direction == Direction::Out && own_position(record) == Position::Last && is_early {
         let first = [vec![converter], first].concat();
         return Err(Refusal::new(format!("etcd must first start on {}", first.join(", ")))

@@ -40,6 +40,10 @@ impl Host {
         *self.clone().store(server)
     }
 
+    fn runs_old_etcd(&self) -> bool {
+        self.etcd.runs && self.set_aside.is_none()
+    }
+
     fn seen(&self) -> Seen {
         let running = SERVERS.into_iter().find(|server| self.get(*server).runs);
         running.map_or(Seen::Stopped, Seen::Runs)
@@ -56,6 +60,7 @@ pub(super) struct Cluster {
     /// Restored data serves only after all members have started once.
     has_formed: bool,
     acknowledged: u32,
+    assumed_stopped: Vec<String>,
     /// What has happened, for the message of a failed test.
     pub history: Vec<String>,
 }
@@ -77,6 +82,7 @@ impl Cluster {
             hosts: vec![host; size],
             has_formed: false,
             acknowledged: 0,
+            assumed_stopped: Vec::new(),
             history: Vec::new(),
         }
     }
@@ -178,13 +184,16 @@ impl Cluster {
             etcd: local(own.etcd),
             metastore: local(own.metastore),
             has_served: own.has_served,
+            has_begun_to_join: false,
             has_etcd_served: own.has_etcd_served,
+            is_undone_elsewhere: self.hosts.iter().any(Host::runs_old_etcd),
             has_export: own.export.is_some(),
             sources: self.others(host),
             targets: self.others(host),
             api_servers: api_servers.filter(|_| self.route == Route::Kubeadm).collect(),
             view: None,
             discards_writes: false,
+            assumed_stopped: self.assumed_stopped.clone(),
         };
         if let Step::Prepare(direction) | Step::Stop(direction) = step
             && reads_cluster(step, &facts)
@@ -285,6 +294,23 @@ impl Cluster {
         }
         self.let_clients_write();
         Ok(actions.len())
+    }
+
+    pub(super) fn cancel_without_the_converter(&mut self, host: usize) -> Result<usize, Refusal> {
+        self.assumed_stopped = vec![name(self.converter())];
+        let outcome = self.run(host, Step::Cancel, usize::MAX);
+        self.assumed_stopped.clear();
+        outcome
+    }
+
+    /// As if the members had stopped while the others were copying the converter's data.
+    pub(super) fn drop_copies(&mut self) {
+        let converter = self.converter();
+        for host in (0..self.size()).filter(|host| *host != converter) {
+            self.hosts[host].metastore.writes = None;
+            self.hosts[host].has_served = false;
+        }
+        self.has_formed = false;
     }
 
     /// The host's servers end, as in a crash or with `systemctl stop`.

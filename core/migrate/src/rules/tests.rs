@@ -217,8 +217,79 @@ fn a_move_out_neither_continues_nor_is_cancelled_beside_an_undo() {
     for step in [Step::Start(Direction::Out), Step::Cancel] {
         assert!(decide(step, &facts).unwrap_err().reason.contains("undone on host-2"));
     }
+    facts.is_undone_elsewhere = true;
     assert!(decide(Step::UndoStart, &facts).is_err());
     assert!(decide(Step::UndoStart, &Facts { discards_writes: true, ..facts }).is_ok());
+}
+
+#[test]
+fn a_host_that_was_still_copying_does_not_undo_the_converters_writes() {
+    for (route, size) in ROUTES.into_iter().flat_map(|route| [(route, 3), (route, 5)]) {
+        let mut cluster = serving(route, size, Direction::Out);
+        (0..size).for_each(|host| follow(&mut cluster, (host, Step::UndoStop)));
+        cluster.drop_copies();
+        for host in 0..size {
+            assert!(cluster.run(host, Step::UndoStart, WHOLE).is_err());
+        }
+        let facts = Facts { discards_writes: true, ..cluster.facts(0, Step::UndoStart) };
+        assert!(decide(Step::UndoStart, &facts).is_ok());
+        cluster.follow_messages(0, Direction::In);
+    }
+}
+
+#[test]
+fn the_etcd_of_a_move_out_is_not_taken_for_an_undo() {
+    at_each_point(3, |cluster, _direction, rest| {
+        let Some(&(host, Step::Start(Direction::Out))) = rest.first() else { return };
+        let mut facts = cluster.clone().facts(host, Step::UndoStart);
+        facts.discards_writes = true;
+        assert!(decide(Step::UndoStart, &facts).unwrap_err().reason.contains("moving out"));
+        if host != cluster.converter() {
+            assert!(decide(Step::UndoStart, &Facts { is_undone_elsewhere: true, ..facts }).is_ok());
+        }
+    });
+}
+
+#[test]
+fn a_move_out_can_be_cancelled_without_a_lost_converter() {
+    let mut cluster = serving(Route::OwnUnits, 3, Direction::Out);
+    for step in manual(&cluster, Route::OwnUnits, Direction::Out).into_iter().take(4) {
+        follow(&mut cluster, step);
+    }
+    cluster.stop_by_hand(1);
+    let refusal = cluster.run(0, Step::Cancel, WHOLE).unwrap_err();
+    assert!(refusal.reason.contains("--assume-stopped host-1"), "{refusal:?}");
+    let mut beside_an_undo = cluster.facts(0, Step::Cancel);
+    beside_an_undo.assumed_stopped = vec!["host-1".to_owned()];
+    beside_an_undo.sources[1].seen = Seen::Runs(Server::Etcd);
+    assert!(decide(Step::Cancel, &beside_an_undo).is_err());
+    cluster.cancel_without_the_converter(0).unwrap();
+    assert!(cluster.facts(0, Step::Cancel).metastore.runs);
+}
+
+#[test]
+fn the_last_member_starts_etcd_without_a_lost_converter() {
+    let mut cluster = serving(Route::OwnUnits, 3, Direction::Out);
+    let mut steps = manual(&cluster, Route::OwnUnits, Direction::Out);
+    let last = steps.pop().unwrap();
+    steps.into_iter().for_each(|step| follow(&mut cluster, step));
+    cluster.stop_by_hand(1);
+    follow(&mut cluster, last);
+}
+
+#[test]
+fn a_host_that_a_move_out_has_skipped_does_not_start_its_old_etcd() {
+    let mut cluster = serving(Route::OwnUnits, 3, Direction::Out);
+    for (host, step) in manual(&cluster, Route::OwnUnits, Direction::Out) {
+        match step {
+            Step::Stop(_) if host == 2 => follow(&mut cluster, (host, Step::UndoStop)),
+            _ if host == 2 => {}
+            _ => follow(&mut cluster, (host, step)),
+        }
+    }
+    let facts = Facts { discards_writes: true, ..cluster.facts(2, Step::UndoStart) };
+    assert!(decide(Step::UndoStart, &facts).unwrap_err().reason.contains("must also move out"));
+    cluster.follow_messages(2, Direction::Out);
 }
 
 #[test]
@@ -244,6 +315,7 @@ enum Event {
     },
     StopByHand(usize),
     Reboot(usize),
+    CancelWithoutTheConverter(usize),
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -253,6 +325,7 @@ fn event() -> impl Strategy<Value = Event> {
             .prop_map(|(host, step, actions)| Event::Mistake { host, step, actions }),
         1 => (0..5_usize).prop_map(Event::StopByHand),
         1 => (0..5_usize).prop_map(Event::Reboot),
+        1 => (0..5_usize).prop_map(Event::CancelWithoutTheConverter),
     ]
 }
 
@@ -280,6 +353,9 @@ proptest! {
                 }
                 Event::StopByHand(host) => cluster.stop_by_hand(host % size),
                 Event::Reboot(host) => cluster.reboot(host % size),
+                Event::CancelWithoutTheConverter(host) => {
+                    drop(cluster.cancel_without_the_converter(host % size));
+                }
             }
         }
         cluster.follow_messages(0, direction);

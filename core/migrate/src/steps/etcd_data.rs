@@ -123,15 +123,22 @@ fn log_directory(etcd: &Service) -> PathBuf {
     etcd.wal_dir().unwrap_or_else(|| etcd.member_directory().join("wal"))
 }
 
-fn segments(etcd: &Service) -> Vec<PathBuf> {
-    let mut files = files::entries(&log_directory(etcd)).unwrap_or_default();
+fn segments(log: &Path) -> Vec<PathBuf> {
+    let mut files = files::entries(log).unwrap_or_default();
     files.retain(|path| path.extension().is_some_and(|end| end == "wal"));
     files
 }
 
+/// The cluster to which the data of the stopped etcd belongs, also if `member` is renamed.
+pub(super) fn cluster_id(etcd: &Service) -> Option<u64> {
+    let logs = [log_directory(etcd), etcd.data.join(OLD_MEMBER).join("wal")];
+    let segment = logs.iter().flat_map(|log| segments(log)).next()?;
+    Some(read_log(&segment).ok()?.ids?.cluster)
+}
+
 /// The last entry of etcd's log, unless the log has outgrown its first segment.
 pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
-    match segments(etcd).as_slice() {
+    match segments(&log_directory(etcd)).as_slice() {
         [only] if only.ends_with(FIRST_SEGMENT) => Ok(Some(read_log(only)?.last)),
         _ => Ok(None),
     }
@@ -181,7 +188,7 @@ pub(super) fn require_convertible(etcd: &Service, is_running: bool) -> Result<()
             "{label} now names {data}, but the running etcd uses another directory; correct that"
         );
     }
-    let segments = segments(etcd);
+    let segments = segments(&log_directory(etcd));
     if segments.is_empty() || is_running && !files::is_in_use(&segments)? {
         fail!(
             "etcd's log is not in {}; correct --wal-dir in {label}",

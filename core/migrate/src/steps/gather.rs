@@ -6,9 +6,12 @@ use metastore_messages::data_dir::Name;
 
 use super::request::Request;
 use super::{etcd_data, members};
-use crate::cluster::{Client, look_at_client_ports, look_at_members, look_at_port};
+use crate::cluster::{
+    Client, etcd_cluster_ids, look_at_client_ports, look_at_members, look_at_port,
+};
 use crate::failure::{OnPath, Result};
 use crate::host::{Host, Service, manifest, pods};
+use crate::output::say;
 use crate::rules::{
     Details, Direction, EXPORT_FILE, Facts, Member, Other, Record, Route, Seen, Server, Stage,
     Step, reads_cluster,
@@ -22,19 +25,26 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
     let metastore = host.local(Server::Metastore)?;
     let is_unused =
         |service: &Service| service.data.join(Name::State).join(Name::Restored).exists();
+    let has_run = |service: &Service| {
+        service.data.join(Name::Lock).exists() && !service.data.join(Name::Restoring).exists()
+    };
     let mut facts = Facts {
         route: host.route,
         record: None,
         etcd: host.local(Server::Etcd)?,
         metastore,
         has_served: metastore.has_data && !host.service(Server::Metastore).is_ok_and(is_unused),
+        has_begun_to_join: !metastore.has_data
+            && host.service(Server::Metastore).is_ok_and(has_run),
         has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
+        is_undone_elsewhere: false,
         has_export: Path::new(EXPORT_FILE).exists(),
         sources: Vec::new(),
         targets: Vec::new(),
         api_servers: Vec::new(),
         view: None,
         discards_writes: false,
+        assumed_stopped: Vec::new(),
     };
     facts.record = current_record(host, stored, &facts);
     if let Some(record) = &mut facts.record {
@@ -78,14 +88,35 @@ fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<
     })
 }
 
+/// Like [`add_remote_facts`], but also looks at the members that only the stopped store names.
+/// That reads the whole store, so advice does without it.
+pub(super) fn add_facts_for_undo(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
+    let mut unreadable = None;
+    if let Some(record) = &mut facts.record
+        && facts.metastore.has_data
+        && !facts.metastore.runs
+    {
+        say("Reading metastore's members from its data.");
+        unreadable = add_stored_members(host, record).err();
+    }
+    add_remote_facts(host, request, facts)?;
+    if let Some(refusal) = unreadable
+        && !request.assumed_stopped.iter().any(|name| name == ADDED)
+    {
+        let cause = format!("metastore's member list cannot be read: {}", refusal.reason);
+        let added = Other { name: ADDED.to_owned(), seen: Seen::Unknown(cause) };
+        facts.sources.push(added.clone());
+        facts.targets.push(added);
+    }
+    Ok(())
+}
+
 /// Adds what the other hosts, and this host's member, respond.
 pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
     facts.discards_writes = request.discards_writes;
+    facts.assumed_stopped.clone_from(&request.assumed_stopped);
     let Some(record) = &mut facts.record else { return Ok(()) };
-    let mut unreadable = None;
-    if request.step == Step::UndoStart && facts.metastore.has_data && !facts.metastore.runs {
-        unreadable = add_stored_members(host, record).err();
-    } else if record.stage == Stage::Started && facts.metastore.runs {
+    if record.stage == Stage::Started && facts.metastore.runs {
         let connected = host.service(Server::Metastore).and_then(Client::connect);
         if let Ok(view) = connected.and_then(|client| client.members()) {
             record.targets = view.members;
@@ -110,11 +141,8 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         true => facts.sources.clone(),
         false => look(&record.targets, &record.target_name),
     };
-    if let Some(refusal) = unreadable {
-        let cause = format!("metastore's member list cannot be read: {}", refusal.reason);
-        let added = Other { name: ADDED.to_owned(), seen: Seen::Unknown(cause) };
-        facts.sources.push(added.clone());
-        facts.targets.push(added);
+    if request.step == Step::UndoStart {
+        facts.is_undone_elsewhere = is_undone_elsewhere(host, record);
     }
     if host.route == Route::Kubeadm {
         facts.api_servers = api_servers(record)?;
@@ -131,6 +159,16 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         facts.view = Some(view.map_err(|refusal| refusal.reason));
     }
     Ok(())
+}
+
+fn is_undone_elsewhere(host: &Host, record: &Record) -> bool {
+    let etcd_members = match record.direction {
+        Direction::In => members::without(&record.sources, &record.name),
+        Direction::Out => members::without(&record.targets, &record.target_name),
+    };
+    let ids = etcd_cluster_ids(&etcd_members, &host.services());
+    let own = || host.service(Server::Etcd).ok().and_then(etcd_data::cluster_id);
+    !ids.is_empty() && own().is_some_and(|own| ids.contains(&own))
 }
 
 fn api_servers(record: &Record) -> Result<Vec<Other>> {

@@ -18,7 +18,7 @@ pub(super) fn require_all_voters(host: &Host, server: Server) -> Result<()> {
     let others = members::without(&view.members, &service.settings.member.name);
     let seen = look_at_members(&others, &host.services());
     if let Some(other) = seen.iter().find(|other| other.seen != Seen::Runs(server)) {
-        fail!("the member {} does not respond", other.name);
+        fail!("the member {} does not respond; start it, or remove it if it is lost", other.name);
     }
     Ok(())
 }

@@ -5,10 +5,11 @@ use std::path::Path;
 use super::gather::has_etcd_served;
 use super::request::Request;
 use super::{checks, etcd_data, health, kubeadm, members, rehearsal, switch};
-use crate::cluster::etcd_cluster_id;
+use crate::cluster::etcd_cluster_ids;
 use crate::failure::{OnPath, Result, fail};
 use crate::host::files::{self, OLD_MEMBER, has_store};
-use crate::host::{Host, manifest, pods, programs, records};
+use crate::host::programs::{self, Progress, wait_until};
+use crate::host::{Host, manifest, pods, records};
 use crate::output::say;
 use crate::rules::{
     Action, Direction, EXPORT_FILE, Hosts, Order, Record, Refusal, Route, Server, Step,
@@ -71,7 +72,17 @@ impl Performer<'_> {
             kubeadm::keep_etcds_manifest(self.host)?;
         }
         let was_running = self.host.local(server)?.runs;
-        self.host.stop(server)?;
+        if let Err(failure) = self.host.stop(server) {
+            // A full or read-only disk must not keep metastore running.
+            if self.request.step == Step::UndoStop && self.host.stop_metastore_until_next_boot()? {
+                fail!(
+                    "metastore is stopped, but may start at the next boot: {}. Correct that, and \
+                     repeat the command",
+                    failure.reason
+                );
+            }
+            return Err(failure);
+        }
         if was_running {
             say(&format!("Stopped {server}."));
         }
@@ -144,9 +155,7 @@ impl Performer<'_> {
         let is_right = if converter == record.name {
             record.details.export_checksum.as_ref() == Some(&restored.checksum)
         } else {
-            let services = self.host.services();
-            let mut others = members::without(&record.targets, &record.target_name).into_iter();
-            others.any(|member| etcd_cluster_id(member, &services) == Some(restored.cluster_id))
+            self.wait_for_cluster_ids(record)?.contains(&restored.cluster_id)
         };
         if !is_right {
             files::remove_scratch(&etcd.data)?;
@@ -161,6 +170,20 @@ impl Performer<'_> {
             record.details.identity_inode = inode.or(record.details.identity_inode);
         }
         Ok(())
+    }
+
+    /// systemd restarts an etcd that waits for a quorum, so the others may be briefly unreachable.
+    fn wait_for_cluster_ids(&self, record: &Record) -> Result<Vec<u64>> {
+        let others = members::without(&record.targets, &record.target_name);
+        let mut ids = Vec::new();
+        wait_until(|| {
+            ids = etcd_cluster_ids(&others, &self.host.services());
+            Ok(match ids.is_empty() {
+                true => Progress::Waiting("etcd responds on no other member".to_owned()),
+                false => Progress::Done,
+            })
+        })?;
+        Ok(ids)
     }
 }
 

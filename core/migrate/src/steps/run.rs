@@ -1,6 +1,6 @@
 //! Runs one step, and says what comes next.
 
-use super::gather::{add_remote_facts, local_facts};
+use super::gather::{add_facts_for_undo, add_remote_facts, local_facts};
 use super::perform::Performer;
 use super::request::Request;
 use crate::failure::{Result, fail};
@@ -26,7 +26,10 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     let mut facts = local_facts(&host, stored.clone())?;
     if !is_undo_stop {
         require_readable(&host, request.step)?;
-        add_remote_facts(&host, request, &mut facts)?;
+        match request.step {
+            Step::UndoStart => add_facts_for_undo(&host, request, &mut facts)?,
+            _ => add_remote_facts(&host, request, &mut facts)?,
+        }
     }
     if request.route.is_some_and(|route| route != Route::Kubeadm) && host.route == Route::Kubeadm {
         fail!("etcd runs as a static Pod on this host; add --kubeadm IMAGE");

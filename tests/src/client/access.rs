@@ -35,9 +35,16 @@ impl Access {
     /// The same after its login.
     pub async fn connect(&self, url: &str) -> CallResult<Client> {
         let client = self.client(url);
-        let Some([name, password]) = self.login else { return Ok(client) };
+        let Some(login) = self.login else { return Ok(client) };
+        client.logged_in(login).await
+    }
+}
+
+impl Client {
+    /// A client on the same connection, with the token of this user.
+    pub async fn logged_in(&self, [name, password]: [&str; 2]) -> CallResult<Self> {
         let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
-        let response = AuthClient::new(client.channel()).authenticate(request).await?;
-        Ok(client.with_token(&response.get_ref().token))
+        let response = AuthClient::new(self.channel()).authenticate(request).await?;
+        Ok(self.clone().with_token(&response.get_ref().token))
     }
 }

@@ -132,14 +132,14 @@ async fn with_users_an_expiry_is_applied_and_a_denied_revocation_is_not() {
     let other = pb::AuthUserAddRequest { name, password, ..<_>::default() };
     pb::auth_client::AuthClient::new(client.channel()).user_add(other).await.unwrap();
     enable_auth(&client).await;
-    let root = logged_in(&client, ROOT).await;
+    let root = client.logged_in(ROOT).await.unwrap();
     let kept = root.granted(600).await;
     root.put(pb::PutRequest { lease: kept, ..put("kept", "1") }).await.unwrap();
     root.put(pb::PutRequest { lease: root.granted(5).await, ..put("short", "1") }).await.unwrap();
     etcd.process.stop().await;
 
     with_old_database(&site, async |client| {
-        let root = logged_in(client, ROOT).await;
+        let root = client.logged_in(ROOT).await.unwrap();
         let is_gone = async || (root.range(key("short")).await.ok()?.count == 0).then_some(());
         eventually("the lease has expired", Duration::from_secs(60), is_gone).await;
     })
@@ -148,18 +148,11 @@ async fn with_users_an_expiry_is_applied_and_a_denied_revocation_is_not() {
     ended.assert(0, "1 key, 1 lease");
 
     with_old_database(&site, async |client| {
-        let other = logged_in(client, ["other"; 2]).await;
+        let other = client.logged_in(["other"; 2]).await.unwrap();
         other.revoke(pb::LeaseRevokeRequest { id: kept }).await.unwrap_err();
     })
     .await;
     site.assert_refused(&site.path("etcd"), &[], 65, LACKS).await;
-}
-
-async fn logged_in(client: &Client, login: [&str; 2]) -> Client {
-    let [name, password] = login.map(str::to_owned);
-    let mut auth = pb::auth_client::AuthClient::new(client.channel());
-    let response = auth.authenticate(pb::AuthenticateRequest { name, password }).await.unwrap();
-    client.clone().with_token(&response.get_ref().token)
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 from hosts.manual import steps
 from hosts.manual.member import STATE
 from hosts.manual.migration import Move, Operator
-from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, expect
+from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, expect, purging
 
 TO_OWN_UNITS = Move(*(it.text() for it in steps.TO_OWN_UNITS))
 TO_ETCDS_UNIT = Move(*(it.text() for it in steps.TO_ETCDS_UNIT))
@@ -36,10 +36,5 @@ def undo(members: Members, contents: str) -> None:
 
 
 def purge(members: Members) -> None:
-    contents = members[0].contents()
-    processes = [it.unit("metastore-core", "MainPID") for it in members]
-    operator(members).run(steps.CHECK_AND_PURGE.text())
-    for member in members:
-        member.run("test ! -e /var/lib/etcd; test ! -e /usr/bin/etcd")
-    expect(members, OWN_UNITS, contents)
-    assert [it.unit("metastore-core", "MainPID") for it in members] == processes
+    with purging(members):
+        operator(members).run(steps.CHECK_AND_PURGE.text())

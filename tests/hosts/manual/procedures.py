@@ -164,14 +164,21 @@ def leave_drop_in(members: Members) -> None:
     assert members[0].status()["header"]["cluster_id"] == before
 
 
-def purge(members: Members) -> None:
+@contextlib.contextmanager
+def purging(members: Members) -> Iterator[None]:
+    """Afterwards etcd must be gone, and the same processes of core must serve the same data."""
     contents = members[0].contents()
     processes = [it.unit("metastore-core", "MainPID") for it in members]
-    together(members, steps.PURGE)
+    yield
     for member in members:
         member.run("test ! -e /var/lib/etcd; test ! -e /usr/bin/etcd")
     expect(members, OWN_UNITS, contents)
     assert [it.unit("metastore-core", "MainPID") for it in members] == processes
+
+
+def purge(members: Members) -> None:
+    with purging(members):
+        together(members, steps.PURGE)
 
 
 def reboot(members: Members) -> None:

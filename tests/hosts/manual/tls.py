@@ -1,9 +1,9 @@
-"""Gives Debian's etcd a certificate."""
+"""Gives Debian's etcd a certificate, and users."""
 
 from lib.commands import command
 
 from hosts.manual.member import Member
-from hosts.manual.procedures import configure_etcd
+from hosts.manual.procedures import bootstrap_etcd, configure_etcd, with_history
 from hosts.stage import Stage
 
 # One certificate serves as the authority, and for all servers, peers and clients.
@@ -23,6 +23,7 @@ ETCD_ADVERTISE_CLIENT_URLS=https://127.0.0.1:2379
 ETCD_CERT_FILE=/var/lib/etcd/tls/server.crt
 ETCD_KEY_FILE=/etc/etcd/server.key
 """
+ROOT_LOGIN = {"ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": "secret"}
 
 
 def serve_tls(stage: Stage, member: Member, settings: str = TLS) -> None:
@@ -38,3 +39,17 @@ def serve_tls(stage: Stage, member: Member, settings: str = TLS) -> None:
     member.run("install -D -o etcd -m 600 -t /etc/etcd keys/server.key")
     configure_etcd(member, settings)
     member.exports |= {"ETCDCTL_ENDPOINTS": "https://127.0.0.1:2379", "ETCDCTL_CACERT": "/root/keys/server.crt"}
+
+
+def secure_with_a_lease(stage: Stage, members: list[Member]) -> str:
+    """Creates etcd again, with mutual TLS and the user of ROOT_LOGIN. Returns the lease of the key `leased`."""
+    for member in members:
+        member.scheme = "https"
+        serve_tls(stage, member, MUTUAL_TLS)
+        member.exports |= {"ETCDCTL_CERT": "/root/keys/server.crt", "ETCDCTL_KEY": "/root/keys/server.key"}
+    bootstrap_etcd(members)
+    with_history(members)
+    lease = members[0].run("etcdctl lease grant 9000").split()[1]
+    members[0].run(f"etcdctl put leased value --lease={lease}; etcdctl compact --physical 2")
+    members[0].run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
+    return lease

@@ -15,7 +15,7 @@ from hosts.manual.procedures import (
     together,
     write,
 )
-from hosts.manual.tls import MUTUAL_TLS, serve_tls
+from hosts.manual.tls import MUTUAL_TLS, ROOT_LOGIN, secure_with_a_lease, serve_tls
 from hosts.registry import scenario
 from hosts.stage import Stage
 
@@ -96,17 +96,9 @@ def three_members_move_in_and_out(stage: Stage) -> None:
 @scenario()
 def three_members_keep_their_keys_users_and_leases(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
+    lease = secure_with_a_lease(stage, members)
     for member in members:
-        member.scheme = "https"
-        serve_tls(stage, member, MUTUAL_TLS)
-        member.exports |= {"ETCDCTL_CERT": "/root/keys/server.crt", "ETCDCTL_KEY": "/root/keys/server.key"}
-    procedures.bootstrap_etcd(members)
-    procedures.with_history(members)
-    lease = members[0].run("etcdctl lease grant 9000").split()[1]
-    members[0].run(f"etcdctl put leased value --lease={lease}; etcdctl compact --physical 2")
-    members[0].run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
-    for member in members:
-        member.exports |= {"ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": "secret"}
+        member.exports |= ROOT_LOGIN
 
     procedures.move_in(members)
     procedures.purge(members)

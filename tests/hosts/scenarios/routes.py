@@ -5,7 +5,7 @@ from hosts.manual import faults, moves, procedures, steps
 from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
 from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
 from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, debian_etcd, expect, together, write
-from hosts.manual.tls import MUTUAL_TLS, serve_tls
+from hosts.manual.tls import MUTUAL_TLS, ROOT_LOGIN, secure_with_a_lease, serve_tls
 from hosts.registry import scenario
 from hosts.stage import Stage
 
@@ -141,18 +141,10 @@ def a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
 @scenario()
 def three_members_keep_their_certificates_users_and_leases(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
-    for member in members:
-        member.scheme = "https"
-        serve_tls(stage, member, MUTUAL_TLS)
-        member.exports |= {"ETCDCTL_CERT": "/root/keys/server.crt", "ETCDCTL_KEY": "/root/keys/server.key"}
-    procedures.bootstrap_etcd(members)
-    procedures.with_history(members)
-    lease = members[0].run("etcdctl lease grant 9000").split()[1]
-    members[0].run(f"etcdctl put leased value --lease={lease}; etcdctl compact --physical 2")
-    members[0].run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
+    lease = secure_with_a_lease(stage, members)
     assert "ETCDCTL_USER" in operator(members).attempt(members[0].host, TO_OWN_UNITS.prepare).errors
     for member in members:
-        member.exports |= {"ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": "secret"}
+        member.exports |= ROOT_LOGIN
 
     operator(members).run(TO_OWN_UNITS.prepare)
     wrong = f"ETCDCTL_PASSWORD=wrong {TO_OWN_UNITS.stop}"

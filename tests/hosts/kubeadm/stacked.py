@@ -71,6 +71,7 @@ def kubeadm_replaces_etcd(stage: Stage) -> None:
     configure(cluster, is_core=False)
     assert "undone" not in cluster.kubectl("get configmaps")
     cluster.check_members(is_core=False)
+    remove_a_lost_member(cluster)
 
 
 @scenario("named")
@@ -119,6 +120,18 @@ def convert_only_the_first(cluster: Cluster) -> None:
     hands.run(UNDO_STOP, first)
     hands.run(UNDO_START, first, first)
     hands.run(START_API_SERVER, first)
+
+
+def remove_a_lost_member(cluster: Cluster) -> None:
+    """The API server starts without a member that the record of the migration still names."""
+    lost = cluster.nodes[-1]
+    lost.run("mv /etc/kubernetes/manifests/etcd.yaml /root")
+    until(lambda: not node.containers(lost, "etcd"), "the member has stopped")
+    operator(cluster).is_refused(cluster.first, START_API_SERVER, "remove that member if it is lost")
+    member = f"{ETCDCTL} --endpoints https://localhost:2379 member"
+    removal = f"{member} remove $({member} list | grep ', {lost.name},' | cut -d, -f1)"
+    until(lambda: cluster.first.run(removal), "the others accept the removal")
+    operator(cluster).run(START_API_SERVER, cluster.first)
 
 
 def operator(cluster: Cluster) -> Operator:

@@ -5,7 +5,7 @@ import concurrent.futures
 from lib.waiting import until
 
 from hosts.manual import steps
-from hosts.manual.migration import EXPORT, RECORD
+from hosts.manual.migration import EXPORT, PROGRAM, RECORD
 from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
 from hosts.manual.procedures import ETCD, OWN_UNITS, Members, debian_etcd, expect, write
 from hosts.registry import scenario
@@ -106,6 +106,8 @@ def a_host_that_is_moving_out_follows_an_undo(stage: Stage) -> None:
         hands.is_refused(first.host, DISCARD, "this host is moving out")
         hands.run(DISCARD, *(it.host for it in [*others, first]))
         expect(members, ETCD, before)
+    first.run("systemctl stop etcd")
+    assert "on this host: metastore-migrate undo start" in first.run(f"{PROGRAM} status")
 
 
 @scenario()
@@ -122,6 +124,11 @@ def a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
     write(members, "without-the-converter")
     converter.host.boot()
     expect(members, OWN_UNITS, last.contents())
+
+    last.run(UNDO_STOP)
+    assert "Next, on host-c" in first.run(f"{PROGRAM} status")
+    first.run("etcdctl member remove $(etcdctl member list | grep ', host-c,' | cut -d, -f1)")
+    until(lambda: "metastore runs on every member" in first.run(f"{PROGRAM} status"), "the member is forgotten")
 
 
 @scenario()

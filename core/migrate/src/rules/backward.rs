@@ -144,21 +144,26 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
 fn may_follow_an_undo(record: &Record, facts: &Facts) -> bool {
     let is_undone = match own_position(record) {
         Position::Converter => !facts.others_with_etcd().is_empty(),
-        Position::First | Position::Last => facts.is_undone_elsewhere,
+        Position::First | Position::Last => facts.is_undone_elsewhere == Some(true),
     };
     is_undone && record.stage < Stage::Switching
 }
 
 /// The others may have moved out without this host. Its old data would be a second store.
 fn require_same_etcd(facts: &Facts) -> Result<(), Refusal> {
-    let with_etcd = facts.others_with_etcd();
-    if with_etcd.is_empty() || facts.is_undone_elsewhere || facts.etcd.runs {
+    let with_etcd = facts.others_with_etcd().join(", ");
+    if with_etcd.is_empty() || facts.is_undone_elsewhere == Some(true) || facts.etcd.runs {
         return Ok(());
     }
-    let reason = format!(
-        "this host's data of etcd does not belong to the cluster that runs on {}",
-        with_etcd.join(", ")
-    );
+    if facts.is_undone_elsewhere.is_none() {
+        return Err(Refusal::new(format!(
+            "cannot compare the cluster id of etcd on {with_etcd} with that of this host's data. \
+             If etcd has just restarted there, repeat the command. If etcd's log on this host is \
+             damaged, replace this host's member"
+        )));
+    }
+    let reason =
+        format!("this host's data of etcd does not belong to the cluster that runs on {with_etcd}");
     Err(match facts.metastore.has_data {
         true => Refusal::new(format!("{reason}, so this host must also move out"))
             .then(Step::Prepare(Direction::Out), Hosts::This),

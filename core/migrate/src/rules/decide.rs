@@ -60,8 +60,11 @@ fn start_api_server(facts: &Facts) -> Decision {
         let mut stopped = names(others, |seen| *seen == Seen::Stopped);
         stopped.extend((!facts.local(server).runs).then(|| record.name.clone()));
         if !stopped.is_empty() {
-            return Err(Refusal::new(format!("{server} does not run on {}", stopped.join(", ")))
-                .then(step, Hosts::Named(stopped)));
+            return Err(Refusal::new(format!(
+                "{server} does not run on {}; start it, or remove that member if it is lost",
+                stopped.join(", ")
+            ))
+            .then(step, Hosts::Named(stopped)));
         }
     }
     Ok(vec![Action::StartApiServer])

@@ -14,9 +14,9 @@ pub(crate) struct Facts {
     pub has_begun_to_join: bool,
     /// etcd has stored an entry since a move out restored its data.
     pub has_etcd_served: bool,
-    /// Another member runs the etcd cluster to which this host's data of etcd belongs. It is only
-    /// checked before an undo.
-    pub is_undone_elsewhere: bool,
+    /// Whether another member runs the etcd cluster to which this host's data of etcd belongs.
+    /// `None` unless both cluster ids were read.
+    pub is_undone_elsewhere: Option<bool>,
     /// The exported snapshot is on this host.
     pub has_export: bool,
     /// The other members of the record's `sources` and `targets`.
@@ -70,7 +70,7 @@ pub(crate) struct View {
 }
 
 impl Facts {
-    pub(super) fn others_with_etcd(&self) -> Vec<String> {
+    pub(crate) fn others_with_etcd(&self) -> Vec<String> {
         let mut names = running(&[self.sources.as_slice(), &self.targets].concat(), Server::Etcd);
         names.sort();
         names.dedup();

@@ -23,9 +23,13 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
         }
     }
     // The others may have moved out without a host that was skipped, and was then stopped by hand.
+    // The converter cannot be skipped, but the members may have changed since the record.
+    let may_be_skipped = |record: &Record| {
+        own_position(record) != Position::Converter || facts.is_undone_elsewhere == Some(false)
+    };
     let is_left_behind = direction == Direction::Out
         && facts.metastore.has_data
-        && facts.record.as_ref().is_some_and(|record| own_position(record) != Position::Converter)
+        && facts.record.as_ref().is_some_and(may_be_skipped)
         && !running(&facts.sources, Server::Etcd).is_empty()
         && running(&facts.sources, source).len() + 1 < quorum(facts.sources.len() + 1);
     if is_left_behind && facts.metastore.runs {

@@ -186,7 +186,7 @@ impl Cluster {
             has_served: own.has_served,
             has_begun_to_join: false,
             has_etcd_served: own.has_etcd_served,
-            is_undone_elsewhere: self.hosts.iter().any(Host::runs_old_etcd),
+            is_undone_elsewhere: Some(self.hosts.iter().any(Host::runs_old_etcd)),
             has_export: own.export.is_some(),
             sources: self.others(host),
             targets: self.others(host),

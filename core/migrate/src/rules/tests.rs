@@ -217,7 +217,7 @@ fn a_move_out_neither_continues_nor_is_cancelled_beside_an_undo() {
     for step in [Step::Start(Direction::Out), Step::Cancel] {
         assert!(decide(step, &facts).unwrap_err().reason.contains("undone on host-2"));
     }
-    facts.is_undone_elsewhere = true;
+    facts.is_undone_elsewhere = Some(true);
     assert!(decide(Step::UndoStart, &facts).is_err());
     assert!(decide(Step::UndoStart, &Facts { discards_writes: true, ..facts }).is_ok());
 }
@@ -245,7 +245,8 @@ fn the_etcd_of_a_move_out_is_not_taken_for_an_undo() {
         facts.discards_writes = true;
         assert!(decide(Step::UndoStart, &facts).unwrap_err().reason.contains("moving out"));
         if host != cluster.converter() {
-            assert!(decide(Step::UndoStart, &Facts { is_undone_elsewhere: true, ..facts }).is_ok());
+            facts.is_undone_elsewhere = Some(true);
+            assert!(decide(Step::UndoStart, &facts).is_ok());
         }
     });
 }
@@ -277,8 +278,7 @@ fn the_last_member_starts_etcd_without_a_lost_converter() {
     follow(&mut cluster, last);
 }
 
-#[test]
-fn a_host_that_a_move_out_has_skipped_does_not_start_its_old_etcd() {
+fn moved_out_without_the_last_host() -> Cluster {
     let mut cluster = serving(Route::OwnUnits, 3, Direction::Out);
     for (host, step) in manual(&cluster, Route::OwnUnits, Direction::Out) {
         match step {
@@ -287,9 +287,34 @@ fn a_host_that_a_move_out_has_skipped_does_not_start_its_old_etcd() {
             _ => follow(&mut cluster, (host, step)),
         }
     }
+    cluster
+}
+
+#[test]
+fn a_host_that_a_move_out_has_skipped_does_not_start_its_old_etcd() {
+    let mut cluster = moved_out_without_the_last_host();
     let facts = Facts { discards_writes: true, ..cluster.facts(2, Step::UndoStart) };
     assert!(decide(Step::UndoStart, &facts).unwrap_err().reason.contains("must also move out"));
     cluster.follow_messages(2, Direction::Out);
+}
+
+#[test]
+fn a_skipped_host_follows_although_it_was_the_converter_of_the_move_in() {
+    let prepare = Step::Prepare(Direction::Out);
+    let mut facts = moved_out_without_the_last_host().facts(2, prepare);
+    facts.record.as_mut().unwrap().name = "host-1".to_owned();
+    assert!(decide(prepare, &facts).is_ok());
+    facts.is_undone_elsewhere = Some(true);
+    assert!(decide(prepare, &facts).is_err());
+}
+
+#[test]
+fn an_unknown_cluster_id_is_not_taken_for_another_cluster() {
+    let mut facts = moved_out_without_the_last_host().facts(2, Step::UndoStart);
+    facts.discards_writes = true;
+    facts.is_undone_elsewhere = None;
+    let refusal = decide(Step::UndoStart, &facts).unwrap_err();
+    assert!(refusal.reason.contains("repeat the command") && refusal.next.is_empty());
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
         has_begun_to_join: !metastore.has_data
             && host.service(Server::Metastore).is_ok_and(has_run),
         has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
-        is_undone_elsewhere: false,
+        is_undone_elsewhere: None,
         has_export: Path::new(EXPORT_FILE).exists(),
         sources: Vec::new(),
         targets: Vec::new(),
@@ -115,13 +115,13 @@ pub(super) fn add_facts_for_undo(host: &Host, request: &Request, facts: &mut Fac
 pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
     facts.discards_writes = request.discards_writes;
     facts.assumed_stopped.clone_from(&request.assumed_stopped);
-    let Some(record) = &mut facts.record else { return Ok(()) };
-    if record.stage == Stage::Started && facts.metastore.runs {
-        let connected = host.service(Server::Metastore).and_then(Client::connect);
-        if let Ok(view) = connected.and_then(|client| client.members()) {
-            record.targets = view.members;
-        }
+    if facts.metastore.runs {
+        refresh_members(host, Server::Metastore, request.step, facts);
+    } else if facts.etcd.runs && request.step == Step::StartApiServer {
+        // Without a quorum, etcd may not respond. Only this step waits for one anyway.
+        refresh_members(host, Server::Etcd, request.step, facts);
     }
+    let Some(record) = &facts.record else { return Ok(()) };
     let services = host.services();
     let look = |all: &[Member], own| {
         let others = members::without(all, own);
@@ -141,7 +141,9 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         true => facts.sources.clone(),
         false => look(&record.targets, &record.target_name),
     };
-    if request.step == Step::UndoStart {
+    if matches!(request.step, Step::UndoStart | Step::Prepare(_))
+        && !facts.others_with_etcd().is_empty()
+    {
         facts.is_undone_elsewhere = is_undone_elsewhere(host, record);
     }
     if host.route == Route::Kubeadm {
@@ -161,14 +163,30 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
     Ok(())
 }
 
-fn is_undone_elsewhere(host: &Host, record: &Record) -> bool {
-    let etcd_members = match record.direction {
-        Direction::In => members::without(&record.sources, &record.name),
-        Direction::Out => members::without(&record.targets, &record.target_name),
+/// Members may have been added or removed since a move has ended or was abandoned.
+fn refresh_members(host: &Host, server: Server, step: Step, facts: &mut Facts) {
+    let Some(record) = &mut facts.record else { return };
+    let known = match record.stage {
+        Stage::Started if server == record.direction.target() => &mut record.targets,
+        // It would store the list, and the hosts could then disagree about the converter.
+        Stage::Idle if step == Step::Cancel => return,
+        Stage::Idle if server == record.direction.source() => &mut record.sources,
+        _ => return,
     };
-    let ids = etcd_cluster_ids(&etcd_members, &host.services());
-    let own = || host.service(Server::Etcd).ok().and_then(etcd_data::cluster_id);
-    !ids.is_empty() && own().is_some_and(|own| ids.contains(&own))
+    let connected = host.service(server).and_then(Client::connect);
+    if let Ok(view) = connected.and_then(|client| client.members()) {
+        *known = view.members;
+    }
+}
+
+fn is_undone_elsewhere(host: &Host, record: &Record) -> Option<bool> {
+    let own = etcd_data::cluster_id(host.service(Server::Etcd).ok()?)?;
+    let mut others = members::without(&record.sources, &record.name);
+    others.extend(members::without(&record.targets, &record.target_name));
+    others.sort();
+    others.dedup();
+    let ids = etcd_cluster_ids(&others, &host.services());
+    (!ids.is_empty()).then(|| ids.contains(&own))
 }
 
 fn api_servers(record: &Record) -> Result<Vec<Other>> {

@@ -10,6 +10,7 @@ from hosts.kubeadm.cluster import ETCDCTL, Cluster
 from hosts.kubeadm.reader import STATE, Reader, missing
 from hosts.kubeadm.writer import Writer
 from hosts.machine.host import Host
+from hosts.manual.member import removal
 from hosts.manual.migration import PROGRAM, Move, Operator
 from hosts.manual.moves import TO_ETCD, UNDO_START, UNDO_STOP
 from hosts.registry import scenario
@@ -128,9 +129,8 @@ def remove_a_lost_member(cluster: Cluster) -> None:
     lost.run("mv /etc/kubernetes/manifests/etcd.yaml /root")
     until(lambda: not node.containers(lost, "etcd"), "the member has stopped")
     operator(cluster).is_refused(cluster.first, START_API_SERVER, "remove that member if it is lost")
-    member = f"{ETCDCTL} --endpoints https://localhost:2379 member"
-    removal = f"{member} remove $({member} list | grep ', {lost.name},' | cut -d, -f1)"
-    until(lambda: cluster.first.run(removal), "the others accept the removal")
+    command = removal(lost.name, f"{ETCDCTL} --endpoints https://localhost:2379")
+    until(lambda: cluster.first.run(command), "the others accept the removal")
     operator(cluster).run(START_API_SERVER, cluster.first)
 
 

@@ -104,6 +104,11 @@ class Member:
         until(lambda: self.run("etcdctl endpoint health 2>&1"), f"{self.host.name} serves")
 
 
+def removal(name: str, etcdctl: str = "etcdctl") -> str:
+    """The command that removes the member with this name."""
+    return f"{etcdctl} member remove $({etcdctl} member list | grep ', {name},' | cut -d, -f1)"
+
+
 def hashes(output: str) -> list[str]:
     """The hashes that `etcdctl endpoint hashkv` has printed."""
     return re.findall(r"^\S+:2379, (\d+)", output, re.MULTILINE)

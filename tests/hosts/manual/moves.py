@@ -9,6 +9,7 @@ TO_OWN_UNITS = Move(*(it.text() for it in steps.TO_OWN_UNITS))
 TO_ETCDS_UNIT = Move(*(it.text() for it in steps.TO_ETCDS_UNIT))
 TO_ETCD = Move(*(it.text() for it in steps.TO_ETCD))
 UNDO_STOP, UNDO_START = (it.text() for it in steps.UNDO)
+UNDO_DISCARDING = f"{UNDO_START.strip()} --discard-writes"
 SERVERS = {TO_OWN_UNITS: OWN_UNITS, TO_ETCDS_UNIT: IN_PLACE, TO_ETCD: ETCD}
 
 
@@ -31,7 +32,7 @@ def move(members: Members, blocks: Move) -> str:
 
 def undo(members: Members, contents: str) -> None:
     operator(members).run(UNDO_STOP)
-    operator(members).run(f"{UNDO_START.strip()} --discard-writes")
+    operator(members).run(UNDO_DISCARDING)
     expect(members, ETCD, contents)
 
 

@@ -5,13 +5,22 @@ import concurrent.futures
 from lib.waiting import until
 
 from hosts.manual import steps
-from hosts.manual.migration import EXPORT, PROGRAM, RECORD
-from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
+from hosts.manual.member import removal
+from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
+from hosts.manual.moves import (
+    TO_ETCD,
+    TO_ETCDS_UNIT,
+    TO_OWN_UNITS,
+    UNDO_DISCARDING,
+    UNDO_START,
+    UNDO_STOP,
+    move,
+    operator,
+)
 from hosts.manual.procedures import ETCD, OWN_UNITS, Members, debian_etcd, expect, write
 from hosts.registry import scenario
 from hosts.stage import Stage
 
-DISCARD = f"{UNDO_START.strip()} --discard-writes"
 # Holds the restore of a snapshot for as long as /root/held exists.
 HOLDING_ETCDCTL = """#!/bin/sh
 if [ "$2" = restore ]; then
@@ -42,18 +51,23 @@ def an_undo_during_the_first_copy_loses_no_write(stage: Stage) -> None:
     expect(members, OWN_UNITS, contents)
 
 
+def move_and_write(members: Members, blocks: Move) -> str:
+    """Returns the contents, which etcd's old data lacks."""
+    move(members, blocks)
+    write(members, "kept")
+    return members[0].contents()
+
+
 @scenario()
 def a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
-    move(members, TO_ETCDS_UNIT)
-    write(members, "kept")
-    contents = first.contents()
+    contents = move_and_write(members, TO_ETCDS_UNIT)
     hands.run(TO_ETCD.prepare)
     hands.run(TO_ETCD.stop)
     hands.run(TO_ETCD.convert + TO_ETCD.start, converter.host)
     hands.send_export()
-    hands.is_refused(last.host, DISCARD, "this host is moving out")
+    hands.is_refused(last.host, UNDO_DISCARDING, "this host is moving out")
 
     first.host.put("/usr/local/bin/etcdctl", HOLDING_ETCDCTL, 0o755)
     first.run("! test -e /usr/bin/etcdutl || ln -s etcdctl /usr/local/bin/etcdutl")
@@ -65,7 +79,7 @@ def a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
         until(lambda: starting.done() or first.run("grep 'Still waiting' /root/printed"), "the step waits")
         converter.run("systemctl start --no-block etcd")
         starting.result()
-    hands.is_refused(last.host, DISCARD, "this host is moving out")
+    hands.is_refused(last.host, UNDO_DISCARDING, "this host is moving out")
     hands.run(TO_ETCD.start, last.host)
     expect(members, ETCD, contents)
 
@@ -74,16 +88,14 @@ def a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
 def a_host_that_a_move_out_has_skipped_follows_it(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
-    move(members, TO_OWN_UNITS)
-    write(members, "kept")
-    contents = first.contents()
+    contents = move_and_write(members, TO_OWN_UNITS)
     hands.run(TO_ETCD.prepare, first.host, converter.host)
     hands.run(TO_ETCD.stop, first.host, converter.host)
     hands.run(UNDO_STOP, last.host)
     hands.run(TO_ETCD.convert + TO_ETCD.start, converter.host)
     hands.send_export()
     hands.run(TO_ETCD.start, first.host)
-    hands.is_refused(last.host, DISCARD, "this host must also move out")
+    hands.is_refused(last.host, UNDO_DISCARDING, "this host must also move out")
     last.run(f"rm {EXPORT}")
     hands.follow_messages(last.host)
     expect(members, ETCD, contents)
@@ -103,8 +115,8 @@ def a_host_that_is_moving_out_follows_an_undo(stage: Stage) -> None:
         move(members, blocks)
         begin_to_move_out(members)
         hands.run(UNDO_STOP)
-        hands.is_refused(first.host, DISCARD, "this host is moving out")
-        hands.run(DISCARD, *(it.host for it in [*others, first]))
+        hands.is_refused(first.host, UNDO_DISCARDING, "this host is moving out")
+        hands.run(UNDO_DISCARDING, *(it.host for it in [*others, first]))
         expect(members, ETCD, before)
     first.run("systemctl stop etcd")
     assert "on this host: metastore-migrate undo start" in first.run(f"{PROGRAM} status")
@@ -127,7 +139,7 @@ def a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
 
     last.run(UNDO_STOP)
     assert "Next, on host-c" in first.run(f"{PROGRAM} status")
-    first.run("etcdctl member remove $(etcdctl member list | grep ', host-c,' | cut -d, -f1)")
+    first.run(removal(last.host.name))
     until(lambda: "metastore runs on every member" in first.run(f"{PROGRAM} status"), "the member is forgotten")
 
 
@@ -142,5 +154,5 @@ def an_undo_stops_metastore_on_a_read_only_disk(stage: Stage) -> None:
         assert done.status == 1 and "metastore is stopped, but may start" in done.errors, done
         assert not member.run("ss -Hltn 'sport = 2379'")
         member.run("umount /etc/systemd/system")
-        member.run(UNDO_STOP + DISCARD)
+        member.run(UNDO_STOP + UNDO_DISCARDING)
         expect(members, ETCD, before)

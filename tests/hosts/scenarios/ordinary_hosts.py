@@ -6,9 +6,18 @@ from lib.waiting import until
 
 from hosts.manual import moves, procedures, steps
 from hosts.manual.faults import DROP_IN_FILE
-from hosts.manual.member import Member
+from hosts.manual.member import Member, removal
 from hosts.manual.migration import EXPORT, PROGRAM
-from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
+from hosts.manual.moves import (
+    TO_ETCD,
+    TO_ETCDS_UNIT,
+    TO_OWN_UNITS,
+    UNDO_DISCARDING,
+    UNDO_START,
+    UNDO_STOP,
+    move,
+    operator,
+)
 from hosts.manual.procedures import ETCD, OWN_UNITS, Members, configure_etcd, debian_etcd, expect, together, write
 from hosts.registry import scenario
 from hosts.scenarios.units import SETTINGS, installed
@@ -142,7 +151,7 @@ def an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
     first.run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
     hands.is_refused(first.host, steps.UNDO_MOVE.text(), "cannot list the members")
 
-    start = f"{UNDO_START.strip()} --discard-writes"
+    start = UNDO_DISCARDING
     hands.run(UNDO_STOP, first.host)
     hands.is_refused(first.host, start, "metastore still runs on host-")
     hands.run(UNDO_STOP, second.host)
@@ -163,12 +172,11 @@ def a_member_without_peers_does_not_count_as_stopped(stage: Stage) -> None:
     move(members, TO_OWN_UNITS)
     hands = operator(members)
     for member in others:
-        removal = f"etcdctl member remove $(etcdctl member list | grep {member.host.name} | cut -d, -f1)"
-        until(lambda removal=removal: first.run(removal), "the member is removed")
+        until(lambda name=member.host.name: first.run(removal(name)), "the member is removed")
         hands.run(UNDO_STOP, member.host)
     first.run(f"sed -i '/^METASTORE_INITIAL_CLUSTER=/d' {SETTINGS}; systemctl restart metastore-core")
     assert not first.run("ss -Hltn 'sport = 2380'")
-    hands.is_refused(others[0].host, f"{UNDO_START.strip()} --discard-writes", "its port 2379 accepts clients")
+    hands.is_refused(others[0].host, UNDO_DISCARDING, "its port 2379 accepts clients")
 
 
 @scenario()

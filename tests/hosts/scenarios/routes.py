@@ -3,7 +3,16 @@
 from hosts.machine.host import Host
 from hosts.manual import faults, moves, procedures, steps
 from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
-from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
+from hosts.manual.moves import (
+    TO_ETCD,
+    TO_ETCDS_UNIT,
+    TO_OWN_UNITS,
+    UNDO_DISCARDING,
+    UNDO_START,
+    UNDO_STOP,
+    move,
+    operator,
+)
 from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, debian_etcd, expect, together, write
 from hosts.manual.tls import MUTUAL_TLS, ROOT_LOGIN, secure_with_a_lease, serve_tls
 from hosts.registry import scenario
@@ -24,7 +33,7 @@ def debian_moves_in_purges_and_moves_out(stage: Stage) -> None:
     assert member.unit("etcd") == "inactive", "neither an upgrade nor a dependency starts etcd"
     moves.purge(members)
     procedures.reboot(members)
-    assert "move out instead" in member.run(f"{UNDO_STOP}! {UNDO_START.strip()} --discard-writes 2>&1")
+    assert "move out instead" in member.run(f"{UNDO_STOP}! {UNDO_DISCARDING} 2>&1")
     member.run(TO_OWN_UNITS.start)
 
     member.follow(steps.INSTALL_ETCD)

@@ -137,10 +137,13 @@ def a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
     converter.host.boot()
     expect(members, OWN_UNITS, last.contents())
 
+    recorded = first.run(f"cat {RECORD}")
     last.run(UNDO_STOP)
     assert "Next, on host-c" in first.run(f"{PROGRAM} status")
     first.run(removal(last.host.name))
     until(lambda: "metastore runs on every member" in first.run(f"{PROGRAM} status"), "the member is forgotten")
+    hands.run(cancel, first.host)
+    assert first.run(f"cat {RECORD}") == recorded, "all hosts must agree on the converter"
 
 
 @scenario()

@@ -44,10 +44,11 @@ COPY proto/backups/Cargo.toml proto/backups/
 COPY proto/messages/Cargo.toml proto/messages/
 COPY proto/settings/Cargo.toml proto/settings/
 COPY sidecar/Cargo.toml sidecar/
-COPY tests/Cargo.toml tests/
 COPY tests/bench/load/Cargo.toml tests/bench/load/
-COPY tests/internal/Cargo.toml tests/internal/
-COPY tests/workspace/Cargo.toml tests/workspace/
+COPY tests/e2e/Cargo.toml tests/e2e/
+COPY tests/framework/rust/Cargo.toml tests/framework/rust/
+COPY tests/integration/Cargo.toml tests/integration/
+COPY tests/repository/Cargo.toml tests/repository/
 RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
     find . -mindepth 2 -name Cargo.toml -printf '%h/src/lib.rs\n' >/tmp/stubs \
  && xargs -n 1 install -D -m 644 /dev/null </tmp/stubs \

@@ -33,18 +33,18 @@ run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data;
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
 
 build: ## Compile the programs, the tests, and an optimised core and sidecar for the long tests.
-	@. .ci/env; . tests/build.sh; build_all
+	@. .ci/env; . tests/framework/scripts/build.sh; build_all
 
 # `build` with our archive of RocksDB, for an image or a package, which has no shared library of it.
 build-static:
 	@.ci/need cargo c++ libclang flock
-	@unset ROCKSDB_LIB_DIR ROCKSDB_STATIC; .ci/choose-rocksdb --own; . .ci/env; . tests/build.sh; build_all
+	@unset ROCKSDB_LIB_DIR ROCKSDB_STATIC; .ci/choose-rocksdb --own; . .ci/env; . tests/framework/scripts/build.sh; build_all
 
 test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
 	@tests/run "$${ONLY-}"
 
 test-long: ## Run the second tier, which is all that .ci/run leaves out; PART=faults, ageing, clients, pod or packages runs one part (needs root).
-	@tests/long "$${PART-}"
+	@tests/framework/scripts/long "$${PART-}"
 
 test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's clients and the page (some need root, Go or Node.js).
 	@tests/run "$${ONLY:---rest}"
@@ -56,28 +56,28 @@ test-pod: build-static ## Test the chart and its dashboard, and run it on a real
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
 	status=0; \
-	tests/pod/chart --sample || status=1; \
-	tests/dashboard/run $(programs) || status=1; \
-	tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 3 || status=1; \
+	tests/kubernetes/chart/run --sample || status=1; \
+	tests/kubernetes/dashboard/run $(programs) || status=1; \
+	tests/kubernetes/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 3 || status=1; \
 	exit $$status
 
 test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
 	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
-	  tests/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
+	  tests/kubernetes/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
 
 test-chart: build ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
-	@. .ci/env; export $(call binaries,optimised/debug); tests/pod/chart
+	@. .ci/env; export $(call binaries,optimised/debug); tests/kubernetes/chart/run
 
 test-run: ## Follow README.md (`make run` with one member and three, a write, Ctrl-C), and the tutorial.
-	@echo "step: make run"; tests/first_run.py
-	@echo "step: the tutorial"; tests/tutorial.py
+	@echo "step: make run"; tests/repository/first_run.py
+	@echo "step: the tutorial"; tests/repository/tutorial.py
 
 test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
-	@tests/newcomer
+	@tests/repository/newcomer
 
 test-dist: build-static ## Pack the debug programs, test the archive and the .deb, and replace Debian's etcd on a host with systemd.
 	@echo "step: the packages"; . .ci/env; \
-	tests/dist/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
+	tests/packages/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
 
 test-hosts: build-static ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
 	@. .ci/env; tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --all $(if $(ONLY),--only "$(ONLY)") $(if $(DEBIAN),--release "$(DEBIAN)") || (($$? == 3))
@@ -87,20 +87,20 @@ test-kubeadm: build-static ## Follow the manual on three control plane nodes of 
 	tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --only "$$only" || (($$? == 3))
 
 test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
-	@tests/pod/run --jobs 4
-	@tests/dist/run --image
+	@tests/kubernetes/pod/run --jobs 4
+	@tests/packages/run --image
 	@# A target directory of its own, because cargo builds in another checkout.
-	@. .ci/release-env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/dist/run --cargo-install quick
+	@. .ci/release-env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/packages/run --cargo-install quick
 
 test-platforms: build ## Build the packages of both architectures, and run them under qemu-user: an old glibc and processor, and arm64.
 	@for arch in amd64 arm64; do ARCH=$$arch .ci/dist/build; done
-	@. .ci/env; tests/dist/run --platforms "$(or $(DIST),target/dist)"
+	@. .ci/env; tests/packages/run --platforms "$(or $(DIST),target/dist)"
 
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
-	@tests/pod/run --cluster
-	@tests/pod/run --members
-	@tests/pod/run --moved
-	@tests/pod/run --accidents
+	@tests/kubernetes/pod/run --cluster
+	@tests/kubernetes/pod/run --members
+	@tests/kubernetes/pod/run --moved
+	@tests/kubernetes/pod/run --accidents
 
 verify: lint test-all ## Run `make lint` and `make test-all`; change no source.
 
@@ -228,11 +228,11 @@ test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway an
 	@. .ci/env; \
 	export $(call binaries,optimised/debug); \
 	echo "step: etcd's own tests"; \
-	tests/etcd/run "$$METASTORE_CORE_BIN"
+	tests/clients/etcd/run "$$METASTORE_CORE_BIN"
 
 test-programs: build ## Run programs that use etcd against core, such as Patroni, jetcd and CoreDNS; ONLY=a,b selects.
 	@echo "step: programs that use etcd"; . .ci/env; \
-	tests/programs/run "$$CARGO_TARGET_DIR/optimised/debug/metastore-core" "$(ONLY)"
+	tests/clients/programs/run "$$CARGO_TARGET_DIR/optimised/debug/metastore-core" "$(ONLY)"
 
 crashes: build ## Kill core under load ROUNDS (200) times, and cut its power as often (needs root).
 	@. .ci/env; \
@@ -273,7 +273,7 @@ image: ## Build the images of core, of the sidecar, and of core in etcd's place,
 # The same test that `make test` runs, without its dependencies: the answer takes a second.
 tidy: ## Check layers, import circles, file sizes and names in documents; count lines of code (seconds).
 	@out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; \
-	CARGO_MANIFEST_DIR="$(CURDIR)/tests" rustc --edition 2024 --test tests/tests/tidy.rs -o "$$out/tidy"; \
+	CARGO_MANIFEST_DIR="$(CURDIR)/tests/repository" rustc --edition 2024 --test tests/repository/tidy/main.rs -o "$$out/tidy"; \
 	RUST_BACKTRACE=0 "$$out/tidy" --quiet
 
 include .ci/release.mk

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by .ci/run and tests/long: runs named steps, and ends the script with their times and their failures.
+# Sourced by .ci/run and tests/framework/scripts/long: runs named steps, and ends the script with their times and their failures.
 #
 # A failed step returns its status, so a script with `set -e` stops there, and any other script continues.
 

@@ -147,7 +147,7 @@ jobs:
       # For the compilers, whose glibc decides on which hosts the programs run.
       - uses: mamba-org/setup-micromamba@v2
       - run: make dist
-      - run: tests/dist/run --packages target/dist
+      - run: tests/packages/run --packages target/dist
         env:
           METASTORE_REQUIRE_ALL: "1"
       - uses: actions/upload-artifact@v4

@@ -1,5 +1,5 @@
 //! Lets a program that links core's library find a shared RocksDB at run time, as core's own does
-//! (`core/build.rs`). `tests/internal` uses this script too.
+//! (`core/build.rs`). `tests/integration` uses this script too.
 
 fn main() {
     println!("cargo::rerun-if-env-changed=DEP_METASTORE_CORE_LINK_ARG");

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from lib.commands import Failed, command
-from lib.machine import ROOT, Unavailable
+from framework.commands import Failed, command
+from framework.machine import ROOT, Unavailable
 
 from hosts.machine import roots
 from hosts.machine.host import Host

@@ -1,5 +1,5 @@
 //! The one table of errors for clients: gRPC codes and texts. Clients recognise etcd's errors by
-//! their exact text; `tests/tests/compat/errors.rs` compares them with etcd's. Texts that begin
+//! their exact text; `tests/e2e/compat/errors.rs` compares them with etcd's. Texts that begin
 //! with `metastore:` are our own.
 
 use metastore_domain::Rejection;

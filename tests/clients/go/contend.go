@@ -20,7 +20,7 @@ const (
 )
 
 // contend takes one lock again and again with the package concurrency, until the program is killed.
-// tests/tests/locks/fight.rs judges the history that this leaves in the store.
+// tests/e2e/locks/fight.rs judges the history that this leaves in the store.
 func contend(args []string) int {
 	flags := flag.NewFlagSet("contend", flag.ExitOnError)
 	endpoints := flags.String("endpoints", "", "client URLs, with commas between them")

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Iterator, Sequence
 
-from lib.waiting import until
+from framework.waiting import until
 
 from hosts.kubeadm.cluster import PKI
 from hosts.machine.host import Host

@@ -3,8 +3,8 @@
 import json
 import secrets
 
-from lib import kubelets
-from lib.waiting import until
+from framework import kubelets
+from framework.waiting import until
 
 from hosts.kubeadm import node, supplies
 from hosts.kubeadm.supplies import Kubernetes

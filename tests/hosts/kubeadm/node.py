@@ -2,8 +2,8 @@
 
 import json
 
-from lib import kubelets
-from lib.waiting import until
+from framework import kubelets
+from framework.waiting import until
 
 from hosts.kubeadm import supplies
 from hosts.kubeadm.supplies import Kubernetes

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Iterable, Iterator
 
-from lib.pages import Page
+from framework.pages import Page
 
 from hosts.machine.host import Host
 

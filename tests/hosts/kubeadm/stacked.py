@@ -2,8 +2,8 @@
 
 import json
 
-from lib.pages import Page, filled
-from lib.waiting import until
+from framework.pages import Page, filled
+from framework.waiting import until
 
 from hosts.kubeadm import certificates, node, supplies, undo
 from hosts.kubeadm.cluster import ETCDCTL, Cluster

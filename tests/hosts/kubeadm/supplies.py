@@ -5,9 +5,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from lib import archives
-from lib.commands import command
-from lib.machine import ROOT
+from framework import archives
+from framework.commands import command
+from framework.machine import ROOT
 
 from hosts.stage import BUILD_SECONDS, Programs, installed_by
 
@@ -15,7 +15,7 @@ from hosts.stage import BUILD_SECONDS, Programs, installed_by
 KUBERNETES_REGISTRY = "localhost/kubernetes"
 REGISTRY = "localhost/team"
 PAUSE = f"{KUBERNETES_REGISTRY}/pause:1"
-# The name that tests/pod/image gives the image for etcd's place.
+# The name that tests/framework/images/build gives the image for etcd's place.
 BUILT = "localhost/metastore-etcd:test"
 # conda-forge's programs need no library, but they name the loader.
 LOADER = Path("/lib64/ld-linux-x86-64.so.2")
@@ -72,5 +72,7 @@ def shared(programs: Programs) -> dict[str, Path]:
         release.write_images(images / release.version)
         directories |= {f"/opt/{release.version}": release.programs, f"/opt/{release.etcd}": tool(release.etcd)}
     own = {"ETCD_TOOLS": str(programs.etcd_tools), "ARCHIVES": str(images)}
-    command(ROOT / "tests/pod/image", programs.directory, variables=os.environ | own, timeout=BUILD_SECONDS)
+    command(
+        ROOT / "tests/framework/images/build", programs.directory, variables=os.environ | own, timeout=BUILD_SECONDS
+    )
     return directories

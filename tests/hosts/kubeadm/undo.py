@@ -2,8 +2,8 @@
 
 import re
 
-from lib.pages import Page
-from lib.waiting import throughout, until
+from framework.pages import Page
+from framework.waiting import throughout, until
 
 from hosts.kubeadm import node
 from hosts.kubeadm.cluster import Cluster

@@ -16,8 +16,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from lib.machine import ROOT
-from lib.waiting import until
+from framework.waiting import until
 
 from hosts.kubeadm import node
 from hosts.kubeadm.cluster import KUBECTL, Cluster
@@ -40,7 +39,7 @@ class Writer:
         self._log = keys / "acknowledged"
         entering = ["nsenter", f"--target={cluster.first.pid}", "--net"]
         words = [*entering, sys.executable, "-m", __name__, str(keys), *list(ADDRESSES.values())[: node.NODES]]
-        variables = PYTHON_VARIABLES | {"PYTHONPATH": f"{ROOT}/tests:{ROOT}/tests/pod"}
+        variables = PYTHON_VARIABLES
         with self._log.open("w") as log:
             self._process = subprocess.Popen(words, env=variables, stdin=subprocess.PIPE, stdout=log)
 
@@ -80,8 +79,8 @@ def _data(name: str) -> dict[str, str]:
 
 
 def _write(keys: Path, address: str) -> None:
-    # Only this process has tests/pod in its path.
-    from cluster.api import Api, Refused
+    # Only this process has tests/kubernetes/pod in its path.
+    from kubernetes.apiserver.api import Api, Refused
 
     api = Api(6443, keys, "admin", address)
     for number in itertools.count():

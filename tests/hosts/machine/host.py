@@ -10,10 +10,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from lib import cgroups
-from lib.commands import Failed, command
-from lib.machine import ROOT
-from lib.waiting import until
+from framework import cgroups
+from framework.commands import Failed, command
+from framework.machine import ROOT
+from framework.waiting import until
 
 from hosts.machine.init import WITHOUT_THE_KERNEL
 

@@ -9,8 +9,8 @@ import stat
 import sys
 from pathlib import Path
 
-from lib import cgroups
-from lib.commands import command
+from framework import cgroups
+from framework.commands import command
 
 # These capabilities act on the whole machine, in any namespace.
 WITHOUT_THE_KERNEL = [

@@ -8,7 +8,7 @@ import signal
 import sys
 from pathlib import Path
 
-from lib import cgroups
+from framework import cgroups
 
 
 def record(directory: Path, groups: list[Path]) -> None:

@@ -14,9 +14,9 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from lib import cgroups
-from lib.commands import Failed, command
-from lib.machine import ROOT, Unavailable
+from framework import cgroups
+from framework.commands import Failed, command
+from framework.machine import ROOT, Unavailable
 
 from hosts.machine import janitor, roots
 from hosts.machine.host import NAMESPACES, PYTHON_VARIABLES, Host, Place

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from lib.commands import command
-from lib.machine import CACHE, ROOT, Unavailable
+from framework.commands import command
+from framework.machine import CACHE, ROOT, Unavailable
 
 RELEASES = ("bookworm", "trixie")
 DIRECTORY = CACHE / "hosts"

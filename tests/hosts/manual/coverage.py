@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from lib.pages import Page
+from framework.pages import Page
 
 from hosts.manual import steps
 from hosts.manual.steps import BACK, BACKUP, COMPOSE, DEBIAN, HOSTS, INSTALL, MIGRATE, NO_OUTAGE, OWN, REPLACE, Step

@@ -4,8 +4,8 @@ import json
 import re
 from collections.abc import Mapping
 
-from lib.pages import filled
-from lib.waiting import until
+from framework.pages import filled
+from framework.waiting import until
 
 from hosts.machine.host import Host, Outcome
 from hosts.manual.steps import Step

@@ -4,7 +4,7 @@ import concurrent.futures
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 
-from lib.waiting import until
+from framework.waiting import until
 
 from hosts.manual import steps
 from hosts.manual.faults import DROP_IN_FILE

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from lib.pages import Page
+from framework.pages import Page
 
 from hosts.manual.faults import (
     CHECKSUMS,

@@ -1,6 +1,6 @@
 """Gives Debian's etcd a certificate, and users."""
 
-from lib.commands import command
+from framework.commands import command
 
 from hosts.manual.member import Member
 from hosts.manual.procedures import bootstrap_etcd, configure_etcd, with_history

@@ -2,9 +2,9 @@
 
 import os
 
-from lib.commands import Failed, command
-from lib.machine import ROOT, Unavailable
-from lib.waiting import until
+from framework.commands import Failed, command
+from framework.machine import ROOT, Unavailable
+from framework.waiting import until
 
 from hosts.manual import steps
 from hosts.manual.member import Member, hashes
@@ -43,7 +43,7 @@ def with_docker(stage: Stage) -> Member:
     archives = stage.network.directory / "images"
     archives.mkdir()
     variables = os.environ | {"ETCD_TOOLS": str(stage.programs.etcd_tools), "ARCHIVES": str(archives)}
-    command(ROOT / "tests/pod/image", stage.programs.directory, variables=variables, timeout=BUILD_SECONDS)
+    command(ROOT / "tests/framework/images/build", stage.programs.directory, variables=variables, timeout=BUILD_SECONDS)
     shared = {"/opt/compose": compose, "/opt/etcd": stage.programs.etcd_tools, "/opt/images": archives}
     # Debian 13 has the client in a package of its own.
     packages = ["docker.io", "busybox-static", *(["docker-cli"] if stage.release != "bookworm" else [])]

@@ -2,7 +2,7 @@
 
 import concurrent.futures
 
-from lib.waiting import until
+from framework.waiting import until
 
 from hosts.manual import steps
 from hosts.manual.member import removal

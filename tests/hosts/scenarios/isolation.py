@@ -6,9 +6,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from lib import cgroups
-from lib.machine import CACHE
-from lib.waiting import until
+from framework import cgroups
+from framework.machine import CACHE
+from framework.waiting import until
 
 from hosts.machine import roots
 from hosts.machine.host import PYTHON_VARIABLES

@@ -2,7 +2,7 @@
 
 import json
 
-from lib.waiting import until
+from framework.waiting import until
 
 from hosts.manual import moves, procedures, steps
 from hosts.manual.faults import DROP_IN_FILE

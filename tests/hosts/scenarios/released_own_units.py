@@ -1,6 +1,6 @@
 """From Debian's etcd to metastore's own units, and out again, with the blocks of 0.3.0."""
 
-from lib.waiting import throughout, until
+from framework.waiting import throughout, until
 
 from hosts.manual import procedures, steps
 from hosts.manual.member import Member

@@ -2,8 +2,8 @@
 
 import re
 
-from lib.pages import filled
-from lib.waiting import until
+from framework.pages import filled
+from framework.waiting import until
 
 from hosts.manual import procedures, steps
 from hosts.registry import scenario

@@ -2,8 +2,8 @@
 
 import re
 
-from lib.pages import filled
-from lib.waiting import throughout, until
+from framework.pages import filled
+from framework.waiting import throughout, until
 
 from hosts.manual import moves, procedures, steps
 from hosts.manual.member import Member

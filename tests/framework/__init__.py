@@ -1,0 +1,1 @@
+"""What the Python suites share. `rust` is the harness of the Rust suites."""

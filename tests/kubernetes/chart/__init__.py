@@ -1,0 +1,1 @@
+"""Renders the chart with Helm, without a cluster, and checks the objects."""

@@ -1,0 +1,1 @@
+"""Runs the chart on a real Kubernetes node."""

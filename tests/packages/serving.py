@@ -49,7 +49,7 @@ def until(is_done: Callable[[], object], what: Callable[[], str]) -> None:
 class Store:
     """Both programs, with the packaged settings file moved to free ports and to `data`."""
 
-    def __init__(self, work: Path, data: Path, settings: Path = ROOT / ".ci/dist/metastore.env") -> None:
+    def __init__(self, work: Path, data: Path, settings: Path = ROOT / "core/packaging/metastore.env") -> None:
         work.mkdir()
         self.work, self.settings = work, work / "settings"
         self.client, self.sidecar = f"http://127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"

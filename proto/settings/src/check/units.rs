@@ -253,8 +253,8 @@ mod tests {
 
     #[test]
     fn the_units_have_what_the_warnings_say() {
-        let core = include_str!("../../../../.ci/dist/metastore-core.service");
-        let sidecar = include_str!("../../../../.ci/dist/metastore-sidecar.service");
+        let core = include_str!("../../../../core/packaging/systemd/metastore-core.service");
+        let sidecar = include_str!("../../../../core/packaging/systemd/metastore-sidecar.service");
         let has = |unit: &str, line: &str| unit.lines().any(|it| it == line);
         for unit in [core, sidecar] {
             assert!(RESTRICTIONS.iter().filter_map(|it| it.directive).all(|it| has(unit, it)));

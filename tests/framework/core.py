@@ -5,29 +5,17 @@ with Core(program, directory) as core:
 """
 
 import contextlib
-import itertools
 import os
-import random
-import socket
 import subprocess
 import urllib.request
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
+from framework.ports import free_port
 from framework.waiting import until
 
 STOP_SECONDS = 30
-
-# Below the ports that the kernel gives to clients, so that no connection takes one before the server does.
-_ports = itertools.count(random.randrange(12_000, 31_000))
-
-
-def free_port() -> int:
-    while True:
-        port = next(_ports)
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
 
 
 class Ended(Exception):

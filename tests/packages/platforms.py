@@ -16,7 +16,8 @@ from pathlib import Path
 from serving import NAMES, ROOT, VERSION, Store, run, skip, until
 
 sys.path.insert(0, str(ROOT / "tests"))
-from framework.core import Core, free_port  # noqa: E402
+from framework.core import Core  # noqa: E402
+from framework.ports import free_port  # noqa: E402
 
 CHECK_PORTABLE = ROOT / ".ci/dist/check-portable"
 # Threads need symbols that glibc 2.34 has given a new version.

@@ -31,9 +31,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from framework.commands import command
-from framework.core import free_port
 from framework.machine import ROOT
 from framework.pages import Block, Page, replaced
+from framework.ports import free_port
 from framework.waiting import DEADLINE_SECONDS, until
 
 PAGE = "tutorial.md"

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from framework.commands import Failed, command
-from framework.core import free_port
+from framework.ports import free_port
 from framework.waiting import until
 
 from kubernetes.apiserver.members import Member

@@ -11,7 +11,7 @@ import yaml
 from kubernetes.apiserver.api import Api, Refused
 from kubernetes.apiserver.certificates import Certificates
 from kubernetes.chart.helm import Refused as RefusedByHelm
-from framework.core import free_port
+from framework.ports import free_port
 
 START_SECONDS = 60
 STOP_SECONDS = 20

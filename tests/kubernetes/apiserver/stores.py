@@ -8,7 +8,8 @@ import ssl
 from pathlib import Path
 
 from framework.commands import command
-from framework.core import Ended, free_port
+from framework.core import Ended
+from framework.ports import free_port
 from framework.waiting import until
 
 from kubernetes.apiserver.certificates import Certificates

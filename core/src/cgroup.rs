@@ -121,7 +121,8 @@ fn read(path: &Path) -> Option<String> {
 
 /// A cgroup's CPU quota in thousandths of a processor. `None` for "max" and "-1": no limit.
 fn thousandths(quota: &str, period: &str) -> Option<u64> {
-    let (quota, period): (u64, u64) = (quota.parse().ok()?, period.parse().ok()?);
+    let quota: u64 = quota.parse().ok()?;
+    let period: u64 = period.parse().ok()?;
     quota.checked_mul(ONE_CPU)?.checked_div(period)
 }
 

@@ -50,8 +50,8 @@ pub(super) async fn hand_over(
     let mut response = pb::HandOverResponse { description: Some(description), ..<_>::default() };
     if has_handed_over {
         end_renewals(worker).await?;
-        (response.revision, response.compacted) =
-            (replica.status.visible_revision(), replica.status.compacted());
+        response.revision = replica.status.visible_revision();
+        response.compacted = replica.status.compacted();
         (response.lease_ids, response.lease_ttls) =
             replica.leases.granted_ttls().into_iter().unzip();
     }

@@ -202,7 +202,8 @@ mod tests {
         let words = ["7", "-1", "5s", "", "-", "--", "--wrong", "--help=1", "-hx", "-V", "probe"];
         for word in words.map(OsString::from).into_iter().chain([OsString::from_vec(vec![0xff])]) {
             let line = ["core".into(), "prestop".into(), word.clone(), word.clone(), word.clone()];
-            let (seconds, quorum_seconds) = (Some(word.clone()), Some(word.clone()));
+            let seconds = Some(word.clone());
+            let quorum_seconds = Some(word.clone());
             let expected = Command::Prestop { seconds, quorum_seconds, ignored: vec![word] };
             assert_eq!(parse(line).unwrap().command, Some(expected));
         }

@@ -39,7 +39,8 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
         PAUSE
     });
     let wait_seconds = quorum_seconds.and_then(|it| it.to_str()?.parse().ok()).unwrap_or(0);
-    let (settings, request) = (settings(), DrainRequest { wait_seconds });
+    let settings = settings();
+    let request = DrainRequest { wait_seconds };
     let drained = settings.as_ref().map(|it| drain(it, request));
     print_line(&match &drained {
         None => "the settings are wrong, so core was not asked to drain".to_owned(),
@@ -62,7 +63,8 @@ fn wait_for_quorum(
     has_responded: bool,
 ) {
     let limit = Duration::from_secs(request.wait_seconds);
-    let (mut responded, mut said) = (has_responded.then(Instant::now), String::new());
+    let mut responded = has_responded.then(Instant::now);
+    let mut said = String::new();
     // Core ends the wait at the limit, and logs that.
     while !limit.is_zero() && begun.elapsed() < limit.saturating_add(DEADLINE) {
         match drain(settings, request) {
@@ -71,7 +73,8 @@ fn wait_for_quorum(
                 if waits_for != said {
                     print_line(&format!("waiting for {waits_for}"));
                 }
-                (responded, said) = (Some(Instant::now()), waits_for);
+                responded = Some(Instant::now());
+                said = waits_for;
             }
             Err(NoResponse::Unknown(_))
                 if responded.is_some_and(|at| at.elapsed() < SILENCE_MAX) => {}

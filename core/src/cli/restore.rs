@@ -162,11 +162,9 @@ impl Restore {
 fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
     let &Restored { cluster_id, source_revision, revision, keys, leases, users, .. } = restored;
     let moment = restored.unix_ms.map(|it| format!(" of {}", shown_time(it))).unwrap_or_default();
-    let (keys, leases, users) = (
-        counted(keys, "key", "keys"),
-        counted(leases, "lease", "leases"),
-        counted(users, "user", "users"),
-    );
+    let keys = counted(keys, "key", "keys");
+    let leases = counted(leases, "lease", "leases");
+    let users = counted(users, "user", "users");
     let mut lines = vec![format!(
         "restored revision {source_revision}{moment} into {}: {keys}, {leases}, {users}",
         data_dir.display()
@@ -221,8 +219,10 @@ impl Export {
                 .source
                 .into_source(vec!["export".to_owned()], vec![self.file.display().to_string()])?;
             let (exported, warnings) = shown(|it| restore::export(&source, &self.file, it))?;
-            let (Exported { revision, keys, bytes, .. }, file) = (exported, self.file.display());
-            let (keys, size) = (counted(keys, "key", "keys"), words::bytes(bytes));
+            let Exported { revision, keys, bytes, .. } = exported;
+            let file = self.file.display();
+            let keys = counted(keys, "key", "keys");
+            let size = words::bytes(bytes);
             let summary = format!("exported revision {revision} to {file}: {keys}, {size}");
             Ok((summary, warnings))
         })

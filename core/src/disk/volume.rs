@@ -27,7 +27,8 @@ pub fn free_bytes(path: &Path) -> u64 {
 /// Refuses unless the volume with `path` has `bytes`, and the space that a running core keeps free.
 pub fn check_space(path: &Path, bytes: u64) -> Result<(), Fault> {
     let volume = volume_bytes(path);
-    let (free, needed) = (free_bytes(path), bytes.saturating_add(keep_free_bytes(volume)));
+    let free = free_bytes(path);
+    let needed = bytes.saturating_add(keep_free_bytes(volume));
     // Some file systems report no size.
     if volume == 0 || free >= needed {
         return Ok(());

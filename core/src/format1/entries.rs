@@ -88,7 +88,8 @@ impl OldLog {
     }
 
     fn visit(&self, visit: &mut dyn FnMut(LogEntry) -> Result<(), Fault>) -> Result<(), Fault> {
-        let (path, mut last) = (self.db.path(), self.applied);
+        let path = self.db.path();
+        let mut last = self.applied;
         let mut rows = self.db.raw_iterator();
         rows.seek(entry_key(last.index.saturating_add(1)));
         while let Some((key, row)) = rows.item().filter(|(key, _)| key.first() == Some(&ENTRY)) {

@@ -100,7 +100,8 @@ impl<'r> OldRows<'r> {
 
     /// Returns the bytes that deleting all keys would take.
     fn convert_latest(&self, output: &mut Output<'_>) -> Result<i64, Fault> {
-        let (mut keys, mut bytes_to_end) = (0, 0);
+        let mut keys = 0;
+        let mut bytes_to_end = 0;
         self.visit(Column::Latest, &mut |key, row| {
             let version = decode_version(Bytes::copy_from_slice(row));
             let version = version.filter(|version| version.modified.main <= self.state.revision);

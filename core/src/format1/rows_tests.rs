@@ -37,7 +37,8 @@ fn two_puts(compacted: i64) -> Batch {
 }
 
 fn converted(rows: &Batch) -> Result<Store, Fault> {
-    let (old, new) = (MemoryEngine::default(), Store::new(Arc::new(MemoryEngine::default())));
+    let old = MemoryEngine::default();
+    let new = Store::new(Arc::new(MemoryEngine::default()));
     old.write(rows)?;
     OldRows::open(old.newest())?.convert(&new, &mut |_rows| Ok(()))?;
     Ok(new)
@@ -58,7 +59,8 @@ fn an_ended_row_moves_to_its_event() {
 
 #[test]
 fn a_large_value_that_has_ended_can_be_reclaimed() {
-    let (mut old, value) = (two_puts(-1), [7; 5000]);
+    let mut old = two_puts(-1);
+    let value = [7; 5000];
     old.put(Column::History, &[&escape_key(KEY), &at(3)], &[&row(2, &value)]);
     let new = converted(&old).unwrap();
     assert_eq!(get(&new, Column::Values, &[&at(2)]), Some(value.to_vec()));

@@ -54,7 +54,8 @@ impl Space {
             0 => free_bytes(directory),
             share => free_bytes(directory).min(share.saturating_sub(file_bytes(directory))),
         };
-        let (directory, needed_bytes) = (directory.to_owned(), sizes.needed_bytes());
+        let directory = directory.to_owned();
+        let needed_bytes = sizes.needed_bytes();
         let with_ballast = free_bytes + ballast.bytes();
         let space = Self { directory, needed_bytes, free_bytes: with_ballast };
         if needed_bytes > with_ballast {

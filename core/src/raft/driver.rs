@@ -239,7 +239,8 @@ impl Driver {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppendResponse);
         message.term = self.node.raft.term;
-        (message.index, message.commit) = (log.committed.min(log.persisted), log.committed);
+        message.index = log.committed.min(log.persisted);
+        message.commit = log.committed;
         wire::to_wire(message)
     }
 
@@ -306,7 +307,8 @@ impl Driver {
             log.hard_state.commit = state.commit;
         }
         for message in messages {
-            let (to, kind) = (message.to, message.get_msg_type());
+            let to = message.to;
+            let kind = message.get_msg_type();
             let lineage = self.lineage_for(&message);
             let message = (to, WireMessage { lineage, ..wire::to_wire(message) });
             if self.unsynced.must_hold(leads, kind) {
@@ -416,7 +418,8 @@ impl Driver {
         indexes: Range<u64>,
         bytes_max: u64,
     ) -> Result<(u64, Vec<Committed>), Fault> {
-        let (log, Range { start, end }) = (&self.node.raft.raft_log, indexes);
+        let log = &self.node.raft.raft_log;
+        let Range { start, end } = indexes;
         let entries = log.slice(start, end, bytes_max, GetEntriesContext::empty(false));
         let read = entries.and_then(|entries| Ok((log.term(start - 1)?, entries)));
         self.node.mut_store().check_reads()?;

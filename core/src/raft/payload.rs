@@ -102,7 +102,8 @@ pub fn time_of_day(payload: &[u8]) -> Option<i64> {
 pub fn no_op_for(data: &EntryData) -> EntryData {
     // The data of a proposal is checked when it arrives.
     let id = read(data).map(|proposal| proposal.id).unwrap_or_default();
-    let (caller, command) = (Caller::Member, Command::NO_OP);
+    let caller = Caller::Member;
+    let command = Command::NO_OP;
     entry(&Proposal { id, proposed_at: 0, trace: None, caller, command })
 }
 

@@ -87,7 +87,8 @@ pub(super) fn from_wire(
     match kind {
         MessageType::MsgAppend => check_append(&message)?,
         MessageType::MsgHeartbeat => {
-            let (commit, last_index) = (message.commit, known.last_index);
+            let commit = message.commit;
+            let last_index = known.last_index;
             if commit > last_index && message.term >= known.term {
                 return Err(Refused::Lost { commit, last_index });
             }
@@ -103,11 +104,15 @@ pub(super) fn from_wire(
     }
     let mut checked = Message::default();
     checked.set_msg_type(kind);
-    (checked.from, checked.to) = (from, known.member);
-    (checked.term, checked.index, checked.log_term) =
-        (message.term, message.index, message.log_term);
-    (checked.commit, checked.commit_term) = (message.commit, message.commit_term);
-    (checked.reject, checked.reject_hint) = (message.reject, message.reject_hint);
+    checked.from = from;
+    checked.to = known.member;
+    checked.term = message.term;
+    checked.index = message.index;
+    checked.log_term = message.log_term;
+    checked.commit = message.commit;
+    checked.commit_term = message.commit_term;
+    checked.reject = message.reject;
+    checked.reject_hint = message.reject_hint;
     checked.context = message.context;
     let entries = (message.index + 1..).zip(message.entries).map(|(index, entry)| {
         let mut checked = Entry::default();
@@ -115,7 +120,9 @@ pub(super) fn from_wire(
             2 => EntryType::EntryConfChangeV2,
             _ => EntryType::EntryNormal,
         });
-        (checked.index, checked.term, checked.data) = (index, entry.term, entry.data);
+        checked.index = index;
+        checked.term = entry.term;
+        checked.data = entry.data;
         checked
     });
     checked.entries = entries.collect();

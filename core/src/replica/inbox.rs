@@ -174,7 +174,8 @@ impl Inbox {
             self.arrived.wait_for(&mut queue, timeout);
             queue.is_consumer_waiting = false;
         }
-        (queue.bytes, queue.packet_bytes) = (0, 0);
+        queue.bytes = 0;
+        queue.packet_bytes = 0;
         into.append(&mut queue.inputs);
     }
 

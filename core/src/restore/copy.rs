@@ -44,7 +44,8 @@ pub(super) fn copy(
     temporary: Temporary,
     progress: &dyn Fn(Progress),
 ) -> Result<SourceCopy, Fault> {
-    let (path, location) = (temporary.path.as_path(), source.location.clone());
+    let path = temporary.path.as_path();
+    let location = source.location.clone();
     let explain = |fault| explained(fault, path, &location);
     let Loaded { store, origin, warnings } =
         sources::load(source, Purpose::Inspection, Scratch { path, progress }).map_err(explain)?;

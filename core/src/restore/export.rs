@@ -28,7 +28,8 @@ pub fn export(
     file: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<(Exported, Vec<String>), Fault> {
-    let (part, scratch) = (beside(file, ".part"), beside(file, ".metastore-scratch"));
+    let part = beside(file, ".part");
+    let scratch = beside(file, ".metastore-scratch");
     [file, &part].into_iter().try_for_each(|path| sources::refuse_inside(source, path))?;
     check_target(file)?;
     let out = create_locked(&part)?;

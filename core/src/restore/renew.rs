@@ -39,7 +39,9 @@ pub(super) fn renew(
     now_ms: i64,
 ) -> Result<Machine, Fault> {
     let mut machine = store.recover()?.machine;
-    (machine.standby, machine.take_over, machine.hand_over) = (standby, None, None);
+    machine.standby = standby;
+    machine.take_over = None;
+    machine.hand_over = None;
     let mut mutations = vec![
         Mutation::SetAlarms(Alarms::default()),
         Mutation::SetStandby(standby),

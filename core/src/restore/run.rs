@@ -42,7 +42,8 @@ pub fn run(
         )));
     }
     let lock = data_dir.join(Name::Lock);
-    let (had_directory, had_lock) = (data_dir.exists(), lock.exists());
+    let had_directory = data_dir.exists();
+    let had_lock = lock.exists();
     let directory = Directory::take(data_dir)?;
     run_in(request, &directory, progress).inspect_err(|_fault| {
         // If these stay, they do no harm.
@@ -63,7 +64,8 @@ pub fn run_in(
 ) -> Result<Restored, Fault> {
     let target = Target::begin(directory)?;
     let scratch = Scratch { path: &target.scratch(), progress };
-    let (cluster_id, member_id) = (random_id(), random_id());
+    let cluster_id = random_id();
+    let member_id = random_id();
     let identity = Identity { format: FORMAT, cluster_id, member_id, name: String::new() };
     match write_rows(request, &identity, scratch) {
         Ok(restored) => target.finish(&identity, restored.etcd_members).map(|()| restored),
@@ -194,7 +196,8 @@ impl<'d> Target<'d> {
 
     /// Makes the closed store in `restoring/state` the data of the member `identity`.
     pub(super) fn finish(self, identity: &Identity, etcd_members: usize) -> Result<(), Fault> {
-        let (directory, path) = (self.directory, self.directory.path());
+        let directory = self.directory;
+        let path = self.directory.path();
         Record::of(&self.stage.path().join(Name::State), Name::Restored)
             .write_number(u32::try_from(etcd_members).unwrap_or(u32::MAX))?;
         // What this directory has agreed on, or has learnt, was about another cluster.

@@ -49,11 +49,13 @@ impl EventLog {
         let term = status.term();
         match self.leadership.follow(status.leader(), term, Instant::now) {
             Some(LeaderEvent::Elected(id)) => {
-                let (name, member) = (status.name_of(id), format!("{id:x}"));
+                let name = status.name_of(id);
+                let member = format!("{id:x}");
                 tracing::info!(name, member, term, "the cluster has a new leader");
             }
             Some(LeaderEvent::Lost(id)) => {
-                let (name, member) = (status.name_of(id), format!("{id:x}"));
+                let name = status.name_of(id);
+                let member = format!("{id:x}");
                 tracing::warn!(name, member, "the leader is lost, and no new one is elected yet");
             }
             None => {}
@@ -117,7 +119,8 @@ fn changes<'a>(old: &'a [Member], new: &'a [Member]) -> Vec<(&'static str, &'a M
 
 /// The name is empty until the member has started.
 fn log_change((message, member): (&str, &Member)) {
-    let (name, urls) = (member.name.as_str(), member.peer_urls.join(","));
+    let name = member.name.as_str();
+    let urls = member.peer_urls.join(",");
     tracing::info!(name, member = format!("{:x}", member.id), urls, "{message}");
 }
 
@@ -128,7 +131,8 @@ mod tests {
     #[test]
     fn each_leader_is_reported_once_and_a_loss_only_if_it_lasts() {
         use LeaderEvent::{Elected, Lost};
-        let (start, mut leadership) = (Instant::now(), Leadership::default());
+        let start = Instant::now();
+        let mut leadership = Leadership::default();
         for (at_ms, leader, term, expected) in [
             (0, 0, 1, None),
             (5000, 0, 1, None),

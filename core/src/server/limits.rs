@@ -117,7 +117,8 @@ impl Limits {
         let cache = self.budget(settings, u64::MAX, 1).cache_bytes_max;
         let needed = cache.saturating_add(MEMORY_BESIDES);
         let limit = self.memory_bytes.filter(|limit| *limit < needed)?;
-        let (limit, needed) = (limit >> 20, needed >> 20);
+        let limit = limit >> 20;
+        let needed = needed >> 20;
         let reason = format!(
             "with this cache core may need {needed}MiB, and is killed beyond {limit}MiB (the limit of its \
              cgroup)"

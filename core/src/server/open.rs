@@ -112,7 +112,8 @@ pub(crate) struct FirstMembers {
 
 impl FirstMembers {
     pub(crate) fn of(Settings { member, .. }: &Settings) -> Self {
-        let (token, name) = (member.initial_cluster_token.clone(), member.name.clone());
+        let token = member.initial_cluster_token.clone();
+        let name = member.name.clone();
         Self { token, members: member.cluster.clone(), name }
     }
 
@@ -131,7 +132,8 @@ impl FirstMembers {
 /// Opens the data that is there.
 pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     Failpoint::BeforeOpen.reach();
-    let (settings, identity) = (&opening.settings, opening.identity()?);
+    let settings = &opening.settings;
+    let identity = opening.identity()?;
     // RocksDB needs some space to open: on a full disk the ballast is freed, and then the store's
     // unfinished files are removed.
     let attempt = || set_log_compression(opening, open_parts(opening, false)?);
@@ -160,7 +162,8 @@ fn set_log_compression(
         RaftLogCompression::Lz4 => true,
         RaftLogCompression::Off => false,
     };
-    let (directory, identity) = (&opening.directory, opening.identity()?);
+    let directory = &opening.directory;
+    let identity = opening.identity()?;
     let is_marked = identity.format == FORMAT_COMPRESSED_LOG;
     if compresses {
         if !is_marked {
@@ -221,7 +224,8 @@ fn assemble(
         Arc::clone(status),
         Arc::clone(&leases),
     )?;
-    let (status, ballast) = (Arc::clone(status), Arc::clone(ballast));
+    let status = Arc::clone(status);
+    let ballast = Arc::clone(ballast);
     let quota =
         Quota::new(identity.member_id, status, ballast, store.clone(), disk_share(settings));
     Ok(Opened {
@@ -251,7 +255,8 @@ pub(super) fn commands_after<T>(
     keep: impl Fn(Command) -> Option<T>,
 ) -> Result<Vec<T>, Fault> {
     let terms = log.load()?.terms;
-    let (mut next, mut kept) = (index.max(terms.base().index) + 1, Vec::new());
+    let mut next = index.max(terms.base().index) + 1;
+    let mut kept = Vec::new();
     while next <= terms.last().index {
         let entries = log.read(next, terms.last().index + 1, READ_BYTES)?;
         next = entries.last().map_or(u64::MAX, |last| last.index + 1);
@@ -310,7 +315,8 @@ pub(super) fn create(
     first_members: &FirstMembers,
     incarnations: &[u64],
 ) -> Result<Opened, Fault> {
-    let (directory, incarnation) = (&opening.directory, opening.directory.incarnation()?);
+    let directory = &opening.directory;
+    let incarnation = opening.directory.incarnation()?;
     let FirstMembers { token, members, name } = &first_members.as_agreed(&incarnation);
     let alone = [incarnation.number];
     let incarnations = if incarnations.is_empty() { &alone[..] } else { incarnations };
@@ -354,7 +360,8 @@ pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Me
 /// Makes the log continue after the applied index of the snapshot in `incoming`. Returns `false` if
 /// the snapshot is older than the start of the log.
 pub(super) fn move_log(opening: &Opening) -> Result<bool, Fault> {
-    let (Opening { settings, directory, ballast, .. }, incoming) = (opening, opening.incoming());
+    let Opening { settings, directory, ballast, .. } = opening;
+    let incoming = opening.incoming();
     let has_diverged = incoming.stage.has(Name::Diverged);
     let (Applied { index, term }, _) = peek(settings, &incoming.state())?;
     let mut log = FileLog::open(&directory.log(), Arc::clone(ballast))?;

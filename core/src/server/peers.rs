@@ -73,7 +73,8 @@ pub(super) fn start(
 ) -> Result<PeerThread, Fault> {
     let service = PeerService::new(calls);
     let (worker, connected) = oneshot::channel::<Arc<Worker>>();
-    let (served, settings) = (service.clone(), settings.clone());
+    let served = service.clone();
+    let settings = settings.clone();
     let threads = serving::threads(settings.listen.serving_threads) / SERVING_THREADS_EACH;
     spawn_sharing("peers".to_owned(), threads.min(THREADS_MAX), POOL, move |runtime| {
         runtime.block_on(async {

@@ -100,7 +100,8 @@ async fn serve(
     // Reading the MANIFEST of an earlier release may have taken hundreds of megabytes.
     super::freed_memory::trim();
     let Identity { cluster_id, member_id } = opened.identity;
-    let (boot, name) = (opened.proposer.boot, settings.member.name.clone());
+    let boot = opened.proposer.boot;
+    let name = settings.member.name.clone();
     admin.service.set_identity(Process { boot, name, cluster_id, member_id });
     status.update(|state| state.phase = Phase::Replaying);
     let running = match Running::start(settings, secrets, hooks, opened, &status, faults) {
@@ -118,7 +119,8 @@ async fn serve(
     budget.get_or_init(|| Arc::clone(&context.admission.memory));
     let threads = &running.workers.threads;
     let listen = |urls| listener::listen(urls, threads, context, files_max, limits.memory_bytes);
-    let (metrics, listen) = (listen(for_metrics)?, || listen(for_clients));
+    let metrics = listen(for_metrics)?;
+    let listen = || listen(for_clients);
     let ended = tokio::select! {
         fault = leaving::when_duplicate(context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, &directory, listen, stop, &mut faulted) => ended,
@@ -160,7 +162,8 @@ fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangup
     tokio::spawn(Arc::clone(context).count_seconds());
     tokio::spawn(facts::sample(Arc::clone(context)));
     tokio::spawn(leadership::transfer_voluntarily(Arc::clone(context)));
-    let (aside, status) = (Aside::of(directory.path()), Arc::clone(&context.replica.status));
+    let aside = Aside::of(directory.path());
+    let status = Arc::clone(&context.replica.status);
     tokio::spawn(rejoin::keep_for_a_while(aside, context.identity.cluster_id, status));
 }
 

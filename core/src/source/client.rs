@@ -110,7 +110,8 @@ impl SourceClient {
         let (status, health) = tokio::join!(client.status(), health);
         let status = status?;
         let header = status.header.unwrap_or_default();
-        (client.cluster_id, client.member_id) = (header.cluster_id, header.member_id);
+        client.cluster_id = header.cluster_id;
+        client.member_id = header.member_id;
         client.version = harmless(&format!("{:.40}", status.version));
         let proxy_refusal = CallFailure::Refused(Refusal::GrpcProxy);
         client.is_grpc_proxy = health.is_err_and(|error| CallFailure::of(&error) == proxy_refusal);

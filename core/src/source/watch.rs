@@ -260,7 +260,8 @@ mod tests {
             responses in prop::collection::vec((any::<Vec<Vec<u8>>>(), -1..3_i64), 0..4),
             cut in 1..200_usize,
         ) {
-            let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut expected = Vec::new();
             for (values, revision) in responses {
                 let mut response = response(&values, revision);
                 bytes.push(0);
@@ -269,7 +270,8 @@ mod tests {
                 expected.extend(response.events.drain(..).map(Decoded::Event));
                 expected.push(Decoded::End(response));
             }
-            let (mut decoder, mut found) = (WatchDecoder::default(), Vec::new());
+            let mut decoder = WatchDecoder::default();
+            let mut found = Vec::new();
             for part in bytes.chunks(cut) {
                 decoder.push(part);
                 found.extend(std::iter::from_fn(|| decoder.pop().unwrap()));

@@ -86,7 +86,8 @@ fn decode_role(value: &[u8]) -> Option<Role> {
 
 fn encode_token(token: &Token) -> Vec<u8> {
     let &Token { ref user, issued_at, used_ms, renewals } = token;
-    let (user, renewals) = (user.to_string(), renewals.into());
+    let user = user.to_string();
+    let renewals = renewals.into();
     pb::Token { user, issued_at, used_ms, renewals }.encode_to_vec()
 }
 

@@ -14,14 +14,17 @@ use super::{Applied, Batch, Column, Store};
 const SWITCH: &[u8] = b"auth/switch";
 
 fn empty() -> Store {
-    let (store, mut batch) = (Store::new(Arc::new(MemoryEngine::default())), Batch::default());
+    let store = Store::new(Arc::new(MemoryEngine::default()));
+    let mut batch = Batch::default();
     batch.set_state(&Machine::default(), Applied::default());
     store.initialise(&mut batch).unwrap();
     store
 }
 
 fn with_users() -> (Store, Auth) {
-    let (store, mut auth, mut rows) = (empty(), Auth::default(), Vec::new());
+    let store = empty();
+    let mut auth = Auth::default();
+    let mut rows = Vec::new();
     let range = KeyRange::from_wire("a".into(), "\0".into());
     for change in [
         AuthChange::AddRoot { password: PasswordHash("hash".into()) },

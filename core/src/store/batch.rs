@@ -102,7 +102,8 @@ impl Batch {
     }
 
     fn put_shared(&mut self, column: Column, key: &[u8], value: &Bytes) {
-        let (key, index) = (self.append(&[key]), self.shared.len());
+        let key = self.append(&[key]);
+        let index = self.shared.len();
         self.shared.push(value.clone());
         self.writes.push(Write { column, kind: Kind::PutShared, key, value: index..index });
     }
@@ -118,7 +119,8 @@ impl Batch {
     pub fn iter(&self) -> impl Iterator<Item = (Column, WriteRef<'_>)> {
         let bytes = |range: &Range<usize>| self.buffer.get(range.clone()).unwrap_or_default();
         self.writes.iter().map(move |write| {
-            let (key, value) = (bytes(&write.key), bytes(&write.value));
+            let key = bytes(&write.key);
+            let value = bytes(&write.value);
             let write_ref = match write.kind {
                 Kind::Put => WriteRef::Put { key, value },
                 Kind::PutShared => {
@@ -187,7 +189,8 @@ impl Batch {
                 self.put(Column::Members, &[&id.to_be_bytes()], &[]);
             }
             Mutation::Mark { unix_ms, revision } => {
-                let (time, revision) = (encode_number(*unix_ms), encode_number(*revision));
+                let time = encode_number(*unix_ms);
+                let revision = encode_number(*revision);
                 self.put(Column::Marks, &[&time], &[&revision]);
             }
             Mutation::Unmark { unix_ms } => {
@@ -223,7 +226,8 @@ impl Batch {
     }
 
     fn log_event(&mut self, event: &LoggedEvent) {
-        let (at, head) = (encode_position(event.at), codec::encode_event_head(event));
+        let at = encode_position(event.at);
+        let head = codec::encode_event_head(event);
         let Some(ended) = &event.ended else {
             self.put(Column::Events, &[&at], &[&head, &event.key]);
             return;

@@ -45,7 +45,8 @@ pub fn encode_position(at: Revision) -> [u8; POSITION_LEN] {
 /// them.
 pub fn decode_position(bytes: &[u8]) -> Option<Revision> {
     let (main, sub) = bytes.split_at_checked(8)?;
-    let (main, sub) = (decode_number(main)?, decode_number(sub)?);
+    let main = decode_number(main)?;
+    let sub = decode_number(sub)?;
     (main >= 0 && sub >= 0).then_some(Revision::new(main, sub))
 }
 

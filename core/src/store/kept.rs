@@ -76,7 +76,8 @@ impl Readers {
     pub(super) fn wait(&self, timeout: Duration, pressure: impl Fn() -> Pressure) {
         let before = std::mem::take(&mut *self.0.lock());
         let read = || before.bytes_read.load(Ordering::Relaxed);
-        let (since, mut wait) = (Instant::now(), Wait::new(timeout, read(), pressure().free_bytes));
+        let since = Instant::now();
+        let mut wait = Wait::new(timeout, read(), pressure().free_bytes);
         while Arc::strong_count(&before) > 1 && wait.goes_on(since.elapsed(), read(), pressure()) {
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -149,7 +150,8 @@ mod tests {
         for (free, rate, expected) in [(600, 4, 50), (600, 1, 200), (600, 0, 1800), (0, 0, 1)] {
             let mut wait = Wait::new(IDLE_TIMEOUT, 0, free);
             let ends = |second: &u16| {
-                let (read, second) = (PROGRESS_BYTES * usize::from(*second), u64::from(*second));
+                let read = PROGRESS_BYTES * usize::from(*second);
+                let second = u64::from(*second);
                 let pressure = Pressure { free_bytes: free - rate * second, ..Pressure::NONE };
                 !wait.goes_on(Duration::from_secs(second), read, pressure)
             };

@@ -61,10 +61,12 @@ impl AddressCheck {
 
     async fn look_up(&self, caller: (IpAddr, Names)) -> bool {
         let Ok(permit) = Arc::clone(&self.lookups).acquire_owned().await else { return false };
-        let (members, known) = (self.members.clone(), Arc::clone(&self.known));
+        let members = self.members.clone();
+        let known = Arc::clone(&self.known);
         // A look-up cannot be cancelled: it keeps its permit, and its result serves the next call.
         let work = move || {
-            let (_permit, is_named) = (permit, is_named(caller.0, &caller.1, &members));
+            let _permit = permit;
+            let is_named = is_named(caller.0, &caller.1, &members);
             let mut known = known.lock();
             if known.len() >= KNOWN_MAX {
                 known.clear();

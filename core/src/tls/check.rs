@@ -20,7 +20,8 @@ const CAS_MAX: usize = 5;
 pub fn check(settings: &Settings) -> (Vec<Finding>, Vec<Finding>) {
     let mut check =
         Check { settings, now: UnixTime::now(), errors: Vec::new(), warnings: Vec::new() };
-    let (client, peer) = (&settings.tls.client, &settings.tls.peer);
+    let client = &settings.tls.client;
+    let peer = &settings.tls.peer;
     if client.serves_tls
         && let Err(error) = check.port(Side::Client, client)
     {

@@ -162,7 +162,8 @@ impl Credentials {
 }
 
 fn provider(settings: &TlsSettings, unmasks: bool) -> Arc<CryptoProvider> {
-    let (mut provider, listed) = (aws_lc_rs::default_provider(), &settings.cipher_suites);
+    let mut provider = aws_lc_rs::default_provider();
+    let listed = &settings.cipher_suites;
     if unmasks {
         provider.cipher_suites.clone_from(&server_name::SUITES);
     }

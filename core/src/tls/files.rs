@@ -78,7 +78,8 @@ impl Contents {
         let mut blocks = Vec::new();
         while let Some(begin) = lines.find_map(|line| line.strip_prefix(b"-----BEGIN ")) {
             let label = begin.strip_suffix(b"-----").ok_or_else(broken)?;
-            let (end, mut body) = ([b"-----END ".as_slice(), begin].concat(), Vec::new());
+            let end = [b"-----END ".as_slice(), begin].concat();
+            let mut body = Vec::new();
             loop {
                 match lines.next().filter(|line| !line.starts_with(b"-----BEGIN ")) {
                     None => return Err(broken()),

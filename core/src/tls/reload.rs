@@ -43,7 +43,8 @@ impl Reloader {
         let self_signed = files.auto_tls.then(|| self_signed(side, settings));
         if let Some(own) = &self_signed {
             own.renew(UnixTime::now())?;
-            (files.cert_file, files.key_file) = (Some(own.cert.clone()), Some(own.key.clone()));
+            files.cert_file = Some(own.cert.clone());
+            files.key_file = Some(own.key.clone());
         }
         let used = Files::read(&files).map_err(|error| error.to_string())?;
         let credentials = Credentials::new(&used, &files, &settings.tls, side == Side::Peer)
@@ -113,7 +114,8 @@ impl Reloader {
 }
 
 fn self_signed(side: Side, settings: &Settings) -> SelfSigned {
-    let (member, listen) = (&settings.member, &settings.listen);
+    let member = &settings.member;
+    let listen = &settings.listen;
     let (variables, advertised, listened) = match side {
         Side::Client => (
             ["METASTORE_CERT_FILE", "METASTORE_KEY_FILE"],

@@ -119,7 +119,8 @@ impl Hellos {
         let count = self.record.len().min(buffer.remaining());
         buffer.put_slice(self.record.drain(..count).as_slice());
         if self.record.is_empty() {
-            (self.record, self.is_ready) = (Vec::new(), false);
+            self.record = Vec::new();
+            self.is_ready = false;
         }
         Poll::Ready(Ok(()))
     }
@@ -132,7 +133,8 @@ impl Hellos {
             _ => false,
         };
         self.has_masked |= goes_on;
-        (self.is_ready, self.is_last) = (true, !goes_on);
+        self.is_ready = true;
+        self.is_last = !goes_on;
     }
 }
 

@@ -91,8 +91,10 @@ fn verified(trust: &Trust, chain: &[&Made]) -> Result<String, CertificateError> 
 
 #[test]
 fn a_leaf_that_is_a_ca_follows_the_rules_of_any_other() {
-    let (root, stranger) = (make("root", None, as_ca), make("root", None, as_ca));
-    let (middle, no_ca) = (make("middle", Some(&root), as_ca), root.leaf("no CA"));
+    let root = make("root", None, as_ca);
+    let stranger = make("root", None, as_ca);
+    let middle = make("middle", Some(&root), as_ca);
+    let no_ca = root.leaf("no CA");
     let trust = trusting(&[&root]);
     for form in [as_ca, |_: &mut CertificateParams| {}] {
         let by = |issuer| make("a", Some(issuer), form);
@@ -118,7 +120,8 @@ fn a_leaf_that_is_a_ca_follows_the_rules_of_any_other() {
 
 #[test]
 fn a_trusted_leaf_is_let_in_and_cannot_issue() {
-    let (ca, pinned) = (make("ca", None, as_ca), make("pinned", None, |_| {}));
+    let ca = make("ca", None, as_ca);
+    let pinned = make("pinned", None, |_| {});
     let trust = trusting(&[&ca, &pinned]);
     assert_eq!(verified(&trust, &[&ca]).unwrap(), "ca");
     assert_eq!(verified(&trust, &[&pinned]).unwrap(), "pinned");
@@ -127,7 +130,8 @@ fn a_trusted_leaf_is_let_in_and_cannot_issue() {
 
 #[test]
 fn a_list_revokes_only_what_its_ca_has_issued() {
-    let (one, other) = (make("one", None, as_ca), make("other", None, as_ca));
+    let one = make("one", None, as_ca);
+    let other = make("other", None, as_ca);
     let mut trust = trusting(&[&one, &other]);
     trust.revoke(one.revoking(7).der()).unwrap();
     assert_eq!(verified(&trust, &[&one.leaf("a")]), Err(Revoked));
@@ -150,7 +154,8 @@ fn only_allowed_names_are_let_in() {
 
 #[tokio::test]
 async fn a_member_calls_from_an_address_of_its_certificate() {
-    let (check, local) = (AddressCheck::new(Vec::new()), "::ffff:127.0.0.1".parse().unwrap());
+    let check = AddressCheck::new(Vec::new());
+    let local = "::ffff:127.0.0.1".parse().unwrap();
     let at = |ip: &str| Names { addresses: vec![ip.parse().unwrap()], ..Names::default() };
     let by_name = Names { hosts: vec!["localhost".to_owned()], ..Names::default() };
     for names in [Names::default(), at("127.0.0.1"), by_name] {
@@ -305,7 +310,8 @@ async fn a_self_signed_pair_is_private_and_is_kept_until_it_expires() {
     let site = Site::new();
     let settings = site.settings("PEER_AUTO_TLS", &[("DATA_DIR", "data")]);
     let open = || Reloader::open(Side::Peer, &settings, Handle::current()).unwrap();
-    let (mut reloader, path) = (open(), site.dir.path().join("data/fixtures/peer/key.pem"));
+    let mut reloader = open();
+    let path = site.dir.path().join("data/fixtures/peer/key.pem");
     let key = fs::read(&path).unwrap();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(connected(&open().port).await[1].common_name(), None);

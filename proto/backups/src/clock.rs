@@ -140,7 +140,8 @@ impl Clocks {
     /// A response has just arrived whose request left at `sent`. `unix_ms` is the object store's
     /// time in it, of which only the whole seconds count.
     pub fn note_store(&self, sent: Instant, unix_ms: i64) {
-        let (now, took) = (self.monotonic(), self.elapsed(sent));
+        let now = self.monotonic();
+        let took = self.elapsed(sent);
         if took > SAMPLE_WITHIN {
             return;
         }
@@ -178,7 +179,8 @@ mod tests {
 
     #[test]
     fn a_step_of_the_object_stores_clock_is_noticed() {
-        let (clocks, hour) = (Clocks::default(), Duration::from_secs(3600));
+        let clocks = Clocks::default();
+        let hour = Duration::from_secs(3600);
         clocks.note_store(clocks.monotonic(), now_ms());
         assert!(!clocks.has_stepped_within(hour));
         clocks.note_store(clocks.monotonic(), now_ms() + 300_000);

@@ -34,7 +34,8 @@ pub fn get(
     let mut stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_write_timeout(Some(limit))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
-    let (mut response, mut part) = (Vec::new(), [0; 16 << 10]);
+    let mut response = Vec::new();
+    let mut part = [0; 16 << 10];
     while response.len() <= bytes_max {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {

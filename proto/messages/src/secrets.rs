@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn no_message_prints_its_password_or_token() {
-        let (name, secret) = (|| "alice".to_owned(), || "hunter2".to_owned());
+        let name = || "alice".to_owned();
+        let secret = || "hunter2".to_owned();
         let messages = (
             AuthenticateRequest { name: name(), password: secret() },
             AuthenticateResponse { header: None, token: secret() },

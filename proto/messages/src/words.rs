@@ -14,9 +14,11 @@ pub fn bytes(count: u64) -> String {
         if hundredths < 102_400 {
             break;
         }
-        (unit, hundredths) = (larger, hundredths / 1024);
+        unit = larger;
+        hundredths /= 1024;
     }
-    let (whole, part) = (hundredths / 100, hundredths % 100);
+    let whole = hundredths / 100;
+    let part = hundredths % 100;
     match whole {
         0..10 => format!("{whole}.{part:02} {unit}"),
         10..100 => format!("{whole}.{} {unit}", part / 10),
@@ -52,7 +54,8 @@ pub fn counted(number: impl TryInto<u64>, one: &str, many: &str) -> String {
 /// The largest unit, and below 10 of it the next one as well, rounded down: `340 ms`, `2.5 s`,
 /// `5 min 12 s`, `12 min`, `3 h 4 min`, `2 d 3 h`.
 pub fn duration(time: Duration) -> String {
-    let (seconds, tenths) = (time.as_secs(), time.subsec_millis() / 100);
+    let seconds = time.as_secs();
+    let tenths = time.subsec_millis() / 100;
     match seconds {
         0 => format!("{} ms", time.as_millis()),
         1..10 if tenths > 0 => format!("{seconds}.{tenths} s"),

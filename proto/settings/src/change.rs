@@ -35,7 +35,8 @@ impl Settings {
         let mut effective = std::mem::take(&mut self.effective);
         for it in effective.iter_mut().filter(|it| it.text.is_empty()) {
             if let Some((_, urls)) = kept.iter().find(|(name, _)| *name == it.variable.name) {
-                (it.text, it.source) = (urls.join(","), ValueSource::Data);
+                it.text = urls.join(",");
+                it.source = ValueSource::Data;
             }
         }
         *self = self.with(effective);
@@ -63,7 +64,8 @@ impl Settings {
 
     /// Takes from `fresh` what may change while a process runs.
     pub fn change_to(&self, fresh: &Self) -> Change {
-        let (mut now, mut later) = (Vec::new(), Vec::new());
+        let mut now = Vec::new();
+        let mut later = Vec::new();
         // Both lists have all variables in the same order.
         let pairs = self.effective.iter().zip(&fresh.effective);
         let merged = pairs.map(|(old, new)| {
@@ -146,9 +148,11 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_recovery_ask_for_no_restart() {
-        let (name, force) = (("METASTORE_NAME", "a"), ("METASTORE_FORCE_NEW_CLUSTER", "true"));
+        let name = ("METASTORE_NAME", "a");
+        let force = ("METASTORE_FORCE_NEW_CLUSTER", "true");
         let list = |text| ("METASTORE_INITIAL_CLUSTER", text);
-        let (alone, grown) = (list("a=http://a:1"), list("a=http://a:1,b=http://b:1,c=http://c:1"));
+        let alone = list("a=http://a:1");
+        let grown = list("a=http://a:1,b=http://b:1,c=http://c:1");
         let state = ("METASTORE_INITIAL_CLUSTER_STATE", "existing");
         let change = settings(&[name, alone, force]).change_to(&settings(&[name, grown, state]));
         assert!(change.later.is_empty() && change.lost.is_empty(), "{:?}", change.later);

@@ -212,7 +212,8 @@ fn the_whole_window_stays_when_marks_are_missing() {
                 store.marks.retain(|_| kept.next().unwrap());
             }
             if store.below(5) == 0 {
-                let (keep_revisions, window_ms) = (1 + store.below(50), 1 + store.below(600_000));
+                let keep_revisions = 1 + store.below(50);
+                let window_ms = 1 + store.below(600_000);
                 store.compact(keep_revisions, window_ms, seed);
             }
         }

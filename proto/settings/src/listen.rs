@@ -64,7 +64,8 @@ pub fn is_address_missing(error: &io::Error) -> bool {
 /// Binds and releases each address of a URL, and returns the reason why core could not listen
 /// there. `localhost` has two addresses, of which one may be missing.
 pub fn obstacle(addresses: Vec<SocketAddr>, settings: &ListenSettings) -> Option<io::Error> {
-    let (mut missing, mut is_free) = (None, false);
+    let mut missing = None;
+    let mut is_free = false;
     for address in addresses {
         match bind(address, settings, false) {
             Ok(_socket) => is_free = true,

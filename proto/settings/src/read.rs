@@ -103,7 +103,8 @@ pub fn read_with(
     vars: impl IntoIterator<Item = (OsString, OsString)>,
     lines: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
-    let (vars, lines) = (vars.into_iter().collect(), Some(lines.into_iter().collect()));
+    let vars = vars.into_iter().collect();
+    let lines = Some(lines.into_iter().collect());
     let input = Input { flags: Vec::new(), vars, lines };
     input.review(|_| Err(io::ErrorKind::NotFound.into())).into_result()
 }
@@ -247,7 +248,8 @@ impl Environment {
             let of_discovery = warnings.extract_if(.., |_| !is_listed).collect();
             let (all, of_restored) = first_start::findings(fields, settings, of_discovery);
             warnings.extend(all.iter().cloned());
-            (settings.suspects.of_first_start, settings.suspects.of_restored) = (all, of_restored);
+            settings.suspects.of_first_start = all;
+            settings.suspects.of_restored = of_restored;
         }
         let [of_name, of_token] =
             suspects::of_labels(settings).map(|it| it.filter(|it| is_valid(&it.variable)));

@@ -104,7 +104,8 @@ impl SocketCore {
         let disconnected = Arc::new(Notify::new());
         let ended = Arc::clone(&disconnected);
         let connect = service_fn(move |_: Uri| {
-            let (socket, ended) = (Arc::clone(&socket), Arc::clone(&ended));
+            let socket = Arc::clone(&socket);
+            let ended = Arc::clone(&ended);
             async move {
                 let stream = socket_path::connect(&socket).await?;
                 let (near, far) = duplex(PIPE);

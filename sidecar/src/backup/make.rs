@@ -206,7 +206,8 @@ impl Job<'_> {
     }
 
     fn wait_for<T>(&self, attempt: impl Fn() -> Result<Option<T>>) -> Result<Option<T>> {
-        let (clocks, started) = (self.archive.clocks(), self.archive.clocks().monotonic());
+        let clocks = self.archive.clocks();
+        let started = self.archive.clocks().monotonic();
         loop {
             match attempt()? {
                 None if clocks.elapsed(started) < CATCH_UP_WITHIN => clocks.sleep(CATCH_UP_PAUSE),

@@ -173,7 +173,8 @@ mod tests {
 
     /// The first second in which a member stores the log, if the stored log has this end.
     fn takes_log(id: u64, uploader: Option<u64>, stored: impl Fn(u64) -> u64) -> Option<u64> {
-        let (start, mut waits) = (Instant::now(), Waits::default());
+        let start = Instant::now();
+        let mut waits = Waits::default();
         (0..600).find(|&second| {
             let now = start + Duration::from_secs(second);
             let own = Own { applied_index: 100 + 10 * second, ..own(id) };
@@ -183,7 +184,8 @@ mod tests {
     }
 
     fn takes_backup(own: &Own, uploader: Option<u64>) -> Option<u64> {
-        let (start, mut waits) = (Instant::now(), Waits::default());
+        let start = Instant::now();
+        let mut waits = Waits::default();
         (0..600).find(|&second| {
             let now = start + Duration::from_secs(second);
             waits.note_backup(true, now);
@@ -220,7 +222,8 @@ mod tests {
 
     #[test]
     fn no_member_starts_a_backup_while_another_one_uploads() {
-        let (start, mut waits) = (Instant::now(), Waits::default());
+        let start = Instant::now();
+        let mut waits = Waits::default();
         waits.note_backup(true, start);
         waits.note_upload(start);
         assert!(!waits.makes_backup(&own(1), None, start + BACKUP_GRACE / 2));

@@ -66,7 +66,8 @@ pub(super) fn read_after(
     if response.applied_index < position.index && !linearizable {
         response = log.read_log(position.index, true)?;
     }
-    let (applied_index, is_linearized) = (response.applied_index, response.is_linearized());
+    let applied_index = response.applied_index;
+    let is_linearized = response.is_linearized();
     let own = (!response.entries.is_empty()).then(|| entry(response.entries.remove(0)));
     let relation = match &own {
         Some(own) if is_other_term(own.term) || !position.agrees_with(own.position().checksum) => {

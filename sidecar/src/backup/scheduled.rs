@@ -27,7 +27,8 @@ impl Backup {
     /// Returns whether the backup is stored.
     pub fn run(self) -> bool {
         let Context { settings, member, report, tag, retention, .. } = &*self.context;
-        let (started, holder) = (self.archive.clocks().monotonic(), self.context.holder());
+        let started = self.archive.clocks().monotonic();
+        let holder = self.context.holder();
         let job = Job {
             member: &**member,
             member_name: &self.own.name,
@@ -45,7 +46,8 @@ impl Backup {
         let stored = report.record(BackupStep::Backup, made);
         if let Some(manifest) = &stored {
             let BackupName { revision, timeline, .. } = manifest.name;
-            let (bytes, took) = (manifest.bytes(), self.archive.clocks().elapsed(started));
+            let bytes = manifest.bytes();
+            let took = self.archive.clocks().elapsed(started);
             info!(revision, bytes, uploaded_bytes, %timeline, ?took, "a backup is stored");
         }
         if self.prunes && (stored.is_some() || self.prunes_after_failure) {

@@ -40,7 +40,8 @@ impl Shipper {
         match stored.filter(is_tip) {
             Some(at) => {
                 self.entries = self.entries.split_off(at + 1);
-                (self.tip, self.bytes) = (tip, self.entries.iter().map(size).sum());
+                self.tip = tip;
+                self.bytes = self.entries.iter().map(size).sum();
             }
             None => *self = Self::after(tip),
         }
@@ -92,7 +93,8 @@ impl Shipper {
                 if following.relation == Relation::Behind && self.has_data() {
                     break;
                 }
-                (*self, goal) = (Self::after(self.tip), None);
+                *self = Self::after(self.tip);
+                goal = None;
                 continue;
             }
             self.bytes += following.entries.iter().map(size).sum::<u64>();
@@ -113,7 +115,8 @@ impl Shipper {
     /// The entries up to the last one with data, within `bytes_max` unless the first one is larger.
     /// Only an entry with data tells one history from another, so a segment must end with one.
     pub(super) fn segment(&self, member: u64, bytes_max: u64) -> Option<Segment> {
-        let (mut bytes, mut last) = (0, None);
+        let mut bytes = 0;
+        let mut last = None;
         let mut until_ms = self.complete_ms;
         for (at, entry) in self.entries.iter().enumerate() {
             bytes += entry.bytes();

@@ -102,7 +102,8 @@ impl Member for SocketMember {
                 continue;
             };
             let (held, mut stream) = made.map_err(|status| failed(status.into()))?;
-            let (ended, mut task) = (Arc::new(OnceLock::new()), JoinSet::new());
+            let ended = Arc::new(OnceLock::new());
+            let mut task = JoinSet::new();
             let end = Arc::clone(&ended);
             let wait_for_end = async move {
                 let status = stream.message().await.err();

@@ -47,11 +47,12 @@ impl Backups {
         let metrics = BackupMetrics::default();
         let report = Reporter { state: publish, metrics: metrics.clone() };
         report.update(|_| {});
-        let ((phase, phases), (done, flushed)) =
-            (watch::channel(Phase::Running), oneshot::channel());
+        let (phase, phases) = watch::channel(Phase::Running);
+        let (done, flushed) = oneshot::channel();
         let retention = Arc::<RetentionGate>::default();
         if let Some(location) = settings.backup.url.clone() {
-            let (settings, socket) = (settings.backup.clone(), settings.admin.socket.clone());
+            let socket = settings.admin.socket.clone();
+            let settings = settings.backup.clone();
             let main = Main {
                 location,
                 settings,
@@ -141,7 +142,8 @@ impl Main {
         let repository = Repository::open(&self.location)?;
         let keeper = Keeper::start(member, &context, repository.clocks())?;
         let mut runner = Runner { context, repository, task: None, backup: None };
-        let (mut last, mut exits_since) = (None::<Own>, None::<Instant>);
+        let mut last = None::<Own>;
+        let mut exits_since = None::<Instant>;
         loop {
             let mut phase = *self.phases.borrow();
             if let Phase::Exiting(time) = &mut phase {
@@ -233,7 +235,8 @@ impl Keeper {
         context: &Arc<Context>,
         clocks: &Arc<Clocks>,
     ) -> Result<Arc<Self>> {
-        let (context, clocks) = (Arc::clone(context), Arc::clone(clocks));
+        let context = Arc::clone(context);
+        let clocks = Arc::clone(clocks);
         let (is_done, response) = Default::default();
         let keeper = Arc::new(Self { member, context, clocks, is_done, response });
         let weak = Arc::downgrade(&keeper);

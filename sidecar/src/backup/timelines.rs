@@ -79,10 +79,11 @@ impl Timelines {
         archive: &Archive,
         own: &Own,
     ) -> Result<()> {
-        let (newest, now) =
-            (Head::read(archive, None, &self.newest)?, archive.clocks().monotonic());
+        let newest = Head::read(archive, None, &self.newest)?;
+        let now = archive.clocks().monotonic();
         if newest != self.newest {
-            (self.newest, self.changed) = (newest, Some(now));
+            self.newest = newest;
+            self.changed = Some(now);
         }
         if !context.settings.stores_log() {
             return Ok(());

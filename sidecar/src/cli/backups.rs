@@ -75,7 +75,8 @@ fn cluster(archive: &Archive) -> Result<Cluster> {
     let catalog = archive.catalog()?;
     // After the manifests: their pieces were stored before them.
     let missing = archive.missing_pieces()?;
-    let (mut backups, mut whole) = (Vec::new(), Vec::new());
+    let mut backups = Vec::new();
+    let mut whole = Vec::new();
     for name in catalog.backups() {
         let backup = backup(archive, name, &missing)?;
         whole.extend(backup.as_ref().filter(|it| it.error.is_none()).map(|_| *name));

@@ -120,7 +120,8 @@ impl<C: CoreClient> Scheduler<C> {
 
     /// Counts and logs a skipped run when its reason is new, and then once per interval.
     fn skip(&mut self, schedule: &mut Schedule, skip: Skip) {
-        let (now, reason) = (Instant::now(), skip.reason());
+        let now = Instant::now();
+        let reason = skip.reason();
         let known = schedule.skipped.as_ref().filter(|skipped| skipped.reason == reason);
         if known.is_some_and(|skipped| now < skipped.counted_until) {
             return;

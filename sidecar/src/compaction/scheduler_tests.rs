@@ -131,7 +131,8 @@ async fn the_first_run_comes_soon_and_then_one_each_interval() {
 #[test]
 fn a_pause_gets_up_to_a_tenth_longer() {
     let pauses: Vec<_> = (0..1000).map(|_| with_jitter(INTERVAL)).collect();
-    let (least, most) = (*pauses.iter().min().unwrap(), *pauses.iter().max().unwrap());
+    let least = *pauses.iter().min().unwrap();
+    let most = *pauses.iter().max().unwrap();
     assert_within(least, INTERVAL, INTERVAL + INTERVAL / 100);
     assert_within(most, INTERVAL + INTERVAL / 11, INTERVAL_MOST);
     assert_eq!(with_jitter(Duration::ZERO), Duration::ZERO);

@@ -42,7 +42,8 @@ mod tests {
 
     fn state(level: Level, bytes: Option<u64>, inodes: Option<u64>) -> DiskState {
         let space = |free: u64| Space { total: 1000, free };
-        let (space, inodes) = (bytes.map(space), inodes.map(space));
+        let inodes = inodes.map(space);
+        let space = bytes.map(space);
         DiskState { level, space, inodes, ..DiskState::default() }
     }
 

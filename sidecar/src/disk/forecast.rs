@@ -26,7 +26,8 @@ pub struct Forecast {
 
 impl Default for Forecast {
     fn default() -> Self {
-        let (brief, long) = (Duration::from_millis(500), Duration::from_secs(10));
+        let brief = Duration::from_millis(500);
+        let long = Duration::from_secs(10);
         Self { seconds: Ring::new(brief, 15), minutes: Ring::new(long, 60) }
     }
 }

@@ -64,7 +64,9 @@ impl DiskWatch {
                     has_failed = true;
                     // The level stays.
                     self.publish.send_modify(|state| {
-                        (state.space, state.inodes, state.full_in) = (None, None, None);
+                        state.space = None;
+                        state.inodes = None;
+                        state.full_in = None;
                     });
                 }
             }

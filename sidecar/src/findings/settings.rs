@@ -60,7 +60,8 @@ fn difference(members: &[Reporting<'_>], name: &str, shown: Shown) -> Option<Str
 fn even_voters(members: &[ClusterMember]) -> Option<String> {
     let voters = voters(members).count();
     (voters > 0 && voters.is_multiple_of(2)).then(|| {
-        let (survived, fewer) = (voters / 2 - 1, voters - 1);
+        let survived = voters / 2 - 1;
+        let fewer = voters - 1;
         format!(
             "the cluster has {voters} voting members, of which {survived} may be down at once, as \
              with {fewer}: add or remove one"

@@ -17,7 +17,8 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         return Vec::new();
     };
     let failing = standby.failures.iter().map(|failure| {
-        let (kind, title) = (Kind::StandbyTaskFailing, "Standby task fails");
+        let kind = Kind::StandbyTaskFailing;
+        let title = "Standby task fails";
         Finding::new(kind, title, &failure.reason, NOT_FOLLOWING).about(facts.own_name())
     });
     let mut found: Vec<_> = failing.collect();

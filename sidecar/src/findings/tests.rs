@@ -79,7 +79,8 @@ fn a_member_that_is_down_is_amber_with_what_the_next_failure_means() {
 fn a_silent_voter_counts_after_ten_seconds_and_a_learner_never() {
     let silent = |age_ms, is_learner| {
         lines(&cluster(|all| {
-            (all[2].contact_age_ms, all[2].is_learner) = (Some(age_ms), is_learner);
+            all[2].contact_age_ms = Some(age_ms);
+            all[2].is_learner = is_learner;
         }))
     };
     assert_eq!([silent(10_000, false), silent(60_000, true)], [[""; 0]; 2]);
@@ -137,7 +138,8 @@ fn port(file: &str, left_seconds: i64) -> TlsPort {
 
 #[test]
 fn certificates_of_any_member_are_named_from_14_days_before_their_end() {
-    let (near, far) = (EXPIRY_NEAR_SECONDS - 1, EXPIRY_NEAR_SECONDS + 1);
+    let near = EXPIRY_NEAR_SECONDS - 1;
+    let far = EXPIRY_NEAR_SECONDS + 1;
     for (file, left_seconds, expected) in [
         ("peer_cert_file", far, None),
         ("peer_cert_file", near, Some((Warning, "PEER_CERT_FILE expires within 14 days"))),
@@ -224,7 +226,8 @@ fn a_standby_that_does_not_follow_has_its_reason_above_its_lag() {
 
 #[test]
 fn backups_are_a_problem_after_two_missed_turns() {
-    let (now_ms, minute_ms) = (1_700_000_000_000, 60_000);
+    let now_ms = 1_700_000_000_000;
+    let minute_ms = 60_000;
     for (step, age_minutes, expected) in [
         (None, Some(125), &[][..]),
         (None, Some(131), &[Warning]),

@@ -106,7 +106,8 @@ fn in_phase(phase: Phase) -> ObserveResponse {
 fn replayed(entries: u64) -> ObserveResponse {
     let mut response = in_phase(Phase::Replaying);
     let process = response.process.as_mut().unwrap();
-    (process.progress_done, process.progress_total) = (entries, 10);
+    process.progress_done = entries;
+    process.progress_total = 10;
     response
 }
 
@@ -120,7 +121,8 @@ fn ticked(seconds: u64, operation: &str) -> ObserveResponse {
 
 fn alarm(kind: AlarmKind) -> Situation {
     Situation::but(|response| {
-        let (kind, cause) = (kind.into(), AlarmCause::Quota.into());
+        let kind = kind.into();
+        let cause = AlarmCause::Quota.into();
         response.alarms.push(RaisedAlarm { member_id: 7, kind, cause });
     })
 }
@@ -197,7 +199,8 @@ fn silence() {
 #[test]
 fn a_core_that_cannot_be_observed_says_why() {
     let mut observation = Observation::default();
-    let (code, message) = (tonic::Code::Unimplemented, "no such method".to_owned());
+    let code = tonic::Code::Unimplemented;
+    let message = "no such method".to_owned();
     let now = Instant::now();
     observation.record_failure(now, now, CoreError::Refused { code, message });
     let verdict = evaluate(&observation, &SETTINGS, now);
@@ -271,7 +274,9 @@ fn other_versions() {
         ("without the disk", Situation::but(|response| response.disk = None), [None; 4]),
     ]);
     let older = Situation::but(|response| {
-        (response.consensus, response.liveness, response.disk) = (None, None, None);
+        response.consensus = None;
+        response.liveness = None;
+        response.disk = None;
     });
     let verdict = older.verdict();
     let unknown = verdict.checks.iter().filter(|check| check.status == Status::Unknown);
@@ -381,7 +386,8 @@ fn a_mode_without_quorum() {
 
 #[test]
 fn disk_and_alarms() {
-    let (nospace, corrupt) = (Some("ALARM NOSPACE"), Some("ALARM CORRUPT"));
+    let nospace = Some("ALARM NOSPACE");
+    let corrupt = Some("ALARM CORRUPT");
     let read_only = Situation::but(|response| response.disk.as_mut().unwrap().writable = false);
     let why = Some("the data directory is not writable");
     check(vec![
@@ -394,7 +400,8 @@ fn disk_and_alarms() {
 fn applied(applied: u64, committed: u64) -> ObserveResponse {
     changed(|response| {
         let consensus = response.consensus.as_mut().unwrap();
-        (consensus.applied_index, consensus.commit_index) = (applied, committed);
+        consensus.applied_index = applied;
+        consensus.commit_index = committed;
     })
 }
 
@@ -468,7 +475,8 @@ fn a_check_has_its_reading_and_its_age() {
     let situation = Situation::of(serving()).then(without_leader()).then(changed(|response| {
         *response = without_leader();
         let liveness = response.liveness.as_mut().unwrap();
-        (liveness.tick_age_ms, liveness.local_read_age_ms) = (1500, 700);
+        liveness.tick_age_ms = 1500;
+        liveness.local_read_age_ms = 700;
         response.consensus.as_mut().unwrap().commit_index = 12;
     }));
     let verdict = situation.ms_ago(500).verdict();

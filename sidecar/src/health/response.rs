@@ -22,11 +22,13 @@ pub fn phase_in_words(response: &ObserveResponse) -> String {
         Phase::Opening => "opening the store".to_owned(),
         Phase::Restoring => format!("restoring its data: {waits_for}"),
         Phase::Migrating => {
-            let (done, total) = (count(process.progress_done), count(process.progress_total));
+            let done = count(process.progress_done);
+            let total = count(process.progress_total);
             format!("migrating its data to a new format, {done} of {total} rows")
         }
         Phase::Replaying => {
-            let (done, total) = (count(process.progress_done), count(process.progress_total));
+            let done = count(process.progress_done);
+            let total = count(process.progress_total);
             format!("replaying its log, {done} of {total} entries")
         }
         Phase::Serving => "serving".to_owned(),
@@ -78,7 +80,8 @@ pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
 /// `None` where core does not tell it.
 pub fn memory(response: &ObserveResponse) -> Option<(String, bool)> {
     let memory = response.memory.filter(|memory| memory.resident_bytes > 0)?;
-    let (used, limit) = (memory.resident_bytes, memory.limit_bytes);
+    let used = memory.resident_bytes;
+    let limit = memory.limit_bytes;
     Some(match limit {
         0 => (bytes(used), false),
         _ => (format!("{} of {}", bytes(used), bytes(limit)), is_short(used, limit)),

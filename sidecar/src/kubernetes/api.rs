@@ -88,7 +88,8 @@ impl Api {
         json: String,
     ) -> Result<Body, ApiError> {
         let server: Uri = self.url.parse().map_err(failed)?;
-        let (namespace, token) = (self.read("namespace")?, self.read("token")?);
+        let namespace = self.read("namespace")?;
+        let token = self.read("token")?;
         let request = Request::builder()
             .method(method)
             .uri(format!("/{group}/namespaces/{namespace}/{resource}"))

@@ -142,7 +142,8 @@ async fn watch_once(
         "statefulsets?fieldSelector=metadata.name%3D{name}&watch=true&timeoutSeconds={WATCH_SECONDS}"
     );
     let mut body = api.send(Method::GET, ("apis/apps/v1", &resource), String::new()).await?;
-    let (mut pending, mut is_found) = (Vec::new(), false);
+    let mut pending = Vec::new();
+    let mut is_found = false;
     while let Some(frame) = body.frames.frame().await {
         pending.extend_from_slice(frame.map_err(failed)?.data_ref().map_or(&[], |data| data));
         while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn this_process_uses_memory_and_time() {
-        let (mut system, pid) = (System::new().unwrap(), get_current_pid().unwrap());
+        let mut system = System::new().unwrap();
+        let pid = get_current_pid().unwrap();
         let metrics = ProcessMetrics::default();
         let mut sum = 0_u64;
         while metrics.cpu.get() <= 0.0 {

@@ -273,7 +273,8 @@ fn run(run: &state::Run, time: SystemTime) -> Run {
 }
 
 fn disk(facts: &Facts<'_>) -> Disk {
-    let (state, warn) = (facts.disk, facts.tunable.disk.warn_free);
+    let state = facts.disk;
+    let warn = facts.tunable.disk.warn_free;
     let response = facts.observation.response();
     let core = response.and_then(|response| response.disk);
     let kept = core.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0);
@@ -375,7 +376,8 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
         (AlarmKind::Nospace, AlarmCause::Disk) => vec![compact],
         (AlarmKind::Nospace, AlarmCause::Quota) => {
             let either = "# either delete keys that you do not need (etcdctl del), and compact:";
-            let (or, then) = ("# or raise the quota:", "# then, in both cases:");
+            let or = "# or raise the quota:";
+            let then = "# then, in both cases:";
             vec![either.to_owned(), compact, or.to_owned(), raise, then.to_owned(), disarm]
         }
         (AlarmKind::Nospace, _) => vec![disarm],

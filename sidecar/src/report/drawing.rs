@@ -85,7 +85,8 @@ fn drawing(
     in_words: fn(u64) -> String,
 ) -> Drawing {
     let known = || values.iter().flatten().copied();
-    let (least, greatest) = (known().min(), known().max());
+    let least = known().min();
+    let greatest = known().max();
     let range = match (least.map(in_words), greatest.map(in_words)) {
         (Some(least), Some(greatest)) if least != greatest => format!("{least} to {greatest}"),
         (Some(_), _) if known().count() > 1 => "steady".to_owned(),

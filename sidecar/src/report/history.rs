@@ -61,7 +61,8 @@ impl CoreSample {
         if !matches!(phase(response), Phase::Serving | Phase::Draining) {
             return None;
         }
-        let (history, disk) = (response.history.as_ref()?, response.disk.as_ref()?);
+        let history = response.history.as_ref()?;
+        let disk = response.disk.as_ref()?;
         let count = |number: i64| u64::try_from(number).unwrap_or_default();
         let requests = response.requests.as_ref();
         let p99_ms = |rate: RequestRate| {

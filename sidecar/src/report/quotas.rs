@@ -43,11 +43,10 @@ fn line(quota: &PrefixQuota) -> Line {
         let used = used.map_or_else(|| "-".to_owned(), |it| shown(it.unsigned_abs()));
         limit.map_or_else(|| used.clone(), |it| format!("{used} of {}", shown(it.unsigned_abs())))
     };
-    let (live, keys) = (
-        of(quota.used_bytes, quota.limit_bytes, bytes),
-        of(quota.used_keys, quota.limit_keys, count),
-    );
-    let (permille, refused) = (used_permille(quota), count(quota.refused));
+    let live = of(quota.used_bytes, quota.limit_bytes, bytes);
+    let keys = of(quota.used_keys, quota.limit_keys, count);
+    let permille = used_permille(quota);
+    let refused = count(quota.refused);
     let used = permille.map_or_else(|| "measuring".to_owned(), |it| format!("{} %", it / 10));
     let verb = if quota.is_trial { "would be refused" } else { "refused" };
     Line {

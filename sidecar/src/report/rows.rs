@@ -212,7 +212,8 @@ fn revisions(report: &Report) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some(history) = &report.history {
         let number = |signed: i64| u64::try_from(signed).unwrap_or_default();
-        let (newest, compacted) = (number(history.revision), number(history.compacted_revision));
+        let newest = number(history.revision);
+        let compacted = number(history.compacted_revision);
         let kept = counted(newest.saturating_sub(compacted), "revision", "revisions");
         let time = history.kept_ms.map(|ms| format!("at least {}", milliseconds(ms)));
         rows.extend([

@@ -138,12 +138,16 @@ impl Sample {
 fn response() -> ObserveResponse {
     let mut response = serving();
     let process = response.process.as_mut().unwrap();
-    (process.uptime_ms, process.pid) = (11_040_000, 12);
+    process.uptime_ms = 11_040_000;
+    process.pid = 12;
     let consensus = response.consensus.as_mut().unwrap();
     consensus.name = "alpha".to_owned();
-    (consensus.member_id, consensus.leader_id) = (0x8e9e_05c5_2164_694d, 0x8e9e_05c5_2164_694d);
-    (consensus.cluster_id, consensus.term) = (0xcdf8_1819_4e3a_8c32, 2);
-    (consensus.commit_index, consensus.applied_index) = (5_004, 5_004);
+    consensus.member_id = 0x8e9e_05c5_2164_694d;
+    consensus.leader_id = 0x8e9e_05c5_2164_694d;
+    consensus.cluster_id = 0xcdf8_1819_4e3a_8c32;
+    consensus.term = 2;
+    consensus.commit_index = 5_004;
+    consensus.applied_index = 5_004;
     consensus.client_urls = vec!["http://0.0.0.0:2379".to_owned()];
     let history = response.history.as_mut().unwrap();
     history.compacted_revision = 2000;
@@ -253,7 +257,8 @@ pub(crate) fn hostile() -> Sample {
             ..ClusterMember::default()
         };
         response.consensus.as_mut().unwrap().members = [1, 2].map(member).into();
-        let (kind, cause) = (AlarmKind::Nospace.into(), AlarmCause::Disk.into());
+        let kind = AlarmKind::Nospace.into();
+        let cause = AlarmCause::Disk.into();
         response.alarms = vec![RaisedAlarm { member_id: 7, kind, cause }];
     });
     sample.warnings = vec![TEXT.to_owned(), "x".repeat(300)];

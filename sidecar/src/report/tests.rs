@@ -197,24 +197,35 @@ fn no_number_is_too_large_or_too_small() {
         let other = extremes[extremes.len() - 1 - at];
         let sample = Sample::with(|response| {
             let history = response.history.as_mut().unwrap();
-            (history.revision, history.compacted_revision, history.keys) = (number, other, number);
+            history.revision = number;
+            history.compacted_revision = other;
+            history.keys = number;
             history.marks = vec![TimeMark { unix_ms: other, revision: i64::MAX }];
             history.now_ms = number;
             let disk = response.disk.as_mut().unwrap();
-            (disk.logical_bytes, disk.physical_bytes, disk.quota_bytes) = (number, other, number);
+            disk.logical_bytes = number;
+            disk.physical_bytes = other;
+            disk.quota_bytes = number;
             let unsigned = number.cast_unsigned();
-            (disk.last_sync_us, disk.ballast_bytes) = (unsigned, unsigned);
+            disk.last_sync_us = unsigned;
+            disk.ballast_bytes = unsigned;
             let consensus = response.consensus.as_mut().unwrap();
-            (consensus.commit_index, consensus.applied_index) = (unsigned, other.cast_unsigned());
+            consensus.commit_index = unsigned;
+            consensus.applied_index = other.cast_unsigned();
             let liveness = response.liveness.as_mut().unwrap();
-            (liveness.tick_age_ms, liveness.local_read_age_ms) = (u64::MAX, u64::MAX);
+            liveness.tick_age_ms = u64::MAX;
+            liveness.local_read_age_ms = u64::MAX;
             let process = response.process.as_mut().unwrap();
-            (process.uptime_ms, process.phase) = (u64::MAX, i32::MIN);
+            process.uptime_ms = u64::MAX;
+            process.phase = i32::MIN;
             let memory = response.memory.as_mut().unwrap();
-            (memory.resident_bytes, memory.limit_bytes) = (unsigned, other.cast_unsigned());
+            memory.resident_bytes = unsigned;
+            memory.limit_bytes = other.cast_unsigned();
             response.clients[0].bytes_per_second = unsigned;
             let call = &mut response.slow_calls[0];
-            (call.age_ms, call.took_ms, call.stages[0].took_us) = (unsigned, u64::MAX, unsigned);
+            call.age_ms = unsigned;
+            call.took_ms = u64::MAX;
+            call.stages[0].took_us = unsigned;
             response.alarms = vec![nospace(AlarmCause::Quota)];
         });
         let report = sample.report();
@@ -229,7 +240,8 @@ fn an_alarm_has_its_cause_and_the_commands_that_end_it() {
     let raise = "METASTORE_QUOTA_BACKEND_BYTES=16384MiB   # in METASTORE_ENV_FILE, or restart";
     let disarm = "etcdctl alarm disarm";
     let either = "# either delete keys that you do not need (etcdctl del), and compact:";
-    let (or, then) = ("# or raise the quota:", "# then, in both cases:");
+    let or = "# or raise the quota:";
+    let then = "# then, in both cases:";
     for (cause, expected, commands) in [
         (
             AlarmCause::Quota,
@@ -366,7 +378,8 @@ fn a_quiet_member_has_requests_with_the_same_rows() {
 #[test]
 fn an_older_core_has_no_tables_no_requests_and_no_memory() {
     let report = Sample::with(|response| {
-        (response.memory, response.requests) = (None, None);
+        response.memory = None;
+        response.requests = None;
         (response.rate_rules, response.clients, response.slow_calls) = <_>::default();
     })
     .report();

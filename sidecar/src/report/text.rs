@@ -263,7 +263,8 @@ fn bar(point: u64) -> char {
 /// Splits a text into lines of at most `width` columns, at spaces where possible, and escapes
 /// control characters. Returns at least one line.
 fn wrap(text: &str, width: usize) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), String::new());
+    let mut lines = Vec::new();
+    let mut line = String::new();
     let text = harmless(text);
     for piece in text.split_whitespace().flat_map(|word| pieces(word, width)) {
         let columns_used = line.chars().count();

@@ -31,7 +31,8 @@ fn the_first_lines_tell_most() {
 #[test]
 fn backups_show_their_ages_and_failures() {
     use crate::backup::state::{BackupState, BackupStep};
-    let (mut sample, now_ms) = (Sample::healthy(), 1_700_000_000_000);
+    let mut sample = Sample::healthy();
+    let now_ms = 1_700_000_000_000;
     assert!(!render(&sample.report(), Colour::Off).contains("BACKUPS"));
     sample.backup = BackupState {
         url: Some("s3://bucket/prefix".to_owned()),
@@ -83,7 +84,8 @@ fn no_text_of_a_report_steers_the_terminal() {
 #[test]
 fn colour_adds_nothing_but_colour() {
     let report = hostile().report();
-    let (plain, coloured) = (render(&report, Colour::Off), render(&report, Colour::On));
+    let plain = render(&report, Colour::Off);
+    let coloured = render(&report, Colour::On);
     assert!(!plain.contains('\x1b'), "{plain}");
     let stripped = ["\x1b[32m", "\x1b[33m", "\x1b[1;31m", "\x1b[1m", "\x1b[0m"]
         .iter()

@@ -267,7 +267,8 @@ fn limit_in_words(limit: &Limit) -> Line {
 }
 
 fn client_in_words(client: &Client) -> Line {
-    let (calls, data) = (count(client.calls_per_second), bytes(client.bytes_per_second));
+    let calls = count(client.calls_per_second);
+    let data = bytes(client.bytes_per_second);
     let counts = [client.calls_under_way, client.calls_waiting, client.calls_refused].map(count);
     let [under_way, waiting, refused] = &counts;
     let lagging = if client.has_lagging_watchers { " (lagging)" } else { "" };
@@ -297,8 +298,8 @@ fn slow_call_in_words(call: &SlowCall) -> Line {
     let late = late.map(|names| format!("waited for {names}"));
     let trace = call.trace_id.iter().map(|id| format!("trace {id}"));
     let stages = stages.chain(late).chain(trace).collect::<Vec<_>>().join(", ");
-    let (took, ended) =
-        (milliseconds(call.took_ms), format!("{} ago", milliseconds(call.ended_ago_ms)));
+    let took = milliseconds(call.took_ms);
+    let ended = format!("{} ago", milliseconds(call.ended_ago_ms));
     let phrase = format!("{took}, {ended}, from {}: {stages}", call.client);
     let cells = vec![took, ended, call.client.clone(), stages];
     Line { name: call.method.clone(), level: Level::Plain, cells, phrase, bar: None }

@@ -14,7 +14,8 @@ pub fn table(usage: &UsageReport) -> Table {
         0 => "Prefixes are hidden on this port; `metastore-sidecar usage` shows them.",
         _ => "`metastore-sidecar usage` shows more levels, and the largest and hottest keys.",
     };
-    let (age, accuracy) = (milliseconds(usage.age_ms), usage.accuracy(groups.clone()));
+    let age = milliseconds(usage.age_ms);
+    let accuracy = usage.accuracy(groups.clone());
     Table {
         id: "usage",
         title: "Usage by prefix",
@@ -29,7 +30,8 @@ pub fn table(usage: &UsageReport) -> Table {
 
 fn line(usage: &UsageReport, group: &KeyGroup) -> Line {
     let share = usage.share(group);
-    let (live, history) = (bytes(group.live_bytes), bytes(group.history_bytes));
+    let live = bytes(group.live_bytes);
+    let history = bytes(group.history_bytes);
     let keys = counted(group.keys, "key", "keys");
     let writes = group.writes_per_second.map_or("-".to_owned(), rate);
     let watchers = count(group.watchers.unwrap_or(0));

@@ -40,7 +40,8 @@ pub fn text(report: &Report, explain: bool) -> String {
             }
         }
     }
-    let (errors, warnings) = (report.errors.len(), report.warnings.len());
+    let errors = report.errors.len();
+    let warnings = report.warnings.len();
     writeln!(
         text,
         "{}, {}",

@@ -113,7 +113,8 @@ impl Client {
 
 fn about(name: &str, (bytes, unix_ms): &(Bytes, i64)) -> ObjectMeta {
     let last_modified = (UNIX_EPOCH + Duration::from_secs(*unix_ms as u64 / 1000)).into();
-    let (location, size) = (Path::parse(name).unwrap(), bytes.len() as u64);
+    let location = Path::parse(name).unwrap();
+    let size = bytes.len() as u64;
     ObjectMeta { location, last_modified, size, e_tag: None, version: None }
 }
 
@@ -190,7 +191,8 @@ impl ObjectStore for Client {
         let depth = prefix.unwrap().parts().count();
         let folder = |it: ObjectMeta| it.location.parts().take(depth + 1).collect::<Path>();
         let folders: BTreeSet<_> = self.listed(prefix, "")?.into_iter().map(folder).collect();
-        let (common_prefixes, extensions) = (Vec::from_iter(folders), Default::default());
+        let common_prefixes = Vec::from_iter(folders);
+        let extensions = Default::default();
         Ok(ListResult { common_prefixes, objects: Vec::new(), extensions })
     }
 

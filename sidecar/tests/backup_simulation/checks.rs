@@ -138,7 +138,8 @@ fn source(timeline: Option<Id>) -> String {
 pub(crate) fn restore(source: &str, until: Until) -> Result<(Store, Outcome)> {
     let (process, holder) = with(|world| (world.new_process(), Id(world.rng.random())));
     with(|world| world.shared_skew_before_restore_ms = world.shared_skew_ms);
-    let (mut store, identities) = (Store::default(), &Identities::default());
+    let mut store = Store::default();
+    let identities = &Identities::default();
     let repository = connect_restore(process, source);
     let retry = &Retry::new(repository.location(), repository.clocks(), &|_| {});
     let command = &|source: &str, revision| format!("{source} {revision}");
@@ -251,7 +252,8 @@ fn a_time(span: Span) {
 pub(crate) fn check_time(unix_ms: i64, store: &Store, outcome: &Outcome) {
     with(|world| {
         let margin_ms = if world.has_wrong_clocks() { CLOCK_TOLERANCE_MS } else { 0 };
-        let (from_ms, to_ms) = (unix_ms - margin_ms, unix_ms + margin_ms);
+        let from_ms = unix_ms - margin_ms;
+        let to_ms = unix_ms + margin_ms;
         let is_right = world.clusters.iter().any(|it| it.had_between(store, from_ms, to_ms));
         // The listing shows the times of a clock that was ahead, and no true time is meant then.
         let is_future = world.has("wrong shared clock") && unix_ms > world.now_ms;

@@ -29,7 +29,8 @@ impl World {
     pub(crate) fn fault(&mut self) {
         let Some(kind) = self.pick(&self.faults.clone()) else { return };
         let cluster = self.pick(&self.living()).unwrap();
-        let (pods, is_crowded) = (self.pods_of(cluster), self.clusters.len() >= CLUSTERS_MAX);
+        let pods = self.pods_of(cluster);
+        let is_crowded = self.clusters.len() >= CLUSTERS_MAX;
         let pod = self.pick(&pods).unwrap();
         let skew_ms = self.pick(&SKEWS_MS).unwrap() * if self.one_in(2) { 1 } else { -1 };
         match kind {
@@ -41,7 +42,8 @@ impl World {
                 self.crash(pod);
                 let applied = self.clusters[cluster].log.len() as u64;
                 let Pod { skew_ms, .. } = self.pods[pod];
-                let (id, first) = (self.rng.random(), applied + 1);
+                let id = self.rng.random();
+                let first = applied + 1;
                 self.pods[pod] = Pod { cluster, id, first, applied, skew_ms, ..Pod::default() };
             }
             "short log" => self.pods[pod].first = self.pods[pod].first.max(self.pods[pod].applied),
@@ -83,7 +85,8 @@ impl World {
         for cluster in self.living() {
             for pod in self.pods_of(cluster) {
                 if !self.pods[pod].is_up && (self.is_calm || self.one_in(12)) {
-                    (self.pods[pod].is_up, self.pods[pod].boot_id) = (true, self.rng.random());
+                    self.pods[pod].is_up = true;
+                    self.pods[pod].boot_id = self.rng.random();
                 }
                 self.pods[pod].is_cut_off &= !(self.is_calm || self.one_in(30));
                 if self.is_calm || self.one_in(60) {
@@ -111,19 +114,22 @@ impl World {
         let log = self.clusters[cluster].log[..applied as usize].to_vec();
         let term = log.last().unwrap().entry.term;
         self.clusters.push(Cluster { log, term, ..Cluster::default() });
-        let (cluster, boot_id) = (self.clusters.len() - 1, self.rng.random());
+        let cluster = self.clusters.len() - 1;
+        let boot_id = self.rng.random();
         self.pods.push(Pod { cluster, id, boot_id, first, applied, is_up: true, ..Pod::default() });
     }
 
     fn lose(&mut self, cluster: usize) {
         self.pods_of(cluster).into_iter().for_each(|pod| self.crash(pod));
-        (self.clusters[cluster].is_lost, self.lost_ms) = (true, self.now_ms);
+        self.clusters[cluster].is_lost = true;
+        self.lost_ms = self.now_ms;
     }
 
     fn crash(&mut self, pod: usize) {
         self.crash_sidecar(pod);
         let Pod { cluster, .. } = self.pods[pod];
-        (self.pods[pod].is_up, self.pods[pod].store_skew_ms) = (false, None);
+        self.pods[pod].is_up = false;
+        self.pods[pod].store_skew_ms = None;
         self.clusters[cluster].leader.take_if(|leader| *leader == pod);
     }
 

@@ -51,7 +51,8 @@ fn each_listed_moment_restores_to_the_recorded_history() {
 }
 
 fn check(seeds: Range<u64>, is_traced: bool) {
-    let (mut seen, mut failed) = (BTreeMap::<_, u64>::new(), Vec::new());
+    let mut seen = BTreeMap::<_, u64>::new();
+    let mut failed = Vec::new();
     for seed in seeds.clone() {
         let Ok(counts) = catch_unwind(|| run::run(seed, is_traced)) else {
             eprintln!("seed {seed} has failed; replay it with METASTORE_SIM_SEED={seed}");

@@ -57,7 +57,9 @@ impl World {
     pub(crate) fn append(&mut self, cluster: usize, has_data: bool) {
         let Some(leader) = self.clusters[cluster].leader else { return };
         self.now_ms += 1;
-        let (pod, now_ms, shared_skew_ms) = (&self.pods[leader], self.now_ms, self.shared_skew_ms);
+        let pod = &self.pods[leader];
+        let now_ms = self.now_ms;
+        let shared_skew_ms = self.shared_skew_ms;
         let shown_ms = self.shown_ms() + pod.skew_ms;
         let time = Reading::of(shown_ms, pod.store_skew_ms.map(|it| now_ms + it));
         let is_wrong = pod.skew_ms != 0 && pod.store_skew_ms.is_none() || shared_skew_ms != 0;
@@ -65,9 +67,11 @@ impl World {
         let Reading { unix_ms, skew_ms } = if has_data { time } else { Reading::default() };
         let counter = if has_data { self.rng.random() } else { 0 };
         let data = Envelope { counter, unix_ms, skew_ms, ..Envelope::default() }.encode_to_vec();
-        let (term, log) = (self.clusters[cluster].term, &mut self.clusters[cluster].log);
+        let term = self.clusters[cluster].term;
+        let log = &mut self.clusters[cluster].log;
         let (revision, state) = log.last().map_or((1, 0), |it| (it.entry.revision, it.state));
-        let (index, revision) = (log.len() as u64 + 1, revision + i64::from(has_data));
+        let index = log.len() as u64 + 1;
+        let revision = revision + i64::from(has_data);
         let entry = Entry { index, term, unix_ms, revision, data: data.into() };
         let state = next_state(state, &entry);
         log.push(Committed { entry, true_ms: now_ms, state, is_mislabelled, shared_skew_ms });
@@ -78,7 +82,8 @@ impl World {
     }
 
     pub(crate) fn own(&self, at: usize) -> Own {
-        let (pod, has_leader) = (&self.pods[at], self.has_leader(at));
+        let pod = &self.pods[at];
+        let has_leader = self.has_leader(at);
         let log = &self.clusters[pod.cluster].log;
         let voter = |it: usize| (self.pods[it].id, format!("m{it}"));
         Own {
@@ -162,7 +167,8 @@ impl Member for Core {
                 unix_ms: world.shown_ms() + pod.skew_ms,
                 ..HeldCheckpoint::default()
             };
-            let (state, boot_id) = (*state, pod.boot_id);
+            let state = *state;
+            let boot_id = pod.boot_id;
             world.checkpoints_ms.insert(held.applied_index, world.now_ms);
             Ok(Box::new(Files { held, state, pod: self.pod, process: self.process, boot_id }) as _)
         })

@@ -66,7 +66,8 @@ pub(crate) fn run(seed: u64, is_traced: bool) -> Counts {
     }
     let calm_since_ms = with(|world| {
         world.trace(format_args!("the faults end"));
-        (world.is_calm, world.bucket.down_until_ms) = (true, 0);
+        world.is_calm = true;
+        world.bucket.down_until_ms = 0;
         world.now_ms
     });
     // The lock of a crashed retention run stops backups for five minutes.
@@ -173,7 +174,8 @@ fn step_sidecar(pod: usize) {
         }
     });
     unless_crashed(pod, process, |sidecar| {
-        (sidecar.task, sidecar.backup) = (Some(task), backup.or(sidecar.backup.take()));
+        sidecar.task = Some(task);
+        sidecar.backup = backup.or(sidecar.backup.take());
     });
     checks::the_page(pod);
 }

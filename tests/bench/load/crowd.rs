@@ -26,15 +26,20 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
         range_end: keyspace.key(options.keys),
         ..RangeRequest::default()
     };
-    let (method, message) = (range_method(options)?, encode(&request));
+    let method = range_method(options)?;
+    let message = encode(&request);
     let all_bytes = usize::try_from(options.keys)? * options.value_bytes;
     let stretch = Stretch::begin(options.pid);
     let mut clients = JoinSet::new();
     for _ in 0..options.connections {
-        let (options, method, message) = (options.clone(), method.clone(), message.clone());
+        let options = options.clone();
+        let method = method.clone();
+        let message = message.clone();
         clients.spawn_local(async move { list(&options, &method, message).await });
     }
-    let (mut whole, mut errors, mut first_error) = (0, 0, None);
+    let mut whole = 0;
+    let mut errors = 0;
+    let mut first_error = None;
     while let Some(response) = clients.join_next().await {
         match response? {
             Ok(bytes) if bytes > all_bytes => whole += 1,

@@ -119,7 +119,8 @@ impl JsonClient {
 /// The lengths of a response's head and body, once the head is complete.
 fn lengths(response: &[u8]) -> Result<Option<(usize, usize)>, Failure> {
     const NAME: &[u8] = b"content-length:";
-    let (mut head_bytes, mut body_bytes) = (0, None);
+    let mut head_bytes = 0;
+    let mut body_bytes = None;
     for line in response.split_inclusive(|byte| *byte == b'\n') {
         head_bytes += line.len();
         if line == b"\r\n" {

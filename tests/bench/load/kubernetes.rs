@@ -235,7 +235,8 @@ async fn list(shared: Rc<Shared>) -> Result<Infallible, Failure> {
         let (key, range_end) = shared.range_of(resource);
         let mut request =
             RangeRequest { key, range_end, limit: PAGE_KEYS, ..RangeRequest::default() };
-        let (begin, mut listed) = (Instant::now(), 0);
+        let begin = Instant::now();
+        let mut listed = 0;
         loop {
             let page: RangeResponse = connection.call(&method, encode(&request)).await?.decode()?;
             listed += u64::try_from(page.kvs.len())?;
@@ -258,7 +259,8 @@ async fn renew(shared: Rc<Shared>, leases: Vec<i64>) -> Result<Infallible, Failu
     let method = Method::new(&shared.options, "/etcdserverpb.Lease/LeaseKeepAlive")?;
     let renewal = |id: &i64| encode(&LeaseKeepAliveRequest { id: *id });
     let first = renewal(leases.first().ok_or("no leases")?);
-    let (mut sent, mut due) = (Instant::now(), 1_usize);
+    let mut sent = Instant::now();
+    let mut due = 1_usize;
     let (mut requests, mut messages) = connection.stream(&method, first).await?;
     let mut ticks = interval(RENEW_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -277,7 +279,8 @@ async fn renew(shared: Rc<Shared>, leases: Vec<i64>) -> Result<Infallible, Failu
             }
         }
         ticks.tick().await;
-        (sent, due) = (Instant::now(), leases.len());
+        sent = Instant::now();
+        due = leases.len();
         for lease in &leases {
             requests.send_data(renewal(lease), false)?;
         }

@@ -221,7 +221,8 @@ impl Run {
 
     /// The latencies of the puts that were acknowledged in `measured`, and their rate.
     fn report(&self, measured: &Range<Duration>) -> Map<String, Value> {
-        let (mut latencies, mut count) = (Latencies::default(), 0_u32);
+        let mut latencies = Latencies::default();
+        let mut count = 0_u32;
         for put in self.puts.borrow().values().filter(|put| measured.contains(&put.acknowledged)) {
             latencies.add(put.acknowledged.saturating_sub(put.due));
             count += 1;
@@ -239,7 +240,8 @@ impl Run {
 
     /// An event that comes before its put's response has no lag.
     fn lag_report(&self, measured: &Range<Duration>) -> Map<String, Value> {
-        let (arrivals, now) = (self.arrivals.borrow(), self.start.elapsed());
+        let arrivals = self.arrivals.borrow();
+        let now = self.start.elapsed();
         let mut lags = Latencies::default();
         for (revision, put) in self.puts.borrow().iter() {
             if measured.contains(&put.acknowledged) {

@@ -18,7 +18,9 @@ const LIMIT: Duration = Duration::from_secs(2);
 /// error.
 pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
     let mut latencies = Latencies::default();
-    let (mut done, mut errors, mut first_error) = (0, 0, None);
+    let mut done = 0;
+    let mut errors = 0;
+    let mut first_error = None;
     let right = format!("HTTP/1.1 {} ", options.status);
     let stretch = Stretch::begin(options.pid);
     while stretch.elapsed() < options.measured {
@@ -47,7 +49,8 @@ pub(crate) async fn run(options: &Options) -> Result<Value, Failure> {
 
 async fn probe(options: &Options) -> Result<String, Failure> {
     let mut socket = TcpStream::connect(options.endpoint).await?;
-    let (path, host) = (&options.path, options.endpoint);
+    let path = &options.path;
+    let host = options.endpoint;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
     let mut response = String::new();

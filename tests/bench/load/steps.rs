@@ -93,7 +93,8 @@ pub(crate) async fn delete_beside_puts(options: &Options) -> Result<Value, Failu
     let putting = async {
         let mut waits = Latencies::default();
         loop {
-            let (begin, is_last) = (Instant::now(), has_response.get());
+            let begin = Instant::now();
+            let is_last = has_response.get();
             while connection.call(&method, put.clone()).await.is_err() {
                 sleep(RETRY).await;
             }

@@ -77,7 +77,8 @@ pub(crate) async fn fan_out(options: &Options) -> Result<Value, Failure> {
     for connection in connections.iter().cycle().take(options.streams) {
         let (requests, messages) = connection.stream(&method, everything.clone()).await?;
         open.push(requests);
-        let (events, broken) = (Rc::clone(&events), Rc::clone(&broken));
+        let events = Rc::clone(&events);
+        let broken = Rc::clone(&broken);
         tokio::task::spawn_local(async move {
             if count(messages, &events).await.is_err() {
                 broken.set(broken.get() + 1);
@@ -163,7 +164,9 @@ impl CaughtUp {
         for create in creates {
             requests.send_data(create, false)?;
         }
-        let (mut seen, mut behind, mut received) = (HashMap::new(), self.watchers, 0);
+        let mut seen = HashMap::new();
+        let mut behind = self.watchers;
+        let mut received = 0;
         while behind > 0 {
             let take = |message: &[u8]| {
                 let glance = glance(message)?;

@@ -195,7 +195,8 @@ impl Work {
     }
 
     fn prepare_txn(&self, number: u64, rng: &mut SmallRng) -> Prepared {
-        let (key, value) = (self.keyspace.key(number), self.keyspace.value(rng));
+        let key = self.keyspace.key(number);
+        let value = self.keyspace.value(rng);
         let request = guarded_put(key, value, CompareResult::Greater, 0);
         Prepared { call: Call::Txn, method: self.txn.clone(), message: encode(&request) }
     }

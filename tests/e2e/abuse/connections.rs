@@ -151,7 +151,8 @@ async fn a_probe_at_the_end_of_a_burst_beyond_the_limit_is_served() {
 /// The timer that `/proc/net/tcp` shows for the server's end of a connection.
 fn timer(client: &TcpStream) -> Option<String> {
     let port = |address: io::Result<SocketAddr>| format!(":{:04X}", address.unwrap().port());
-    let (server, client) = (port(client.peer_addr()), port(client.local_addr()));
+    let server = port(client.peer_addr());
+    let client = port(client.local_addr());
     let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
     connections.lines().find_map(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();

@@ -115,7 +115,8 @@ async fn the_last_key_is_found_without_all_others_in_memory() {
     fill(&store.client, LARGE, KEYS).await;
     let before = store.core.as_ref().map(Core::rss_bytes);
     for target in [Key, Create, Mod] {
-        let (sort_order, sort_target) = (SortOrder::Descend.into(), target.into());
+        let sort_order = SortOrder::Descend.into();
+        let sort_target = target.into();
         let last = RangeRequest { limit: 1, sort_order, sort_target, ..prefix("k") };
         let response = store.client.range(last).await.unwrap();
         assert_eq!((response.kvs.len(), response.count), (1, KEYS as i64), "{target:?}");
@@ -196,7 +197,8 @@ async fn a_write_that_lists_one_key_does_not_visit_all() {
     let first = RangeRequest { limit: 1, ..prefix("k") };
     let operations = std::iter::repeat_n(first.op(), 127).chain([put("a", "1").op()]);
     store.client.txn(txn(operations)).await.unwrap();
-    let (lists, write) = (listed - before, core.cpu_ticks() - listed);
+    let lists = listed - before;
+    let write = core.cpu_ticks() - listed;
     assert!(write < lists, "127 single keys cost {write} ticks, and {LISTS} lists of all {lists}");
 }
 
@@ -209,7 +211,8 @@ fn rows(operation: &pb::ResponseOp) -> usize {
 async fn a_transaction_returns_all_keys_or_that_they_are_compacted() {
     const FEW: usize = 100;
     let store = Store::start().await;
-    let (client, few) = (&store.client, Values::of(100));
+    let client = &store.client;
+    let few = Values::of(100);
     fill(client, 100, 10_000).await;
     for _ in 0..3 {
         few.fill(client, "few", 0..FEW, |_| 0).await;

@@ -48,7 +48,8 @@ async fn long_entries_that_wait_for_the_disk_take_a_bounded_memory() {
         let Some(volume) = Volume::new(2048, "long entries") else { return };
         let mut core = Core::launch_on(&volume.path().join("data"), &[]);
         core.ready().await;
-        let (client, before) = (core.client(), core.peak_bytes());
+        let client = core.client();
+        let before = core.peak_bytes();
         let _frozen = volume.freeze();
         let mut waiting = Vec::new();
         for _ in 0..REQUESTS {

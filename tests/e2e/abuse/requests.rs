@@ -108,7 +108,8 @@ async fn fill(client: &Client) {
             && let Some(start) = starts.next()
         {
             let puts = (start..start + 100).map(|number| put(numbered("k", number), "").op());
-            let (client, request) = (client.clone(), txn(puts));
+            let client = client.clone();
+            let request = txn(puts);
             tasks.spawn(async move { client.txn(request).await.unwrap() });
         }
         tasks.join_next().await.unwrap().unwrap();

@@ -35,7 +35,8 @@ async fn a_client_that_does_not_read_costs_little_and_loses_nothing() {
     // The store's own caches fill first, so that the difference is the client's.
     write_unread(&store.client).await;
     let before = store.core.as_ref().map(|core| core.rss_bytes());
-    let (url, watch) = (format!("http://{}", store.address), watch_everything);
+    let url = format!("http://{}", store.address);
+    let watch = watch_everything;
     let mut deaf = Watching::one(&Client::new(&url), watch()).await;
     let mut other = Watching::one(&Client::new(&url), watch()).await;
     let reader = tokio::spawn(async move { other.events(UNREAD).await.len() });

@@ -191,7 +191,8 @@ fn unfinished_headers() -> Vec<u8> {
 
 async fn assert_costs_little(load: Load, from: Ipv4Addr) {
     let core = with_auth(Core::launch(SETTINGS)).await;
-    let (user, mut held) = (User::arrive(&core).await, Vec::new());
+    let user = User::arrive(&core).await;
+    let mut held = Vec::new();
     let before = core.peak_bytes();
     for _ in 0..10 {
         held.push(load.send(from, &core.address()).await);
@@ -249,9 +250,11 @@ async fn idle_connections_leave_open_files_for_users() {
 async fn unfinished_bodies_displace_no_request_of_a_user() {
     let core = with_auth(Core::launch(SETTINGS)).await;
     let user = User::arrive(&core).await;
-    let (message, mut slow) = (put("a", vec![7; 200]).encode_to_vec(), user.call(PUT).await);
+    let message = put("a", vec![7; 200]).encode_to_vec();
+    let mut slow = user.call(PUT).await;
     slow.send(begun(message.len(), [])).unwrap();
-    let (mut held, mut rest) = (Vec::new(), message.chunks(1));
+    let mut held = Vec::new();
+    let mut rest = message.chunks(1);
     for _ in 0..10 {
         let raw = Raw::connect(&core.address()).await.unwrap();
         held.extend(half_sent(&raw, 6).await.unwrap_or_default());
@@ -318,10 +321,12 @@ async fn a_user_is_served_in_512_mib_under_lasting_load_without_a_user() {
     };
     let seconds = seconds(5);
     let core = with_auth(Core::launch(SETTINGS)).await;
-    let (user, mut loads) = (User::arrive(&core).await, JoinSet::new());
+    let user = User::arrive(&core).await;
+    let mut loads = JoinSet::new();
     let all = [EmptyStreams, Metadata, Logins, UnreadResponses, UnfinishedHeaders, GatewayStreams];
     for (number, load) in (1..).zip(all) {
-        let (from, address) = (Ipv4Addr::new(127, 0, 0, number), core.address());
+        let from = Ipv4Addr::new(127, 0, 0, number);
+        let address = core.address();
         loads.spawn(async move {
             // Together these are far more than 512 MiB without a budget.
             let mut held = std::collections::VecDeque::new();
@@ -332,7 +337,8 @@ async fn a_user_is_served_in_512_mib_under_lasting_load_without_a_user() {
             }
         });
     }
-    let (began, mut puts) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut puts = 0;
     while began.elapsed().as_secs() < seconds || puts < 20 {
         user.put().await;
         puts += 1;

@@ -29,7 +29,9 @@ async fn the_ipv4_wildcard_serves_both_families() {
     if !has_ipv6() {
         return;
     }
-    let [port, metrics, sidecar] = [free_port(), free_port(), free_port()];
+    let port = free_port();
+    let metrics = free_port();
+    let sidecar = free_port();
     let urls = [port, metrics].map(|port| format!("http://0.0.0.0:{port}"));
     let mut core = Core::launch_at(port, &[(CLIENTS, &urls[0]), (METRICS, &urls[1])]);
     core.ready().await;
@@ -75,7 +77,8 @@ async fn the_ipv4_wildcard_leaves_ipv6_to_another_listener() {
         return;
     }
     let port = free_port();
-    let (any, ipv6) = (format!("http://0.0.0.0:{port}"), format!("http://[::1]:{port}"));
+    let any = format!("http://0.0.0.0:{port}");
+    let ipv6 = format!("http://[::1]:{port}");
     let mut core = Core::launch_at(port, &[(CLIENTS, &any), (METRICS, &ipv6)]);
     core.ready().await;
     assert_eq!(status("[::1]", port, "/version").await, Some(404));
@@ -100,7 +103,8 @@ async fn the_urls_of_one_setting_may_overlap() {
 
 #[tokio::test]
 async fn plain_text_beside_a_wildcard_with_tls_stays_on_its_address() {
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port();
     certificate(dir.path(), "localhost");
     let urls = format!("https://0.0.0.0:{port},http://127.0.0.1:{port}");
     let flags = "--cert-file cert.pem --key-file key.pem --socket-reuse-port";

@@ -41,7 +41,8 @@ impl Site {
         let address = Ipv4Addr::new(127, 53, a, b | 1);
         let bound = UdpSocket::bind((address, 53)).await;
         let socket = bound.inspect_err(|error| skip(&format!("it needs port 53: {error}"))).ok()?;
-        let (dir, srv_queries) = (tempfile::tempdir().unwrap(), Arc::<AtomicUsize>::default());
+        let dir = tempfile::tempdir().unwrap();
+        let srv_queries = Arc::<AtomicUsize>::default();
         fs::write(dir.path().join("resolv.conf"), format!("nameserver {address}\nsearch test\n"))
             .unwrap();
         let ports: Vec<_> = (0..members).map(|_| free_port()).collect();
@@ -58,8 +59,8 @@ impl Site {
     fn start(&self, name: &str, peer_url: &str, more: &[(&str, &str)]) -> (Process, Client) {
         fs::create_dir_all(self.path(name)).unwrap();
         let url = format!("http://{}", local_address());
-        let (scheme, port) =
-            (peer_url.split(':').next().unwrap(), peer_url.rsplit(':').next().unwrap());
+        let scheme = peer_url.split(':').next().unwrap();
+        let port = peer_url.rsplit(':').next().unwrap();
         let own = [
             SRV,
             ("METASTORE_NAME", name),
@@ -90,7 +91,8 @@ async fn serve(
     let mut query = [0; 1500];
     while let Ok((_len, from)) = socket.recv_from(&mut query).await {
         let end = 13 + query[12..].iter().position(|byte| *byte == 0).unwrap();
-        let (name, kind) = (&query[12..end], u16::from_be_bytes([query[end], query[end + 1]]));
+        let name = &query[12..end];
+        let kind = u16::from_be_bytes([query[end], query[end + 1]]);
         let record = |(index, port): (usize, &u16)| {
             [&[0; 4][..], &port.to_be_bytes(), &encoded(&format!("m{index}.{DOMAIN}"))].concat()
         };
@@ -160,7 +162,8 @@ async fn without_a_ca_of_their_own_members_prove_the_domain() {
     let Some(site) = Site::new("_etcd-server-ssl", 2).await else { return };
     // It names no member's host.
     certificate(site.dir.path(), DOMAIN);
-    let (cert, key) = (site.path("cert.pem"), site.path("key.pem"));
+    let cert = site.path("cert.pem");
+    let key = site.path("key.pem");
     let tls = [
         ("METASTORE_PEER_CERT_FILE", text(&cert)),
         ("METASTORE_PEER_KEY_FILE", text(&key)),

@@ -135,7 +135,8 @@ async fn leftovers_do_not_stop_a_member_with_data_or_restored_data() {
 
 #[tokio::test]
 async fn forcing_on_empty_directories_bootstraps_and_never_splits_the_cluster() {
-    let (dir, list) = (tempfile::tempdir().unwrap(), cluster::list(2).join(","));
+    let dir = tempfile::tempdir().unwrap();
+    let list = cluster::list(2).join(",");
     let flags =
         ["m0", "m1"].map(|it| format!("--force-new-cluster --name {it} --initial-cluster {list}"));
     for _start in 0..2 {
@@ -151,7 +152,8 @@ async fn forcing_on_empty_directories_bootstraps_and_never_splits_the_cluster() 
 
 #[tokio::test]
 async fn a_flag_that_changes_the_token_is_named_as_the_cause() {
-    let (dir, list) = (tempfile::tempdir().unwrap(), cluster::list(2));
+    let dir = tempfile::tempdir().unwrap();
+    let list = cluster::list(2);
     let mut plain = cluster::launch(&list, 0, &[]);
     let variables = format!(
         "METASTORE_DATA_DIR=d METASTORE_NAME=m1 {LIST}={} METASTORE_LISTEN_CLIENT_URLS={}",

@@ -68,7 +68,8 @@ async fn a_metrics_url_serves_metrics_and_health_and_nothing_else() {
 /// kubelet must not restart a member that waits for the others.
 #[tokio::test]
 async fn a_member_without_a_quorum_is_live_and_not_ready() {
-    let (list, address) = (cluster::list(2), local_address());
+    let list = cluster::list(2);
+    let address = local_address();
     let mut first = cluster::launch(&list, 0, &[(METRICS, &format!("http://{address}"))]);
     let mut second = cluster::launch(&list, 1, &[]);
     first.ready().await;
@@ -96,7 +97,8 @@ async fn with_an_http_url_the_client_url_serves_only_grpc() {
 
 #[tokio::test]
 async fn metrics_urls_and_unix_sockets_serve_tls() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), local_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = local_address();
     let ca = certificate(dir.path(), "localhost");
     let [socket, cert, key] = ["socket", "cert.pem", "key.pem"].map(|name| dir.path().join(name));
     let mut core = Core::launch(&[
@@ -188,11 +190,13 @@ async fn members_reach_each_other_over_unix_sockets() {
 #[tokio::test]
 async fn only_a_socket_without_a_listener_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, taken) = (dir.path().join("notes"), dir.path().join("taken"));
+    let file = dir.path().join("notes");
+    let taken = dir.path().join("taken");
     std::fs::write(&file, "kept").unwrap();
     let _other = UnixListener::bind(&taken).unwrap();
     let [at_file, at_socket] = [&file, &taken].map(|path| unix(path));
-    let (at_file, at_socket) = ([(CLIENTS, &*at_file)], [(METRICS, &*at_socket)]);
+    let at_file = [(CLIENTS, &*at_file)];
+    let at_socket = [(METRICS, &*at_socket)];
     let (of_file, of_socket) = tokio::join!(refused(69, &at_file), refused(69, &at_socket));
     assert!(of_file.contains("this file is not a socket"), "{of_file}");
     assert!(of_socket.contains(METRICS), "{of_socket}");
@@ -203,7 +207,8 @@ async fn only_a_socket_without_a_listener_is_replaced() {
 #[tokio::test]
 async fn wrong_urls_are_refused_with_their_variable() {
     let dir = tempfile::tempdir().unwrap();
-    let (url, socket) = (format!("http://{}", local_address()), unix(&dir.path().join("socket")));
+    let url = format!("http://{}", local_address());
+    let socket = unix(&dir.path().join("socket"));
     for (variables, said) in [
         (&[(CLIENTS, &*url), (HTTP, &*url)][..], "would listen on the same port"),
         (&[(CLIENTS, &*url), (METRICS, &*url)], "would listen on the same port"),

@@ -29,7 +29,8 @@ async fn is_ready_in(file: &Path) {
 
 #[tokio::test]
 async fn with_etcds_flags_each_line_has_etcds_keys() {
-    let (dir, url) = (tempfile::tempdir().unwrap(), format!("http://{}", local_address()));
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("http://{}", local_address());
     let data = dir.path().join("a \"quoted\" name");
     let arguments = ["--data-dir", text(&data), "--listen-client-urls", &url, "--pre-vote=false"];
     let small = [("METASTORE_BALLAST_BYTES".to_owned(), "1MiB".to_owned())];
@@ -125,7 +126,8 @@ async fn the_journal_gets_each_line_with_its_priority() {
     if !may_mount() {
         return;
     }
-    let (dir, url) = (tempfile::tempdir().unwrap(), format!("http://{}", local_address()));
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("http://{}", local_address());
     fs::create_dir_all(dir.path().join("run/systemd/journal")).unwrap();
     let journal = UnixDatagram::bind(dir.path().join("run/systemd/journal/socket")).unwrap();
     let variables = [(OUTPUTS, "systemd/journal"), ("METASTORE_LISTEN_CLIENT_URLS", &url)];
@@ -155,7 +157,8 @@ async fn the_journal_gets_each_line_with_its_priority() {
 #[tokio::test]
 async fn wrong_settings_of_the_log_are_refused_on_standard_error() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, missing) = (dir.path().join("log"), dir.path().join("missing/log"));
+    let log = dir.path().join("log");
+    let missing = dir.path().join("missing/log");
     let file = (OUTPUTS, text(&log));
     for (variables, said) in [
         (&[(OUTPUTS, text(&missing))][..], "cannot write to"),

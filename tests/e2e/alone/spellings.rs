@@ -59,8 +59,10 @@ async fn a_pipe_is_read_once_and_still_counts_after_a_reload() {
 
 #[tokio::test]
 async fn client_cert_auth_without_a_ca_demands_a_certificate_of_the_systems_cas() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), local_address());
-    let (trusted, stranger) = (dir.path(), &dir.path().join("stranger"));
+    let dir = tempfile::tempdir().unwrap();
+    let address = local_address();
+    let trusted = dir.path();
+    let stranger = &dir.path().join("stranger");
     fs::create_dir(stranger).unwrap();
     certificate(trusted, "127.0.0.1");
     certificate(stranger, "stranger");
@@ -92,7 +94,8 @@ async fn a_flag_overrides_the_experimental_variable() {
 
 #[tokio::test]
 async fn a_sidecar_says_that_a_flag_has_turned_compaction_off() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), local_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = local_address();
     let variables = format!(
         "METASTORE_DATA_DIR=d METASTORE_SIDECAR_LISTEN={address} METASTORE_LISTEN_CLIENT_URLS=http://{}",
         local_address()

@@ -29,7 +29,8 @@ async fn one_member_makes_no_empty_store_beside_the_data_of_etcd() {
 
 #[tokio::test]
 async fn first_members_make_no_empty_cluster_beside_the_data_of_etcd() {
-    let (list, dirs) = (cluster::list(2), [half_swapped(), half_swapped()]);
+    let list = cluster::list(2);
+    let dirs = [half_swapped(), half_swapped()];
     let mut cores = [0, 1].map(|at| cluster::launch_on(dirs[at].path(), &list, at, &[]));
     for core in &mut cores {
         logged(core.process(), UNCONVERTED).await;

@@ -42,7 +42,8 @@ async fn core_serves_and_stops_while_one_output_blocks() {
 
 #[tokio::test]
 async fn the_last_error_reaches_a_reader_that_is_late() {
-    let (mut log, first) = (UnreadLog::full(), Core::start().await);
+    let mut log = UnreadLog::full();
+    let first = Core::start().await;
     let settings = [
         ("METASTORE_LOG_OUTPUTS", "stderr,stdout"),
         ("METASTORE_LISTEN_CLIENT_URLS", &first.url()),

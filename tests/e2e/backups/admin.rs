@@ -35,7 +35,8 @@ fn unix_ms() -> i64 {
 #[tokio::test]
 async fn a_checkpoint_lives_as_long_as_its_stream_and_there_are_at_most_two() {
     let core = Core::start().await;
-    let (client, mut admin) = (core.client(), admin(&core));
+    let client = core.client();
+    let mut admin = admin(&core);
     let revision = client.set("key", "value").await;
     let hash = client.hash_kv(HashKvRequest { revision }).await.unwrap().hash;
     let mut hold = async || admin.hold_checkpoint(pb::HoldCheckpointRequest {}).await;
@@ -102,9 +103,11 @@ async fn every_member_has_the_same_revision_and_time_for_an_entry_also_after_a_r
         keep_log(core, 0).await;
     }
     members.client(0).set("first", "1").await;
-    let (from, mut made) = (read_log(&members.cores[0], 2).await.applied_index + 1, Vec::new());
+    let from = read_log(&members.cores[0], 2).await.applied_index + 1;
+    let mut made = Vec::new();
     for index in 0..3 {
-        let (client, before) = (members.client(index), unix_ms());
+        let client = members.client(index);
+        let before = unix_ms();
         let revision = client.set("key", "value").await;
         made.push((revision, before..=unix_ms()));
         client.delete(delete("missing")).await.unwrap();

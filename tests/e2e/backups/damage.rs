@@ -17,7 +17,8 @@ use crate::harness::{
 /// A backup and three segments after it, of a cluster that has ended. Returns the revision of each
 /// segment, too.
 async fn stored(large_values: usize) -> (Bucket, Vec<i64>) {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let client = core.client();
     Values::of(100_000).fill(&client, "large", 0..large_values, |_| 0).await;
     let _sidecar = bucket.sidecar(&core, &[]).await;
@@ -71,7 +72,8 @@ async fn a_damaged_or_missing_segment_is_named_and_the_moments_before_it_restore
     let middle = segments.iter().find(|it| fields(it)[7] == revisions[1].to_string()).unwrap();
     assert_damage_is_named(&bucket, middle).await;
     std::fs::remove_file(middle).unwrap();
-    let (first, last) = (fields(middle)[2], fields(middle)[1].trim_start_matches('0'));
+    let first = fields(middle)[2];
+    let last = fields(middle)[1].trim_start_matches('0');
     let gap = format!("gap {} entry {first}", if first == last { "at" } else { "from" });
     assert_both_refuse(&bucket, &[&gap, &format!("(revision {})", revisions[0])]).await;
 
@@ -101,8 +103,10 @@ async fn the_rows_must_have_the_hashes_of_the_manifest_and_then_a_proof_is_store
 
 #[tokio::test]
 async fn an_earlier_backup_and_its_log_replace_a_damaged_backup_but_not_in_a_proof() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
-    let (client, sidecar) = (core.client(), bucket.sidecar(&core, &[]).await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let client = core.client();
+    let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(client.set("key", "newest").await).await;
     back_up(&bucket, &core, &sidecar, &[]).await;
@@ -143,7 +147,8 @@ async fn status_has(sidecar: &Sidecar, part: &str, is_expected: bool) {
 
 #[tokio::test]
 async fn after_a_failed_verify_the_page_warns_and_a_full_backup_is_made() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let revision = core.client().set("key", "value").await;
     let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(revision).await;
@@ -160,8 +165,10 @@ async fn after_a_failed_verify_the_page_warns_and_a_full_backup_is_made() {
 
 #[tokio::test]
 async fn a_directory_is_made_at_the_start_but_not_after_it_has_vanished() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
-    let (root, away) = (bucket.path(), bucket.path().with_file_name("unmounted"));
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let root = bucket.path();
+    let away = bucket.path().with_file_name("unmounted");
     std::fs::remove_dir(&root).unwrap();
     let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
@@ -184,7 +191,8 @@ async fn a_directory_is_made_at_the_start_but_not_after_it_has_vanished() {
 
 #[tokio::test]
 async fn a_heartbeat_shows_that_the_last_segment_is_missing() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let mut sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(core.client().set("key", "last").await).await;

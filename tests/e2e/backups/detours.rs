@@ -25,8 +25,10 @@ async fn value(source: &str, more: &[&str]) -> String {
 
 #[tokio::test]
 async fn a_piece_that_seven_backups_share_is_lost_or_damaged() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
-    let (client, sidecar) = (core.client(), bucket.sidecar(&core, &[]).await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let client = core.client();
+    let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(client.set("key", "shared").await).await;
     for _ in 0..7 {
@@ -51,7 +53,8 @@ async fn a_piece_that_seven_backups_share_is_lost_or_damaged() {
 
 #[tokio::test]
 async fn the_directory_of_a_cluster_restores_under_any_name_and_beside_foreign_files() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(core.client().set("key", "value").await).await;
@@ -80,7 +83,8 @@ async fn the_directory_of_a_cluster_restores_under_any_name_and_beside_foreign_f
 
 #[tokio::test]
 async fn a_revision_that_was_just_made_is_waited_for() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let _sidecar = bucket.sidecar(&core, &[("METASTORE_BACKUP_LOG_INTERVAL", "5s")]).await;
     bucket.has(1).await;
     bucket.has(core.client().set("key", "stored").await).await;
@@ -92,7 +96,8 @@ async fn a_revision_that_was_just_made_is_waited_for() {
 
 #[tokio::test]
 async fn a_restore_names_its_stages_and_no_later_time_and_no_key() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(core.client().set("key", "value").await).await;
@@ -105,7 +110,8 @@ async fn a_restore_names_its_stages_and_no_later_time_and_no_key() {
     let output = restore(&bucket.url, &["--to-time", &time], &[]).await.output;
     assert!(output.contains(&format!("restored revision 2 of {time}")), "{output}");
 
-    let (key, data) = ("AGE-SECRET-KEY-1HUNTER2", temporary());
+    let key = "AGE-SECRET-KEY-1HUNTER2";
+    let data = temporary();
     for arguments in [&[&bucket.url, "--identity", key][..], &[key], &[&bucket.url, key]] {
         let arguments = [&["restore", "--data-dir", text(data.path())], arguments].concat();
         let ran = run(&metastore_tests::member::core_binary(), &arguments, &[]).await;

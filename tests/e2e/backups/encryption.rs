@@ -23,9 +23,12 @@ fn shows(bucket: &Bucket, value: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_without_recipients_stores_nothing_and_another_one_takes_over() {
-    let (bucket, members, keys) = (Bucket::new(), Members::start(3, &[]).await, temporary());
+    let bucket = Bucket::new();
+    let members = Members::start(3, &[]).await;
+    let keys = temporary();
     let (public, private) = identity(keys.path(), "key");
-    let (client, cores) = (members.client(0), &members.cores);
+    let client = members.client(0);
+    let cores = &members.cores;
     let first = bucket.sidecar(&cores[0], &[(RECIPIENTS, &public)]).await;
     bucket.has(1).await;
     bucket.has(client.set("key", "first secret").await).await;
@@ -49,9 +52,12 @@ async fn a_sidecar_without_recipients_stores_nothing_and_another_one_takes_over(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_sidecar_with_recipients_turns_encryption_on_and_none_turns_it_off() {
-    let (bucket, members, keys) = (Bucket::new(), Members::start(3, &[]).await, temporary());
+    let bucket = Bucket::new();
+    let members = Members::start(3, &[]).await;
+    let keys = temporary();
     let (public, private) = identity(keys.path(), "key");
-    let (client, cores) = (members.client(0), &members.cores);
+    let client = members.client(0);
+    let cores = &members.cores;
     let plain = bucket.sidecar(&cores[0], &[("METASTORE_BACKUP_INTERVAL", "10m")]).await;
     bucket.has(1).await;
     bucket.has(client.set("key", "public").await).await;
@@ -77,10 +83,13 @@ async fn one_sidecar_with_recipients_turns_encryption_on_and_none_turns_it_off()
 
 #[tokio::test]
 async fn verify_accepts_a_cluster_with_another_key_unless_that_one_is_its_successor() {
-    let (bucket, keys) = (Bucket::new(), temporary());
-    let (mut running, mut identities) = (Vec::new(), Vec::new());
+    let bucket = Bucket::new();
+    let keys = temporary();
+    let mut running = Vec::new();
+    let mut identities = Vec::new();
     let mut start = async |name: &str| {
-        let ((public, private), core) = (identity(keys.path(), name), Core::start().await);
+        let (public, private) = identity(keys.path(), name);
+        let core = Core::start().await;
         let count = bucket.files_in("backups").len();
         let sidecar = bucket.sidecar(&core, &[(RECIPIENTS, &public)]).await;
         let is_stored = async || (bucket.files_in("backups").len() > count).then_some(());

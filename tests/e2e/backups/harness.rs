@@ -21,7 +21,8 @@ pub(crate) const NO_CATCHUP: (&str, &str) = ("METASTORE_SNAPSHOT_CATCHUP_ENTRIES
 
 /// A new public key, and the file in `directory` that has its private key.
 pub(crate) fn identity(directory: &Path, name: &str) -> (String, String) {
-    let (identity, file) = (age::pq::Identity::generate(), directory.join(name));
+    let identity = age::pq::Identity::generate();
+    let file = directory.join(name);
     std::fs::write(&file, identity.to_string().expose_secret()).unwrap();
     (identity.to_public().to_string(), text(&file).to_owned())
 }
@@ -86,7 +87,8 @@ impl Contents {
             leases.push((id, lease.unwrap().granted_ttl));
         }
         leases.sort_unstable();
-        let (mut auth, mut users) = (AuthClient::new(client.channel()), Vec::new());
+        let mut auth = AuthClient::new(client.channel());
+        let mut users = Vec::new();
         for name in auth.user_list(pb::AuthUserListRequest {}).await.unwrap().into_inner().users {
             let user = auth.user_get(pb::AuthUserGetRequest { name: name.clone() }).await.unwrap();
             users.push((name, user.into_inner().roles));

@@ -18,7 +18,9 @@ const PAGES: &str = concat!(
 #[tokio::test]
 async fn the_commands_of_the_manual_work() {
     let Some(tools) = build("etcd") else { return };
-    let (bucket, programs, core) = (Bucket::new(), temporary(), Core::start().await);
+    let bucket = Bucket::new();
+    let programs = temporary();
+    let core = Core::start().await;
     let srv = bucket.path().parent().unwrap().to_owned();
     let script = |block: &str| block.split("```").next().unwrap().replace("/srv", text(&srv));
     let is_for_hosts = |script: &String| !script.contains("kubectl ");
@@ -28,7 +30,8 @@ async fn the_commands_of_the_manual_work() {
         std::os::unix::fs::symlink(program.canonicalize().unwrap(), link).unwrap();
     }
     let path = format!("{}:{}:/usr/bin:/bin", text(programs.path()), text(&tools));
-    let (listen, url) = (format!("127.0.0.1:{}", free_port()), core.url());
+    let listen = format!("127.0.0.1:{}", free_port());
+    let url = core.url();
     let member = [
         ("PATH", path.as_str()),
         ("METASTORE_DATA_DIR", text(core.data())),
@@ -40,7 +43,8 @@ async fn the_commands_of_the_manual_work() {
     // The first block starts the sidecar. It takes the shell's place, so that the test can end it.
     let start = scripts.next().unwrap().replace("\nmetastore-sidecar", "\nexec metastore-sidecar");
     let owned = member.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let (bash, client) = (Path::new("/bin/bash"), core.client());
+    let bash = Path::new("/bin/bash");
+    let client = core.client();
     let _sidecar = Process::start_with(bash, &["-ec", &start], &srv.join("output"), &owned);
     bucket.has(1).await;
     let revision = client.set("key", "by revision").await.to_string();

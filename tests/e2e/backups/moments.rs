@@ -31,7 +31,8 @@ struct Pods {
 impl Pods {
     /// Returns when the first backup is there.
     async fn start() -> Self {
-        let (bucket, members) = (Bucket::new(), Members::start(3, &[]).await);
+        let bucket = Bucket::new();
+        let members = Members::start(3, &[]).await;
         let mut sidecars = Vec::new();
         for core in &members.cores {
             sidecars.push(bucket.sidecar(core, &[]).await);
@@ -109,7 +110,8 @@ impl History {
 
 #[tokio::test]
 async fn random_revisions_and_times_restore_through_changes_of_leader_and_of_uploader() {
-    let (mut pods, mut history) = (Pods::start().await, History { rng: seeded(), moments: vec![] });
+    let mut pods = Pods::start().await;
+    let mut history = History { rng: seeded(), moments: vec![] };
     let first = history.extend(&pods.members.client(0)).await;
     pods.bucket.has(first).await;
     for is_leader in [false, true] {
@@ -154,7 +156,9 @@ async fn a_cluster_that_is_killed_under_load_loses_only_the_last_interval() {
     /// The interval of one second, and time for an upload on a busy machine.
     const LOSS_MAX: Duration = Duration::from_secs(5);
     let mut pods = Pods::start().await;
-    let (client, since, mut acknowledged) = (pods.members.client(0), Instant::now(), Vec::new());
+    let client = pods.members.client(0);
+    let since = Instant::now();
+    let mut acknowledged = Vec::new();
     while since.elapsed() < LOSS_MAX + Duration::from_secs(3) {
         let request = put(numbered("k", acknowledged.len()), "value");
         eventually("a write succeeds", LIMIT, async || client.put(request.clone()).await.ok())
@@ -175,7 +179,8 @@ async fn a_cluster_that_is_killed_under_load_loses_only_the_last_interval() {
 
 #[tokio::test]
 async fn a_quiet_store_restores_the_present_time() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let _sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(core.client().set("key", "last").await).await;
@@ -191,7 +196,8 @@ async fn a_quiet_store_restores_the_present_time() {
 #[tokio::test]
 async fn a_clean_stop_stores_the_last_writes_in_any_order() {
     for (stops_core, stops_sidecar) in [(true, true), (true, false), (false, true)] {
-        let (bucket, mut core) = (Bucket::new(), Core::start().await);
+        let bucket = Bucket::new();
+        let mut core = Core::start().await;
         let mut sidecar = bucket.sidecar(&core, &[("METASTORE_BACKUP_LOG_INTERVAL", "1h")]).await;
         bucket.has(1).await;
         let client = core.client();

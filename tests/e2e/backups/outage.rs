@@ -36,8 +36,10 @@ fn log_bytes(core: &Core) -> u64 {
 
 #[tokio::test]
 async fn entries_wait_in_the_log_for_the_object_store_also_through_a_restart() {
-    let (bucket, mut core) = (Bucket::new(), Core::start_with(&[CAPACITY, NO_CATCHUP]).await);
-    let (client, values) = (core.client(), Values::of(256 << 10));
+    let bucket = Bucket::new();
+    let mut core = Core::start_with(&[CAPACITY, NO_CATCHUP]).await;
+    let client = core.client();
+    let values = Values::of(256 << 10);
     let _sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     bucket.has(client.set("before", "1").await).await;
@@ -73,8 +75,10 @@ async fn so_does_an_outage_of_five_minutes() {
 
 #[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
 async fn outlast(outage: Duration) {
-    let (bucket, core) = (Bucket::new(), Core::start_with(&[CAPACITY, NO_CATCHUP]).await);
-    let (client, values) = (core.client(), Values::of(256 << 10));
+    let bucket = Bucket::new();
+    let core = Core::start_with(&[CAPACITY, NO_CATCHUP]).await;
+    let client = core.client();
+    let values = Values::of(256 << 10);
     let mut sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     let before = client.set("before", "1").await;
@@ -85,7 +89,9 @@ async fn outlast(outage: Duration) {
         round(&client, &values).await;
     }
     let during = round(&client, &values).await;
-    let (since, mut rounds, mut most) = (Instant::now(), 0, 0);
+    let since = Instant::now();
+    let mut rounds = 0;
+    let mut most = 0;
     while since.elapsed() < outage || rounds < 12 {
         round(&client, &values).await;
         let is_bounded = async || (log_bytes(&core) <= LOG_BYTES_MAX).then_some(());
@@ -114,7 +120,8 @@ async fn outlast(outage: Duration) {
 /// With the default log interval. Returns how old the first write that the uploader has not stored
 /// became before another member stored it.
 async fn exposure_when_the_uploaders_host_dies() -> Duration {
-    let (bucket, mut members) = (Bucket::new(), Members::start(3, &[]).await);
+    let bucket = Bucket::new();
+    let mut members = Members::start(3, &[]).await;
     let variables = [("METASTORE_BACKUP_URL", &*bucket.url)];
     let mut sidecars = vec![Sidecar::start(&members.cores[0], &variables).await];
     bucket.has(1).await;
@@ -124,7 +131,8 @@ async fn exposure_when_the_uploaders_host_dies() -> Duration {
     // The uploader's next segment is due a whole interval after this one.
     let client = members.client(1);
     bucket.has(client.set("key", "stored").await).await;
-    let (revision, since) = (client.set("key", "exposed").await, Instant::now());
+    let revision = client.set("key", "exposed").await;
+    let since = Instant::now();
     members.cores[0].kill();
     sidecars[0].process().kill();
     bucket.has(revision).await;

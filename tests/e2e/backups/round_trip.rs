@@ -14,9 +14,11 @@ use crate::harness::{
 
 #[tokio::test]
 async fn keys_history_leases_and_users_come_back_from_the_tables_and_from_the_log() {
-    let (bucket, core) = (Bucket::new(), Core::start_with(&[CHEAP_LOGINS]).await);
+    let bucket = Bucket::new();
+    let core = Core::start_with(&[CHEAP_LOGINS]).await;
     let client = core.client();
-    let [ended, kept] = [client.granted(3000).await, client.granted(4000).await];
+    let ended = client.granted(3000).await;
+    let kept = client.granted(4000).await;
     Values::of(20).fill(&client, "many", 0..3000, |it| if it < 5 { ended } else { 0 }).await;
     client.put(pb::PutRequest { lease: kept, ..put("leased", "1") }).await.unwrap();
     add_user(&client, "root").await;
@@ -50,7 +52,8 @@ async fn keys_history_leases_and_users_come_back_from_the_tables_and_from_the_lo
 
 #[tokio::test]
 async fn a_backup_uploads_only_new_tables() {
-    let (bucket, core) = (Bucket::new(), Core::start().await);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let client = core.client();
     Values::of(50_000).fill(&client, "large", 0..80, |_| 0).await;
     let sidecar = bucket.sidecar(&core, &[]).await;
@@ -75,7 +78,9 @@ async fn a_backup_uploads_only_new_tables() {
 
 #[tokio::test]
 async fn encrypted_backups_show_nothing_and_need_the_private_key() {
-    let (bucket, core, keys) = (Bucket::new(), Core::start().await, temporary());
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let keys = temporary();
     let [(recipient, right), (_, wrong)] = ["right", "wrong"].map(|it| identity(keys.path(), it));
     let client = core.client();
     let first = client.set("confidential-key", "confidential-value").await;
@@ -97,7 +102,8 @@ async fn encrypted_backups_show_nothing_and_need_the_private_key() {
 
 #[tokio::test]
 async fn of_two_clusters_below_one_prefix_a_restore_needs_the_id_and_verify_covers_both() {
-    let (bucket, mut ids) = (Bucket::new(), Vec::new());
+    let bucket = Bucket::new();
+    let mut ids = Vec::new();
     for name in ["older", "newer"] {
         let core = Core::start().await;
         let header = core.client().put(put("name", name)).await.unwrap().header.unwrap();
@@ -113,7 +119,8 @@ async fn of_two_clusters_below_one_prefix_a_restore_needs_the_id_and_verify_cove
     let timeline = &manifests[0].file_name().unwrap().to_str().unwrap()[..16];
     verify(&format!("{}/{}/{timeline}", bucket.url, ids[0]), &[]).await.succeeded();
     let scratch = temporary();
-    let (arguments, url) = (["verify", "--scratch", text(scratch.path())], &*bucket.url);
+    let arguments = ["verify", "--scratch", text(scratch.path())];
+    let url = &*bucket.url;
     let proved = run(&core_binary(), &arguments, &[("METASTORE_BACKUP_URL", url)]).await;
     proved.assert_refused(0, &[&ids[0], &ids[1]]);
     std::fs::remove_dir_all(bucket.path().join(&ids[0]).join("files")).unwrap();
@@ -126,12 +133,15 @@ async fn of_two_clusters_below_one_prefix_a_restore_needs_the_id_and_verify_cove
 
 #[tokio::test]
 async fn a_second_restore_starts_above_the_revisions_of_the_first_also_with_a_wrong_clock() {
-    let (bucket, core, clock) = (Bucket::new(), Core::start().await, ShiftedClock::new());
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let clock = ShiftedClock::new();
     let header = core.client().put(put("key", "1")).await.unwrap().header.unwrap();
     let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(header.revision).await;
     drop((sidecar, core));
-    let (source, mut seen) = (format!("{}/{:x}", bucket.url, header.cluster_id), 0);
+    let source = format!("{}/{:x}", bucket.url, header.cluster_id);
+    let mut seen = 0;
     // The first restored cluster leaves no trace, and the second one stores a backup.
     for (shift_s, has_backups) in [(0, false), (0, true), (-3600, false)] {
         clock.set(shift_s);
@@ -152,7 +162,9 @@ async fn a_second_restore_starts_above_the_revisions_of_the_first_also_with_a_wr
 
 #[tokio::test]
 async fn verify_removes_the_scratch_directory_of_a_killed_run_and_nothing_else() {
-    let (bucket, core, scratch) = (Bucket::new(), Core::start().await, temporary());
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let scratch = temporary();
     let _sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     let [left, foreign] =
@@ -167,7 +179,9 @@ async fn verify_removes_the_scratch_directory_of_a_killed_run_and_nothing_else()
 #[tokio::test]
 #[ignore = "takes minutes: make test-backups"]
 async fn the_delete_of_a_million_keys_is_restored_in_the_memory_of_a_pod() {
-    let (bucket, core, directory) = (Bucket::new(), Core::start().await, temporary());
+    let bucket = Bucket::new();
+    let core = Core::start().await;
+    let directory = temporary();
     let client = core.client();
     Values::of(100).fill(&client, "many", 0..1_000_000, |_| 0).await;
     let _sidecar = bucket.sidecar(&core, &[]).await;
@@ -177,10 +191,11 @@ async fn the_delete_of_a_million_keys_is_restored_in_the_memory_of_a_pod() {
     client.delete(delete_span("many/00000001", "many0")).await.ok();
     bucket.has(filled + 1).await;
 
-    let (data, output) = (directory.path().join("data"), directory.path().join("output"));
+    let data = directory.path().join("data");
+    let output = directory.path().join("output");
     let arguments = ["restore", &bucket.url, "--data-dir", text(&data)];
-    let (mut restoring, mut peak) =
-        (Process::start_with(&core_binary(), &arguments, &output, &[]), 0);
+    let mut restoring = Process::start_with(&core_binary(), &arguments, &output, &[]);
+    let mut peak = 0;
     let status = eventually("the restore ends", 5 * LIMIT, async || {
         peak = restoring.peak_if_running().unwrap_or(peak);
         restoring.has_ended()

@@ -36,7 +36,8 @@ pub(crate) async fn one_that_expects_another(is_learner: bool) -> (Vec<String>, 
 /// Adds the next member of the list through the first one, and starts it. The second member votes
 /// at once, and later ones begin as learners.
 async fn add_next(members: &mut Members) {
-    let (client, index) = (members.client(0), members.cores.len());
+    let client = members.client(0);
+    let index = members.cores.len();
     let peer_ur_ls = vec![url(&members.list[index])];
     let request = pb::MemberAddRequest { peer_ur_ls, is_learner: index > 1 };
     // The leader must be connected to the member that came last.
@@ -337,7 +338,8 @@ async fn a_restart_keeps_the_url_that_an_operator_has_given() {
         let all = members.client(index).member_list(Default::default()).await.unwrap().members;
         all.into_iter().find(|member| member.name == format!("m{index}")).unwrap()
     };
-    let (id, urls) = (listed(&members).await.id, vec!["http://store.example:2380".to_owned()]);
+    let id = listed(&members).await.id;
+    let urls = vec!["http://store.example:2380".to_owned()];
     let update = pb::MemberUpdateRequest { id, peer_ur_ls: urls.clone() };
     members.client(index).member_update(update).await.unwrap();
     members.cores[index].restart().await;

@@ -57,7 +57,8 @@ async fn the_first_client_of_a_member_finds_a_leader() {
 /// address, with the settings of a cluster that has begun.
 #[tokio::test]
 async fn a_first_member_that_has_agreed_and_has_no_data_may_move() {
-    let (mut list, dir) = (list(3), tempfile::tempdir().unwrap());
+    let mut list = list(3);
+    let dir = tempfile::tempdir().unwrap();
     // Core waits for a reader when it begins to write its data.
     let mark = dir.path().join("CREATING");
     assert!(Command::new("mkfifo").arg(&mark).status().unwrap().success());

@@ -86,7 +86,8 @@ async fn a_directory_that_has_lost_only_its_data_joins_with_a_new_id() {
 async fn a_member_without_its_log_or_its_identity_does_not_start() {
     let mut members = Members::start(3, &[]).await;
     let core = &mut members.cores[0];
-    let (id, aside) = (id_of(core).await, tempfile::tempdir().unwrap());
+    let id = id_of(core).await;
+    let aside = tempfile::tempdir().unwrap();
     core.kill();
     for part in ["log", "IDENTITY"] {
         std::fs::rename(core.data().join(part), aside.path().join(part)).unwrap();

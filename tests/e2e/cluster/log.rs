@@ -61,7 +61,8 @@ async fn a_planned_restart_is_one_line_and_connected_again() {
 async fn every_member_logs_each_change_of_members() {
     let mut members = Members::start(3, &[]).await;
     members.list.push(list(4).remove(3));
-    let (client, id) = (members.client(0), announce(&members, true).await);
+    let client = members.client(0);
+    let id = announce(&members, true).await;
     launch_next(&mut members);
     for core in &members.cores[..3] {
         logged(core, &format!("a learner was added name=\"\" member=\"{id:x}\" urls=")).await;
@@ -104,7 +105,8 @@ async fn a_replay_logs_no_change_of_members() {
 async fn a_removed_member_that_starts_again_does_not_serve() {
     let mut members = Members::start(3, &[]).await;
     let leader = members.leader().await;
-    let (client, core) = (members.client(leader), &mut members.cores[(leader + 1) % 3]);
+    let client = members.client(leader);
+    let core = &mut members.cores[(leader + 1) % 3];
     kill_and_remove(core, &client).await;
     let from = core.output().len();
     core.launch_again();

@@ -19,7 +19,8 @@ const KEYS: usize = 256_000;
 /// Three members with many keys, and the index of their leader.
 async fn filled() -> (Members, usize) {
     let members = Members::start(3, &[]).await;
-    let (client, mut writers) = (members.client(members.leader().await), JoinSet::new());
+    let client = members.client(members.leader().await);
+    let mut writers = JoinSet::new();
     for first in (0..KEYS).step_by(KEYS / 8) {
         let client = client.clone();
         writers.spawn(async move {
@@ -43,8 +44,10 @@ async fn status(client: &Client) -> pb::StatusResponse {
 async fn leases_are_renewed_while_transactions_compare_large_ranges() {
     const TTL: Duration = Duration::from_secs(3);
     let (members, leader) = filled().await;
-    let (client, mut heavy) = (members.client(leader), JoinSet::new());
-    let (term, lease) = (status(&client).await.raft_term, client.granted(3).await);
+    let client = members.client(leader);
+    let mut heavy = JoinSet::new();
+    let term = status(&client).await.raft_term;
+    let lease = client.granted(3).await;
     let all = compare("k", CompareResult::Less, TargetUnion::ModRevision(i64::MAX));
     let all = pb::Compare { range_end: "l".into(), ..all };
     for _ in 0..30 {
@@ -107,10 +110,12 @@ async fn the_leader_and_a_renewed_lease_outlive_a_long_delete_with_large_writes_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_in_a_long_delete_transfers_the_leadership() {
     let (mut members, leader) = filled().await;
-    let (client, other) = (members.client(leader), members.client((leader + 1) % 3));
+    let client = members.client(leader);
+    let other = members.client((leader + 1) % 3);
     // Then the followers are not behind when the delete begins.
     members.assert_same_history().await;
-    let (before, deleting) = (status(&client).await.raft_index, other.clone());
+    let before = status(&client).await.raft_index;
+    let deleting = other.clone();
     let deleting = tokio::spawn(async move { deleting.delete(delete_span("k", "l")).await });
     let is_committed = async || (status(&client).await.raft_index > before).then_some(());
     eventually("the delete is committed", LIMIT, is_committed).await;

@@ -69,7 +69,8 @@ async fn a_second_process_on_a_copy_of_a_directory_ends_and_stays_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_names_of_new_directories_are_synced() {
-    let (preload, dir) = (Preload::new(), tempfile::tempdir().unwrap());
+    let preload = Preload::new();
+    let dir = tempfile::tempdir().unwrap();
     let root = dir.path().canonicalize().unwrap();
     let mut core = Core::launch_on(&root.join("new/data"), &preload.with(&[]));
     core.ready().await;
@@ -83,7 +84,8 @@ async fn the_names_of_new_directories_are_synced() {
     replace(&mut members, 2).await;
     // Core syncs the directory once for `CREATING`, and once more before the first file comes.
     let data = members.cores[2].data().canonicalize().unwrap();
-    let (synced, data) = (synced(&preload), data.to_str().unwrap());
+    let synced = synced(&preload);
+    let data = data.to_str().unwrap();
     let after_mark = synced.lines().skip_while(|path| *path != format!("{data}/CREATING"));
     let before_files = after_mark.take_while(|path| !path.contains("/incoming"));
     assert_eq!(before_files.filter(|path| *path == data).count(), 2, "{synced}");

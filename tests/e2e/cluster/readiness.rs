@@ -106,7 +106,8 @@ async fn a_member_is_ready_if_and_only_if_a_client_is_served() {
             Fault::Network(network) => relays.set(0, network),
             Fault::LeaderKilled => members.cores[leader].kill(),
         }
-        let (core, deadline) = (&members.cores[0], Instant::now() + WITHIN);
+        let core = &members.cores[0];
+        let deadline = Instant::now() + WITHIN;
         if let Some(reason) = reason {
             assert_unready(core, &sidecars[0], reason, deadline).await;
         }
@@ -131,7 +132,8 @@ async fn a_member_is_ready_if_and_only_if_a_client_is_served() {
 
 /// Sends the request from many tasks to each member, for `METASTORE_TESTS_ROUNDS` seconds.
 async fn stay_ready_under(members: &Members, request: pb::TxnRequest) {
-    let (sidecars, mut load) = (ready_sidecars(members).await, JoinSet::new());
+    let sidecars = ready_sidecars(members).await;
+    let mut load = JoinSet::new();
     for client in (0..3).flat_map(|index| vec![members.client(index); 300]) {
         let request = request.clone();
         load.spawn(async move {

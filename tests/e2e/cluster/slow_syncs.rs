@@ -22,7 +22,8 @@ const PUTS_EACH: usize = 8;
 
 /// A script that runs core with delayed syncs of its log. With -D core keeps the script's pid.
 fn slow_core(directory: &Path) -> Option<PathBuf> {
-    let (script, delay) = (directory.join("slow-core"), DELAY.as_micros());
+    let script = directory.join("slow-core");
+    let delay = DELAY.as_micros();
     let strace = format!(
         "strace -D -f -o /dev/null --seccomp-bpf -e trace=fdatasync,set_robust_list \
          -e inject=fdatasync:delay_exit={delay}"
@@ -43,7 +44,8 @@ fn slow_core(directory: &Path) -> Option<PathBuf> {
 async fn put_many(client: &Client, first: usize) {
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
-        let (client, first) = (client.clone(), first + number * PUTS_EACH);
+        let client = client.clone();
+        let first = first + number * PUTS_EACH;
         clients.spawn(async move {
             for key in first..first + PUTS_EACH {
                 let since = Instant::now();
@@ -74,7 +76,8 @@ async fn syncs_overlap_and_each_put_waits_for_one_that_began_after_it() {
         };
         let mut written = 0;
         eventually("more syncs end than fit one after the other", LIMIT, async || {
-            let (since, before) = (Instant::now(), syncs().await);
+            let since = Instant::now();
+            let before = syncs().await;
             put_many(&leader.client(), written).await;
             written += CLIENTS * PUTS_EACH;
             (DELAY * (syncs().await - before) > since.elapsed() + 2 * DELAY).then_some(())

@@ -52,7 +52,8 @@ struct Upgrade {
 impl Upgrade {
     /// Three members of the release, under load.
     async fn start() -> Self {
-        let (list, data) = (list(3), tempfile::Builder::new().prefix("ms-").tempdir().unwrap());
+        let list = list(3);
+        let data = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
         let cheap = [("METASTORE_BCRYPT_COST", "4")];
         let launch = |index: usize| {
             let data = data.path().join(index.to_string());
@@ -103,8 +104,8 @@ impl Upgrade {
     async fn join(&mut self, index: usize, version: Version, leader: usize) {
         for _attempt in 0..3 {
             make_leader(&self.members, leader).await;
-            let ((lost, _), (_, term)) =
-                (self.raft_status(index).await, self.raft_status(leader).await);
+            let (lost, _) = self.raft_status(index).await;
+            let (_, term) = self.raft_status(leader).await;
             let core = &mut self.members.cores[index];
             core.kill();
             std::fs::remove_dir_all(core.data()).unwrap();
@@ -120,7 +121,8 @@ impl Upgrade {
     }
 
     async fn add_root(&self, index: usize) -> CallResult<()> {
-        let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
+        let name = "root".to_owned();
+        let password = PASSWORD.to_owned();
         let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
         AuthClient::new(self.members.client(index).channel()).user_add(request).await.map(drop)
     }
@@ -325,7 +327,8 @@ async fn change_users(client: &Client, root: &str, suffix: &str) -> [(String, Op
     let names = ["kept", "demoted", "deleted"].map(|name| format!("{name}-{suffix}"));
     let mut tokens = Vec::new();
     for name in &names {
-        let (name, password) = (name.clone(), PASSWORD.to_owned());
+        let name = name.clone();
+        let password = PASSWORD.to_owned();
         let user = pb::AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         auth.user_add(with(root, user)).await.unwrap();
         let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: "root".into() };

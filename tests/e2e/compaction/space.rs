@@ -22,7 +22,8 @@ async fn until_files_are_below(core: &Core, bytes: u64) {
 /// Fills a store, overwrites some values and compacts physically. Returns the bytes of the files
 /// that are new since the fill.
 async fn overwrite_and_compact(core: &Core, overwritten: Range<usize>) -> u64 {
-    let (client, values) = (core.client(), Values::of(VALUE_BYTES));
+    let client = core.client();
+    let values = Values::of(VALUE_BYTES);
     values.fill(&client, "k", 0..VALUES, |_| 0).await;
     client.compact_to(client.revision().await).await;
     let before = tables(core);
@@ -37,7 +38,8 @@ async fn a_little_garbage_is_left_by_a_physical_compaction_and_freed_by_a_defrag
     let written = overwrite_and_compact(&core, 0..VALUES / 10).await;
     assert!(written < STORE_BYTES / 5, "{written} bytes were written");
 
-    let (client, values) = (core.client(), Values::of(VALUE_BYTES));
+    let client = core.client();
+    let values = Values::of(VALUE_BYTES);
     client.defragment(pb::DefragmentRequest {}).await.unwrap();
     until_files_are_below(&core, STORE_BYTES + STORE_BYTES / 20).await;
     for number in 0..VALUES {

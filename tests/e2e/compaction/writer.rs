@@ -33,7 +33,8 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn start(client: Client) -> Self {
         let mut writer = Self::reader(client);
-        let (client, writes) = (writer.client.clone(), Arc::clone(&writer.writes));
+        let client = writer.client.clone();
+        let writes = Arc::clone(&writer.writes);
         let stopping = Arc::clone(&writer.stopping);
         writer.task = Some(tokio::spawn(async move {
             while !stopping.load(Ordering::Acquire) {
@@ -48,7 +49,8 @@ impl Writer {
 
     /// A `Writer` that only reads.
     pub(crate) fn reader(client: Client) -> Self {
-        let (writes, stopping) = (Arc::default(), Arc::default());
+        let writes = Arc::default();
+        let stopping = Arc::default();
         Self { client, writes, stopping, task: None }
     }
 

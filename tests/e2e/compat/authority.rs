@@ -127,7 +127,8 @@ async fn headers_that_decode_to_megabytes_end_only_their_own_connection() {
     if !store.is_ours("the limit of headers") {
         return;
     }
-    let (mut greedy, mut other) = (Connection::open(&store).await, Connection::open(&store).await);
+    let mut greedy = Connection::open(&store).await;
+    let mut other = Connection::open(&store).await;
     let _: pb::PutResponse = greedy.call("Put", &fields("/e"), put("a", "1")).await;
     let large = [vec![0x40], string("k"), string(&"v".repeat(126))].concat();
     greedy.begin("Range", &[large, vec![0xbe; 16_000]].concat()).await;

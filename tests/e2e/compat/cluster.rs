@@ -80,7 +80,8 @@ async fn a_learner_is_announced_and_removed() {
 async fn changes_of_unknown_members_are_refused() {
     let store = Store::start().await;
     let client = &store.client;
-    let (code, text) = (Code::NotFound, "etcdserver: member not found");
+    let code = Code::NotFound;
+    let text = "etcdserver: member not found";
     assert_refused(client.member_remove(pb::MemberRemoveRequest { id: 7 }).await, code, text);
     assert_refused(client.member_promote(pb::MemberPromoteRequest { id: 7 }).await, code, text);
     let peer_ur_ls = vec!["http://127.0.0.1:9".to_owned()];
@@ -120,7 +121,9 @@ async fn a_downgrade_checks_its_target_and_can_always_be_cancelled() {
     let downgrade = async |action, version: &str| {
         store.client.downgrade(pb::DowngradeRequest { action, version: version.into() }).await
     };
-    let (validate, enable, cancel) = (0, 1, 2);
+    let validate = 0;
+    let enable = 1;
+    let cancel = 2;
     let mut invalid = vec!["3.0", "3.7", "3.5.9", "3.5.0-rc.1", "4.0"];
     // A difference: etcd can go back one minor version.
     invalid.extend(store.core.as_ref().map(|_| "3.6"));

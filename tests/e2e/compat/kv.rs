@@ -320,7 +320,8 @@ async fn large_values_behind_small_ones_come_in_messages_of_their_own() {
 #[tokio::test]
 async fn pieces_have_all_that_their_header_claims() {
     let store = Store::start().await;
-    let (client, done) = (store.client.clone(), Arc::new(AtomicBool::new(false)));
+    let client = store.client.clone();
+    let done = Arc::new(AtomicBool::new(false));
     let is_done = Arc::clone(&done);
     let writer = tokio::spawn(async move {
         let mut number = 0;

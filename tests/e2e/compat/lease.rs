@@ -153,7 +153,8 @@ async fn a_lease_whose_keys_are_seen_gone_is_gone() {
 async fn a_key_hangs_on_the_lease_of_its_last_put() {
     let store = Store::start().await;
     let client = &store.client;
-    let (first, second) = (client.granted(60).await, client.granted(60).await);
+    let first = client.granted(60).await;
+    let second = client.granted(60).await;
     attach(client, "a", first).await;
     attach(client, "a", second).await;
     attach(client, "b", first).await;
@@ -171,7 +172,8 @@ async fn a_lease_expires_with_its_keys() {
     let store = Store::start().await;
     let client = &store.client;
     let granted = tokio::time::Instant::now();
-    let (short, kept) = (client.granted(2).await, client.granted(2).await);
+    let short = client.granted(2).await;
+    let kept = client.granted(2).await;
     for (name, lease) in [("a", short), ("b", short), ("kept", kept)] {
         attach(client, name, lease).await;
     }

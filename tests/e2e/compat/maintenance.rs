@@ -45,7 +45,8 @@ async fn the_size_of_an_empty_store_is_not_zero() {
     let client = &store.client;
     let check = async |when| {
         let status = status(client).await;
-        let (in_use, size) = (status.db_size_in_use, status.db_size);
+        let in_use = status.db_size_in_use;
+        let size = status.db_size;
         assert!(0 < in_use && in_use <= size, "{when}: {in_use} of {size}");
     };
     check("at first").await;
@@ -110,7 +111,8 @@ async fn an_alarm_belongs_to_the_member_that_the_request_names() {
     let store = Store::start().await;
     let client = &store.client;
     let of_member_0 = |action: AlarmAction| {
-        let (action, alarm) = (action as i32, Nospace as i32);
+        let action = action as i32;
+        let alarm = Nospace as i32;
         client.alarm(pb::AlarmRequest { action, member_id: 0, alarm })
     };
     client.alarms(Activate, Nospace).await;

@@ -22,7 +22,8 @@ async fn the_header_does_not_fall_while_a_watcher_catches_up() {
     Values::of(20_000).fill(&store.client, "k", 0..KEYS, |_| 0).await;
     let create = watch_create(from(start, watch_prefix("k/")));
     let mut stream = Watching::open(&store.client, [create]).await.unwrap();
-    let (mut headers, mut events) = (Headers::default(), 0);
+    let mut headers = Headers::default();
+    let mut events = 0;
     while events < KEYS {
         let response = stream.next().await;
         headers.check(&response).unwrap();
@@ -50,7 +51,8 @@ async fn watchers_that_come_and_go_on_one_stream_see_no_header_fall() {
     if !store.is_ours("etcd orders only the responses of one watcher") {
         return;
     }
-    let (client, value) = (store.client.clone(), Values::of(20_000).get(0));
+    let client = store.client.clone();
+    let value = Values::of(20_000).get(0);
     let start = client.revision().await + 1;
     let quiet = pb::WatchCreateRequest { progress_notify: true, ..watch("quiet") };
     let mut stream = Watching::open(&client, [watch_create(quiet)]).await.unwrap();
@@ -59,12 +61,15 @@ async fn watchers_that_come_and_go_on_one_stream_see_no_header_fall() {
             client.set(numbered("k", number as usize), &value).await;
         }
     });
-    let (mut headers, mut next) = (Headers::default(), BTreeMap::<i64, i64>::new());
-    let (mut made, last) = (0, start + 10 * WATCHERS - 1);
+    let mut headers = Headers::default();
+    let mut next = BTreeMap::<i64, i64>::new();
+    let mut made = 0;
+    let last = start + 10 * WATCHERS - 1;
     while made < WATCHERS || next.is_empty() || next.values().any(|next| *next <= last) {
         let response = stream.next().await;
         headers.check(&response).unwrap();
-        let (id, header) = (response.watch_id, revision(&response.header));
+        let id = response.watch_id;
+        let header = revision(&response.header);
         for event in &response.events {
             let next = next.get_mut(&id).unwrap();
             assert_eq!(event.kv.as_ref().unwrap().mod_revision, *next);

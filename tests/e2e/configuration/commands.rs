@@ -22,7 +22,8 @@ async fn wrong_flags_are_refused_together_and_without_secrets() {
     site.set("ETCD_MAX_TXN_OPS", "5");
     let flags = "--data-dri=x --election-timeout soon --max-txn-ops 5 --root-password hunter2";
     let validate = format!("validate --explain {flags}");
-    let [core, checked] = [run(&site, flags).await, run(&site, &validate).await];
+    let core = run(&site, flags).await;
+    let checked = run(&site, &validate).await;
     for (code, printed) in [core, checked, site.command(flags).await, site.command(&validate).await]
     {
         assert_eq!(code, Some(64), "{printed}");
@@ -120,7 +121,8 @@ async fn help_version_and_completions_are_printed() {
             assert!(output.status.success(), "{line}");
             String::from_utf8(output.stdout).unwrap()
         };
-        let (help, version) = (printed("--help"), printed("--version"));
+        let help = printed("--help");
+        let version = printed("--version");
         assert_eq!((&printed("help"), &printed("version")), (&help, &version));
         assert_eq!(help.lines().find(|line| line.chars().count() > 100), None);
         for part in ["Examples:", "Exit codes:", "validate", "--data-dir, METASTORE_DATA_DIR"] {

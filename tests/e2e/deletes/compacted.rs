@@ -66,7 +66,9 @@ async fn events_and_refusal(
     keys: usize,
     compacted: i64,
 ) -> (Vec<Event>, Vec<Event>) {
-    let (mut headers, mut of_junk, mut of_other) = (Headers::default(), Vec::new(), Vec::new());
+    let mut headers = Headers::default();
+    let mut of_junk = Vec::new();
+    let mut of_other = Vec::new();
     let mut is_refused = false;
     while of_junk.len() <= keys || of_other.is_empty() || !is_refused {
         let response = touched.next().await;
@@ -103,7 +105,8 @@ async fn assert_history_is_kept(
 
 async fn watchers_outlive_a_compaction(by: By, keys: usize, value_bytes: usize) {
     let core = Core::start().await;
-    let (client, values) = (core.client(), Values::of(value_bytes));
+    let client = core.client();
+    let values = Values::of(value_bytes);
     let lease = if by == By::Lease { client.granted(600).await } else { 0 };
     values.fill(&client, "junk", 0..keys, |_| lease).await;
     let mut touched = slow_watchers(&core).await;

@@ -93,7 +93,8 @@ async fn everything_is_deleted(by: By) {
     let mut core = Core::launch_on(&volume.path().join("data"), &[]);
     core.ready().await;
     let client = core.client();
-    let (values, leases) = (Values::of(VALUE_BYTES), by.grant(&client).await);
+    let values = Values::of(VALUE_BYTES);
+    let leases = by.grant(&client).await;
     values.fill(&client, "kept", 0..KEPT, |_| 0).await;
     let lease_of = |number: usize| leases[number % leases.len()];
     if let Err(refused) = values.try_fill(&client, "k", 0..VALUES, lease_of).await {

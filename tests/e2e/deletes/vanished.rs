@@ -60,7 +60,8 @@ async fn renew(client: &Client, leases: &[i64]) {
 
 /// Puts until there is no free space. Returns how many.
 async fn fill(client: &Client, leases: &[i64]) -> usize {
-    let (mut puts, mut next) = (JoinSet::new(), 0);
+    let mut puts = JoinSet::new();
+    let mut next = 0;
     loop {
         puts.spawn(put_some(client.clone(), next..next + TXN_PUTS, leases.to_vec()));
         next += TXN_PUTS;
@@ -120,12 +121,14 @@ async fn leases_end(number: usize) {
             fall_to(&mut core, most).await;
         }
     };
-    let (path, mut least) = (volume.path(), u64::MAX);
+    let path = volume.path();
+    let mut least = u64::MAX;
     tokio::select! {
         () = ending => {}
         () = watch_space(&path, &mut least) => unreachable!(),
     }
-    let (took, least_mib) = (began.elapsed(), least >> 20);
+    let took = began.elapsed();
+    let least_mib = least >> 20;
     eprintln!("{filled} keys of {number} leases ended in {took:?}; {least_mib} MiB stayed free");
     assert!(least >= FREE_MIN, "the volume had only {least} free bytes");
 

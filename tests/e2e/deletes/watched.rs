@@ -45,7 +45,8 @@ fn assert_modest(core: &Core) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_gets_a_large_delete_in_one_message() {
     let core = Core::start().await;
-    let (client, values) = (core.client(), Values::of(VALUE_BYTES));
+    let client = core.client();
+    let values = Values::of(VALUE_BYTES);
     values.fill(&client, "k", 0..VALUES, |_| 0).await;
     let mut plain = watching(&core.client(), false, false).await;
     let mut with_previous = watching(&core.client(), true, false).await;
@@ -115,7 +116,8 @@ async fn a_small_part_of_a_large_delete_is_joined_with_the_rest_of_a_history() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delete_returns_all_that_it_removed() {
     let core = Core::start().await;
-    let (client, values) = (core.client(), Values::of(VALUE_BYTES));
+    let client = core.client();
+    let values = Values::of(VALUE_BYTES);
     values.fill(&client, "k", 0..VALUES, |_| 0).await;
     let deleted = delete(&client, true).await;
     assert_eq!((deleted.deleted, deleted.prev_kvs.len()), (VALUES as i64, VALUES));
@@ -128,7 +130,8 @@ async fn few_large_values_are_not_held_together() {
     const LARGE: usize = 1 << 20;
     const FEW: usize = 300;
     let core = Core::start().await;
-    let (client, values) = (core.client(), Values::of(LARGE));
+    let client = core.client();
+    let values = Values::of(LARGE);
     values.fill(&client, "k", 0..FEW, |_| 0).await;
     let mut watcher = watching(&core.client(), true, false).await;
     delete(&client, false).await;

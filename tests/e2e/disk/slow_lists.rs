@@ -28,7 +28,9 @@ async fn lists_that_are_not_read_do_not_fill_the_disk() {
     let settings =
         [("METASTORE_DISK_CAPACITY_BYTES", "700MiB"), ("METASTORE_BALLAST_BYTES", "1MiB")];
     let core = Core::start_with(&settings).await;
-    let (client, mut value, mut lists) = (core.client(), vec![0; VALUE_BYTES], Vec::new());
+    let client = core.client();
+    let mut value = vec![0; VALUE_BYTES];
+    let mut lists = Vec::new();
     rand::rng().fill_bytes(&mut value);
     let mut pace = interval(Duration::from_millis(30));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);

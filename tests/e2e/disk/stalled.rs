@@ -25,7 +25,8 @@ const FULL: Duration = Duration::from_secs(20);
 /// Puts, and deletes every second key, until the test `is_over`. Returns the keys that must be
 /// there.
 async fn write(client: Client, writer: usize, is_over: Arc<AtomicBool>) -> Vec<bytes::Bytes> {
-    let (name, mut kept) = (format!("w{writer}"), Vec::new());
+    let name = format!("w{writer}");
+    let mut kept = Vec::new();
     for number in 0.. {
         if is_over.load(Ordering::Relaxed) {
             break;

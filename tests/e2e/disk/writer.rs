@@ -23,8 +23,10 @@ pub(crate) struct Writer {
 impl Writer {
     /// Each write must be acknowledged, or refused for lack of space.
     pub(crate) fn start(client: Client) -> Self {
-        let (stop, refused) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (is_over, count) = (Arc::clone(&stop), Arc::clone(&refused));
+        let stop = Arc::<AtomicBool>::default();
+        let refused = Arc::<AtomicUsize>::default();
+        let is_over = Arc::clone(&stop);
+        let count = Arc::clone(&refused);
         let task = tokio::spawn(async move {
             let mut acknowledged = 0;
             while !is_over.load(Ordering::Relaxed) {

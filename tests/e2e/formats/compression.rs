@@ -66,7 +66,8 @@ async fn the_log_of_a_release_is_compressed_only_on_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_joins_compresses_its_log_only_in_a_new_cluster() {
-    let (old, new) = (Release::of("d865b6d").unpacked("replay"), tempfile::tempdir().unwrap());
+    let old = Release::of("d865b6d").unpacked("replay");
+    let new = tempfile::tempdir().unwrap();
     for (data, is_new) in [(old.path(), false), (new.path(), true)] {
         let members = crate::opening::with_second_member(data).await;
         assert_eq!(compresses(&members.cores[1], "first").await, is_new);

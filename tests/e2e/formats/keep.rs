@@ -61,7 +61,8 @@ async fn last_writes(core: &Core, compacted: i64) {
 }
 
 async fn keep_single(release: &Release) {
-    let (data, earlier) = (temporary(), temporary());
+    let data = temporary();
+    let earlier = temporary();
     let mut cores = [launch(data.path(), &[])];
     cores[0].ready().await;
     let compacted = first_writes(&mut cores).await;
@@ -88,7 +89,8 @@ async fn keep_single(release: &Release) {
 }
 
 async fn keep_three(release: &Release) {
-    let (data, (list, _lock)) = (temporary(), reserve_peers());
+    let data = temporary();
+    let (list, _lock) = reserve_peers();
     let list = with_host_names(&list);
     let member = |index: usize| {
         let data = data.path().join(format!("m{index}"));

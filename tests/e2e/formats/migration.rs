@@ -86,8 +86,11 @@ fn time_of_copying() -> Duration {
 
 /// `interrupt` ends core. A round counts if the migration was unfinished then.
 async fn interrupted_migrations(data: &Path, interrupt: impl Fn(Core)) {
-    let (mut random, copying, rounds) = (seeded(), time_of_copying(), rounds(3));
-    let (mut early, mut late) = (0, 0);
+    let mut random = seeded();
+    let copying = time_of_copying();
+    let rounds = rounds(3);
+    let mut early = 0;
+    let mut late = 0;
     for attempt in 0..20 * rounds {
         release().unpack(["single", "replay"][attempt % 2], data);
         rustix::fs::syncfs(fs::File::open(data).unwrap()).unwrap();
@@ -129,8 +132,10 @@ async fn a_power_cut_during_a_migration_loses_nothing() {
 #[tokio::test]
 async fn a_start_goes_on_after_each_step_of_the_change_of_directories() {
     for done in 0..=5 {
-        let (data, old) = (release().unpacked("single"), release().unpacked("single"));
-        let (data, new) = (data.path(), data.path().join("migration"));
+        let data = release().unpacked("single");
+        let old = release().unpacked("single");
+        let data = data.path();
+        let new = data.join("migration");
         // A start compresses the log only after these steps.
         let mut core = Core::launch_on(data, &[("METASTORE_RAFT_LOG_COMPRESSION", "none")]);
         core.ready().await;
@@ -156,7 +161,8 @@ async fn a_start_goes_on_after_each_step_of_the_change_of_directories() {
 #[tokio::test]
 async fn files_of_an_interrupted_migration_never_replace_the_data() {
     let data = release().unpacked("single");
-    let (data, new) = (data.path(), data.path().join("migration"));
+    let data = data.path();
+    let new = data.join("migration");
     // The old release may have run since they were complete.
     fs::create_dir_all(new.join("state")).unwrap();
     fs::write(new.join("COMPLETE"), "").unwrap();
@@ -171,7 +177,8 @@ async fn files_of_an_interrupted_migration_never_replace_the_data() {
 #[tokio::test]
 async fn a_migration_does_not_take_an_operators_directory() {
     let data = release().unpacked("single");
-    let (data, notes) = (data.path(), data.path().join("migration/notes"));
+    let data = data.path();
+    let notes = data.join("migration/notes");
     fs::create_dir(data.join("migration")).unwrap();
     fs::write(&notes, "kept").unwrap();
     let mut core = Core::launch_on(data, &[]);
@@ -213,7 +220,8 @@ async fn a_disk_that_becomes_full_during_the_copy_loses_nothing() {
     let data = volume.path().join("data");
     let before = loop {
         release().unpack("single", &data);
-        let (before, mut core) = (old_files(&data), Core::launch_on(&data, &[]));
+        let before = old_files(&data);
+        let mut core = Core::launch_on(&data, &[]);
         wait_until("the migration begins", || {
             data.join("migration").exists() || format_of(&data) > 1
         });

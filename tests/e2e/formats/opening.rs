@@ -73,7 +73,8 @@ pub(crate) async fn with_second_member(data: &std::path::Path) -> Members {
     let first = launch_on(data, &list[..1], 0, &[]);
     let mut members = Members { list, cores: vec![first] };
     members.ready().await;
-    let (client, urls) = (members.client(0), members.urls());
+    let client = members.client(0);
+    let urls = members.urls();
     alarm(&client, AlarmAction::Deactivate).await;
     let id = client.status(pb::StatusRequest {}).await.unwrap().leader;
     let moved = pb::MemberUpdateRequest { id, peer_ur_ls: urls[..1].into() };

@@ -39,7 +39,8 @@ pub(crate) async fn ask(core: &Core) -> String {
     let header = client.range(none).await.unwrap().header.unwrap();
     let observed = observe(core).await;
     let history = observed.history.unwrap();
-    let (compacted, newest) = (history.compacted_revision, header.revision);
+    let compacted = history.compacted_revision;
+    let newest = header.revision;
     let mut out = format!("cluster: {:x}\n", header.cluster_id);
     writeln!(out, "revision: {newest}\ncompacted: {compacted}\nkeys: {}", history.keys).unwrap();
     writeln!(out, "logical bytes: {}", observed.disk.unwrap().logical_bytes).unwrap();
@@ -86,7 +87,8 @@ async fn leases(client: &Client, out: &mut String) {
         let request = pb::LeaseTimeToLiveRequest { id, keys: true };
         let mut lease = client.time_to_live(request).await.unwrap();
         lease.keys.sort();
-        let (ttl, is_alive) = (lease.granted_ttl, lease.ttl > 0);
+        let ttl = lease.granted_ttl;
+        let is_alive = lease.ttl > 0;
         writeln!(out, "lease {id}: {ttl} s, alive {is_alive}, keys {}", digest(&lease.keys))
             .unwrap();
     }

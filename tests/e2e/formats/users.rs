@@ -80,7 +80,8 @@ struct Admin {
 impl Admin {
     /// The password is the name.
     async fn add_user(&mut self, name: &str, roles: &[&str]) {
-        let (name, password) = (name.to_owned(), name.to_owned());
+        let password = name.to_owned();
+        let name = name.to_owned();
         let user = pb::AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         // The first change waits until the leader knows that every member supports users.
         let add = async || self.auth.user_add(with(&self.token, user.clone())).await.ok();
@@ -121,8 +122,10 @@ impl Admin {
 
     /// Each kind of change that takes access away.
     async fn last_changes(&mut self) {
-        let (auth, token) = (&mut self.auth, &self.token);
-        let (name, password) = ("changed".into(), "new".into());
+        let auth = &mut self.auth;
+        let token = &self.token;
+        let name = "changed".into();
+        let password = "new".into();
         let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         auth.user_change_password(with(token, change)).await.unwrap();
         let user = pb::AuthUserDeleteRequest { name: "deleted".into() };
@@ -133,7 +136,9 @@ impl Admin {
         auth.role_delete(with(token, role)).await.unwrap();
         self.add_role("late", &[(Type::Write, "inbox", ""), (Type::Read, "other", "")]).await;
         self.add_user("late", &["late"]).await;
-        let (role, key, range_end) = ("late".into(), bytes("other"), bytes(""));
+        let role = "late".into();
+        let key = bytes("other");
+        let range_end = bytes("");
         let permission = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
         self.auth.role_revoke_permission(with(&self.token, permission)).await.unwrap();
     }
@@ -182,7 +187,8 @@ async fn write_directories(data: &Path, list: &[String]) -> String {
 pub(crate) async fn keep(release: &Release) {
     let (list, _lock) = reserve_peers();
     for (name, count) in SAMPLES {
-        let (data, list) = (temporary(), &list[..count]);
+        let data = temporary();
+        let list = &list[..count];
         let issued = write_directories(data.path(), list).await;
         release.pack(name, data.path());
         let mut text = issued.clone();
@@ -245,7 +251,8 @@ async fn users_roles_and_tokens_of_each_release_give_the_same_access() {
     let (list, _lock) = reserve_peers();
     for (name, count) in SAMPLES {
         for release in Release::all_with(name) {
-            let (data, text) = (release.unpacked(name), release.responses(name));
+            let data = release.unpacked(name);
+            let text = release.responses(name);
             for tokens in [Tokens::Simple, Tokens::Jwt] {
                 let kept = text.lines().filter(|line| line.starts_with(&format!("{tokens:?} ")));
                 let kept: Vec<_> = kept.collect();

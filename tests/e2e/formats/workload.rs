@@ -43,7 +43,9 @@ pub(crate) async fn round(client: &Client, number: u8) {
 }
 
 async fn leases(client: &Client, number: u8) {
-    let (kept, revoked, unused) = (i64::from(number), 100 + i64::from(number), -i64::from(number));
+    let kept = i64::from(number);
+    let revoked = 100 + i64::from(number);
+    let unused = -i64::from(number);
     for id in [kept, revoked, unused] {
         client.grant(pb::LeaseGrantRequest { id, ttl: TTL + id }).await.unwrap();
     }

@@ -75,8 +75,10 @@ async fn calls_count_in_the_metrics_of_grpc() {
 #[tokio::test]
 async fn a_call_ends_at_its_timeout() {
     let core = Core::start().await;
-    let (client, mut gateway) = (core.client(), Gateway::connect(&core.address()).await);
-    let [first, second] = [client.granted(600).await, client.granted(600).await];
+    let client = core.client();
+    let mut gateway = Gateway::connect(&core.address()).await;
+    let first = client.granted(600).await;
+    let second = client.granted(600).await;
     let lock = |lease| json!({"name": base64("l"), "lease": lease});
     gateway.call("/v3/lock/lock", lock(first)).await;
     let mut gateway = gateway.with(&["Grpc-Timeout: 50m"]);

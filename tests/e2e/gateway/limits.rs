@@ -113,7 +113,8 @@ async fn many_watchers_of_one_client_each_get_a_long_event_in_one_chunk() {
 async fn long_answers_for_slow_clients_are_not_held_whole() {
     const KEYS: usize = 64;
     let core = Core::start_with(&[("METASTORE_BLOCK_CACHE_BYTES", "8MiB")]).await;
-    let (client, value) = (core.client(), "v".repeat(MIB));
+    let client = core.client();
+    let value = "v".repeat(MIB);
     for number in 0..KEYS {
         client.set(numbered("k", number), &value).await;
     }
@@ -166,7 +167,8 @@ async fn unread_answers_over_http2_are_charged_to_their_client() {
         h2::client::Builder::new().initial_window_size(1).data_frame_budget(MIB).handshake(stream);
     let (mut sender, connection) = connecting.await.unwrap();
     let connection = tokio::spawn(connection);
-    let (before, mut calls) = (core.rss_bytes(), Vec::new());
+    let before = core.rss_bytes();
+    let mut calls = Vec::new();
     for _ in 0..CALLS {
         sender = sender.ready().await.unwrap();
         let request = http::Request::post("http://localhost/v3/kv/range").body(()).unwrap();

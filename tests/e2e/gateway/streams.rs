@@ -19,7 +19,8 @@ pub(crate) async fn until_streams(core: &Core, count: u64) {
 #[tokio::test]
 async fn a_watch_after_another_request_has_one_message_in_each_chunk() {
     let core = Core::start().await;
-    let (client, mut gateway) = (core.client(), Gateway::connect(&core.address()).await);
+    let client = core.client();
+    let mut gateway = Gateway::connect(&core.address()).await;
     assert_eq!(gateway.request("GET", "/version", "").await.status, 200);
     gateway.watch(json!({"key": base64("a"), "prev_kv": true})).await;
     let lens = [1; 50].into_iter().chain([100_000, 1_400_000, 1_400_000, 1]);

@@ -140,7 +140,9 @@ async fn names() -> Names {
 
 /// The commands, JSON keys and metrics that require backups.
 async fn names_of_backups() -> Names {
-    let (dir, core, mut names) = (tempfile::tempdir().unwrap(), Core::start().await, Names::new());
+    let dir = tempfile::tempdir().unwrap();
+    let core = Core::start().await;
+    let mut names = Names::new();
     core.client().set("key", "value").await;
     std::fs::create_dir(dir.path().join("backups")).unwrap();
     let url = format!("file://{}/backups", dir.path().display());

@@ -19,7 +19,8 @@ use crate::{files, read, releases};
 fn statements(proto: &str) -> BTreeSet<String> {
     let code = proto.lines().map(|line| line.split("//").next().unwrap());
     let code = code.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ");
-    let (mut blocks, mut found) = (Vec::new(), BTreeSet::new());
+    let mut blocks = Vec::new();
+    let mut found = BTreeSet::new();
     for piece in code.split_inclusive(['{', '}', ';']).map(str::trim) {
         if piece.ends_with('}') {
             blocks.pop();

@@ -62,7 +62,8 @@ fn each_variable_that_a_released_chart_set_is_read() {
                 continue;
             }
             // Kubernetes sets the name, and expands it in the other variables.
-            let (dir, pod) = (tempfile::tempdir().unwrap(), "store-metastore-0");
+            let dir = tempfile::tempdir().unwrap();
+            let pod = "store-metastore-0";
             std::fs::write(dir.path().join("env"), text.replace("$(METASTORE_NAME)", pod)).unwrap();
             let words = format!("METASTORE_ENV_FILE=env METASTORE_NAME={pod}");
             let today = effective(dir.path(), &words);

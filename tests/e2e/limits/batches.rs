@@ -29,7 +29,8 @@ async fn events_are_batched_within_the_default_limit() {
         let create = pb::WatchCreateRequest { start_revision, fragment, ..watch_prefix("k") };
         let mut client = WatchClient::new(core.client().channel());
         let stream = client.watch(tokio_stream::once(watch_create(create))).await;
-        let (mut stream, mut got) = (stream.unwrap().into_inner(), sizes()[..skipped].to_vec());
+        let mut stream = stream.unwrap().into_inner();
+        let mut got = sizes()[..skipped].to_vec();
         while got.len() < sizes().len() {
             let events = stream.message().await.unwrap().unwrap().events;
             got.extend(events.into_iter().map(|event| event.kv.unwrap().value.len()));
@@ -42,7 +43,8 @@ async fn events_are_batched_within_the_default_limit() {
 async fn the_keys_of_a_range_stream_are_batched_within_the_default_limit() {
     let core = filled().await;
     let stream = KvClient::new(core.client().channel()).range_stream(prefix("k")).await;
-    let (mut stream, mut got) = (stream.unwrap().into_inner(), Vec::new());
+    let mut stream = stream.unwrap().into_inner();
+    let mut got = Vec::new();
     while let Some(message) = stream.message().await.unwrap() {
         got.extend(message.range_response.unwrap().kvs.iter().map(|kv| kv.value.len()));
     }

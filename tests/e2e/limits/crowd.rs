@@ -27,7 +27,9 @@ where
     T: Send + 'static,
 {
     let end = Instant::now() + time;
-    let (mut ended, mut calls, mut number) = (Ended::default(), JoinSet::new(), 0);
+    let mut ended = Ended::default();
+    let mut calls = JoinSet::new();
+    let mut number = 0;
     while Instant::now() < end || !calls.is_empty() {
         while Instant::now() < end && calls.len() < lanes {
             calls.spawn(call(number));

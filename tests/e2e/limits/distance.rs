@@ -35,7 +35,8 @@ impl Relay {
         let listener = TcpListener::bind(("127.0.0.1", free_port())).await.unwrap();
         let relay =
             Self { port: listener.local_addr().unwrap().port(), round_trips: Arc::default() };
-        let (at_client, at_server) = (Arc::clone(&relay.round_trips), Arc::<AtomicU64>::default());
+        let at_client = Arc::clone(&relay.round_trips);
+        let at_server = Arc::<AtomicU64>::default();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(server) = TcpStream::connect(("127.0.0.1", server)).await else { continue };
@@ -100,7 +101,8 @@ async fn assert_few_round_trips(what: &str, relays: &[Relay], work: impl AsyncFn
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_megabyte_takes_at_most_three_round_trips() {
     let core = Core::start().await;
-    let (relays, value) = ([Relay::to(core.port()).await], vec![7; VALUE_BYTES]);
+    let relays = [Relay::to(core.port()).await];
+    let value = vec![7; VALUE_BYTES];
     let first = async || _ = Client::new(&relays[0].url()).set("a", &value).await;
     assert_few_round_trips("the first put of a connection", &relays, first).await;
     let client = Client::new(&relays[0].url());
@@ -120,10 +122,11 @@ async fn a_first_put_takes_at_most_three_round_trips_with_its_tls_handshake() {
         std::fs::write(files.path().join(name), pem).unwrap();
         files.path().join(name).display().to_string()
     };
-    let (port, tls_port) = (free_port(), free_port());
+    let port = free_port();
+    let tls_port = free_port();
     let urls = format!("http://127.0.0.1:{port},https://127.0.0.1:{tls_port}");
-    let (cert, key) =
-        (file("cert", made.cert.pem()), file("key", made.signing_key.serialize_pem()));
+    let cert = file("cert", made.cert.pem());
+    let key = file("key", made.signing_key.serialize_pem());
     let settings = [
         ("METASTORE_LISTEN_CLIENT_URLS", urls.as_str()),
         ("METASTORE_CERT_FILE", cert.as_str()),
@@ -143,13 +146,15 @@ async fn a_first_put_takes_at_most_three_round_trips_with_its_tls_handshake() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_megabyte_passes_between_distant_members_without_waiting_for_a_window() {
-    let (ports, mut relays) = ([(); 3].map(|()| free_port()), Vec::new());
+    let ports = [(); 3].map(|()| free_port());
+    let mut relays = Vec::new();
     for port in ports {
         relays.push(Relay::to(port).await);
     }
     let list: Vec<_> = (0..3).map(|index| format!("m{index}={}", relays[index].url())).collect();
     let member = |index: usize| {
-        let (listen, relay) = (format!("http://127.0.0.1:{}", ports[index]), relays[index].url());
+        let listen = format!("http://127.0.0.1:{}", ports[index]);
+        let relay = relays[index].url();
         let urls = [
             ("METASTORE_LISTEN_PEER_URLS", listen.as_str()),
             ("METASTORE_INITIAL_ADVERTISE_PEER_URLS", relay.as_str()),

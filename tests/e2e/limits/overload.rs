@@ -31,8 +31,9 @@ async fn small_writes_overtake_a_backlog_of_large_ones_on_their_connection() {
     ];
     let members = Members::start(2, &settings).await;
     let at = members.leader().await;
-    let (leader, follower, client) =
-        (&members.cores[at], &members.cores[1 - at], members.client(at));
+    let leader = &members.cores[at];
+    let follower = &members.cores[1 - at];
+    let client = members.client(at);
     client.set("first", "1").await;
     follower.pause();
     let large = send(leader, &client, "large", LARGE, LARGE_BYTES).await;

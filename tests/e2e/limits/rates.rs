@@ -21,7 +21,8 @@ const WAIT: &str = "METASTORE_RATE_LIMIT_WAIT";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_over_a_limit_wait_and_none_fails() {
     let core = Core::start_with(&[(RULES, "Put=200/100")]).await;
-    let (writer, reader) = (client(&core, 1), client(&core, 2));
+    let writer = client(&core, 1);
+    let reader = client(&core, 2);
     let time = Duration::from_secs(3);
     let puts = repeat(50, time, |number| {
         let writer = writer.clone();
@@ -58,7 +59,8 @@ async fn a_refused_call_is_told_when_to_try_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_limited_only_where_its_client_is_connected() {
-    let (list, rule) = (list(3), [(RULES, "Put=1/1"), (WAIT, "0")]);
+    let list = list(3);
+    let rule = [(RULES, "Put=1/1"), (WAIT, "0")];
     let start = |index: usize| launch(&list, index, if index == 0 { &rule } else { &[] });
     let cores = (0..3).map(start).collect();
     let mut members = Members { list, cores };
@@ -90,7 +92,8 @@ async fn no_limit_ends_a_lease_or_a_watch() {
     let core = Core::start_with(&[(RULES, "lease=1,write=1/20,watch=50/1")]).await;
     let client = client(&core, 1);
     let [kept, revoked] = [1, 2].map(|id| client.grant(pb::LeaseGrantRequest { ttl: 5, id }));
-    let (kept, revoked) = (kept.await.unwrap().id, revoked.await.unwrap().id);
+    let kept = kept.await.unwrap().id;
+    let revoked = revoked.await.unwrap().id;
     let renewed = client.keep_alive(&vec![kept; 1000]).await.unwrap();
     assert!(renewed.iter().all(|response| response.ttl == 5), "keep-alives are never limited");
     client.revoke(pb::LeaseRevokeRequest { id: revoked }).await.unwrap();
@@ -135,7 +138,8 @@ async fn new_watchers_that_wait_hold_up_no_other_request_of_their_stream() {
     watching.ask_progress().await;
     watching.cancel(LAST).await;
     let since = Instant::now();
-    let (mut has_progress, mut is_cancelled) = (false, false);
+    let mut has_progress = false;
+    let mut is_cancelled = false;
     while !(has_progress && is_cancelled) {
         let response = watching.next().await;
         has_progress |= response.watch_id == -1 && !response.created;

@@ -81,7 +81,8 @@ async fn the_log_promises_writes_only_when_no_alarm_is_left() {
 #[tokio::test]
 async fn compactions_do_not_change_the_rate_of_a_client() {
     let core = Core::start().await;
-    let (client, sidecar) = (core.client(), Sidecar::start(&core, &[]).await);
+    let client = core.client();
+    let sidecar = Sidecar::start(&core, &[]).await;
     eventually("500 calls within ten seconds", 2 * LIMIT, async || {
         for _ in 0..20 {
             let revision = client.set("a", "1").await;

@@ -117,7 +117,8 @@ impl<T> Drop for Pending<T> {
 
 /// Calls Lock, and returns when the key exists.
 pub(crate) async fn waiter(client: &Client, name: &str, lease: i64) -> Pending<LockResponse> {
-    let (own, own_name) = (client.clone(), name.to_owned());
+    let own = client.clone();
+    let own_name = name.to_owned();
     let call = Pending::start(async move { lock(&own, &own_name, lease).await });
     until_key(client, &key_of(name, lease), true).await;
     call

@@ -29,10 +29,12 @@ async fn until_count(client: &Client, name: &str, count: i64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_waiters_take_bounded_memory_and_an_unlock_serves_one() {
     let core = Core::start().await;
-    let (client, crowds) = (&core.client(), [core.client(), core.client()]);
+    let client = &core.client();
+    let crowds = [core.client(), core.client()];
     grant(client, &[-1]).await;
     let mut held = lock(client, "n", -1).await.unwrap().key;
-    let (before, mut waiters) = (core.rss_bytes(), JoinSet::new());
+    let before = core.rss_bytes();
+    let mut waiters = JoinSet::new();
     for lease in 1..=WAITERS {
         let client = crowds[lease as usize % 2].clone();
         waiters.spawn(async move {
@@ -64,11 +66,13 @@ async fn a_client_whose_waiters_take_too_much_memory_is_refused() {
     // One client may then hold 56 MiB.
     let mut core = Core::launch_with_memory(320, &[]);
     core.ready().await;
-    let (client, name) = (&core.client(), "n".repeat(400_000));
+    let client = &core.client();
+    let name = "n".repeat(400_000);
     let mut waiters = JoinSet::new();
     lock(client, &name, 0).await.unwrap();
     for _ in 0..30 {
-        let (client, name) = (client.clone(), name.clone());
+        let client = client.clone();
+        let name = name.clone();
         waiters.spawn(async move { lock(&client, &name, 0).await.map(drop) });
     }
     let refused = timeout(LIMIT, waiters.join_next()).await.unwrap().unwrap().unwrap();
@@ -107,7 +111,8 @@ async fn observers_that_wait_for_a_leader_do_not_keep_their_requests() {
     let core = Core::start().await;
     let request = framed([&b"\x0a\x01e\x7a\x80\x80\x40"[..], &vec![7; 1 << 20]].concat());
     let raw = Raw::connect(&core.address()).await.unwrap();
-    let (before, mut calls) = (core.rss_bytes(), Vec::new());
+    let before = core.rss_bytes();
+    let mut calls = Vec::new();
     for number in 1..=OBSERVERS {
         let mut call = raw.call("/v3electionpb.Election/Observe").await.unwrap();
         call.send_last(request.clone()).unwrap();

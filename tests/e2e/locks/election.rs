@@ -36,7 +36,8 @@ async fn a_campaign_names_its_key_and_the_revision_of_its_entry() {
 async fn a_second_campaign_writes_only_a_value_that_differs() {
     let Store { client, .. } = &Store::start().await;
     grant(client, &[1]).await;
-    let (first, long) = (elected(client, 1, "A").await, "B".repeat(10_000));
+    let first = elected(client, 1, "A").await;
+    let long = "B".repeat(10_000);
     for (value, version) in [("A", 1), (&long, 2), (&long, 2)] {
         assert_eq!(elected(client, 1, value).await, first);
         let kv = leader(client, "e").await.unwrap().kv.unwrap();
@@ -117,11 +118,12 @@ async fn resign_succeeds_whether_or_not_it_deletes() {
 #[tokio::test]
 async fn a_request_without_a_leader_key_is_refused() {
     let Store { client, .. } = &Store::start().await;
-    let (empty, text) = (LeaderKey::default(), "etcdserver: key is not provided");
+    let empty = LeaderKey::default();
+    let text = "etcdserver: key is not provided";
     assert_refused(proclaim(client, &empty, "A").await, Unknown, text);
     assert_refused(resign(client, &empty).await, Unknown, text);
-    let (mut service, text) =
-        (ElectionClient::new(client.channel()), "\"leader\" field must be provided");
+    let mut service = ElectionClient::new(client.channel());
+    let text = "\"leader\" field must be provided";
     assert_refused(service.proclaim(ProclaimRequest::default()).await, Unknown, text);
     assert_refused(service.resign(ResignRequest::default()).await, Unknown, text);
 }

@@ -53,7 +53,8 @@ impl Caller {
     async fn run(self, mut rng: StdRng) {
         loop {
             let [one, other] = [(); 2].map(|()| &self.members[rng.random_range(0..3)]);
-            let (is_lock, soon) = (rng.random(), Duration::from_millis(rng.random_range(0..60)));
+            let is_lock = rng.random();
+            let soon = Duration::from_millis(rng.random_range(0..60));
             let outcome = match rng.random_range(0..10) {
                 // The lease ends while its call waits or holds, and enters the queue again.
                 0..=2 => {
@@ -89,7 +90,8 @@ impl Caller {
             (held.key, then.kvs.first().map_or(-1, |kv| kv.create_revision))
         } else {
             let leader = campaign(client, NAME, self.lease, "v").await?.leader.unwrap();
-            let (key, create) = (leader.key, leader.rev);
+            let key = leader.key;
+            let create = leader.rev;
             self.grants.lock().push(Grant::Campaign { key: key.clone(), create });
             (key, create)
         };
@@ -120,7 +122,8 @@ async fn history(client: &Client) -> Vec<Event> {
     let create = watch_create(pb::WatchCreateRequest { start_revision: 1, ..watch_prefix(NAME) });
     let requests = tokio_stream::once(create).chain(tokio_stream::pending());
     let watching = pb::watch_client::WatchClient::new(client.channel()).watch(requests).await;
-    let (mut responses, mut events) = (watching.unwrap().into_inner(), Vec::new());
+    let mut responses = watching.unwrap().into_inner();
+    let mut events = Vec::new();
     loop {
         for event in timeout(LIMIT, responses.message()).await.unwrap().unwrap().unwrap().events {
             if event.kv.as_ref().unwrap().key == end {
@@ -135,11 +138,13 @@ async fn history(client: &Client) -> Vec<Event> {
 async fn a_lock_never_has_two_holders_while_leases_end_and_leaders_die() {
     let directory = tempfile::tempdir().unwrap();
     let Some(program) = build_go_client(directory.path()) else { return skip("needs Go") };
-    let (mut rng, mut members) = (seeded(), Members::start(3, &[]).await);
+    let mut rng = seeded();
+    let mut members = Members::start(3, &[]).await;
     let urls: Vec<_> = members.cores.iter().map(|core| core.url()).collect();
     let arguments = ["contend", "--endpoints", &urls.join(","), "--name", NAME, "--fenced", FENCED];
     let mut go = Process::start_with(&program, &arguments, &directory.path().join("output"), &[]);
-    let (grants, mut callers) = (Grants::default(), JoinSet::new());
+    let grants = Grants::default();
+    let mut callers = JoinSet::new();
     for lease in 1..=CALLERS {
         let members = (0..3).map(|index| members.client(index)).collect();
         let caller = Caller { members, lease, grants: Arc::clone(&grants) };
@@ -163,7 +168,8 @@ async fn a_lock_never_has_two_holders_while_leases_end_and_leaders_die() {
     assert!(callers.try_join_next().is_none(), "a caller has panicked");
     callers.shutdown().await;
     go.kill();
-    let (events, turns) = (history(&members.client(0)).await, turns(&go));
+    let events = history(&members.client(0)).await;
+    let turns = turns(&go);
     eprintln!("{} events; turns at the services and in Go: {turns:?}", events.len());
     assert_eq!(violations(&events, &grants.lock()), [""; 0]);
 }

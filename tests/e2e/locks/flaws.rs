@@ -24,7 +24,8 @@ async fn a_waiter_whose_lease_ends_fails_at_once() {
     let client = &core.client();
     grant(client, &[1, 2, 3]).await;
     lock(client, "n", 1).await.unwrap();
-    let (locking, running) = (waiter(client, "n", 2).await, candidate(client, "n", 3, "C").await);
+    let locking = waiter(client, "n", 2).await;
+    let running = candidate(client, "n", 3, "C").await;
     revoke(client, 2).await;
     assert_refused(locking.ended().await, Unknown, EXPIRED);
     revoke(client, 3).await;
@@ -40,7 +41,8 @@ async fn a_key_that_is_put_again_does_not_give_its_first_call_the_lock() {
     let first_call = waiter(client, "n", 0xa).await;
     revoke(client, 0xa).await;
     grant(client, &[0xa]).await;
-    let (other, second_call) = (waiter(client, "n", 0xb).await, waiter(client, "n", 0xa).await);
+    let other = waiter(client, "n", 0xb).await;
+    let second_call = waiter(client, "n", 0xa).await;
     unlock(client, "n/1").await.unwrap();
     assert_refused(first_call.ended().await, Unknown, EXPIRED);
     other.ended().await.unwrap();
@@ -83,7 +85,8 @@ async fn a_waiter_that_is_cancelled_at_its_turn_does_not_block_the_next() {
     let client = &core.client();
     grant(client, &[1, 2, 3]).await;
     lock(client, "n", 1).await.unwrap();
-    let (cancelled, next) = (waiter(client, "n", 2).await, waiter(client, "n", 3).await);
+    let cancelled = waiter(client, "n", 2).await;
+    let next = waiter(client, "n", 3).await;
     drop(cancelled);
     // The cancellation goes out on this connection before the read, and so before the unlock.
     client.revision().await;
@@ -107,7 +110,8 @@ async fn a_stop_ends_waiters_and_observers_and_keeps_their_places() {
     let client = &core.client();
     grant(client, &[1, 2, 3]).await;
     campaign(client, "n", 1, "A").await.unwrap();
-    let (locking, running) = (waiter(client, "n", 2).await, candidate(client, "n", 3, "C").await);
+    let locking = waiter(client, "n", 2).await;
+    let running = candidate(client, "n", 3, "C").await;
     let mut observer = observe(client, "n").await.unwrap();
     assert_eq!(told(&mut observer).await, "A");
     let observing = Pending::start(async move { observer.message().await });
@@ -132,7 +136,8 @@ async fn a_wait_for_a_lock_is_no_slow_call() {
     let client = &core.client();
     grant(client, &[1, 2, 3]).await;
     lock(client, "n", 1).await.unwrap();
-    let (served, cancelled) = (waiter(client, "n", 2).await, waiter(client, "n", 3).await);
+    let served = waiter(client, "n", 2).await;
+    let cancelled = waiter(client, "n", 3).await;
     sleep(slow + slow / 4).await;
     drop(cancelled);
     until_key(client, "n/3", false).await;

@@ -24,8 +24,10 @@ pub(crate) enum Grant {
 
 /// Describes each grant and each fenced write of a key that was not the oldest of the queue.
 pub(crate) fn violations(events: &[Event], grants: &[Grant]) -> Vec<String> {
-    let (mut queue, mut found) = (HashMap::new(), Vec::new());
-    let (mut holder_at, mut have_held) = (Vec::new(), HashSet::new());
+    let mut queue = HashMap::new();
+    let mut found = Vec::new();
+    let mut holder_at = Vec::new();
+    let mut have_held = HashSet::new();
     let revision_of = |event: &Event| event.kv.as_ref().unwrap().mod_revision;
     for events in events.chunk_by(|a, b| revision_of(a) == revision_of(b)) {
         let mut writer = None;
@@ -39,7 +41,8 @@ pub(crate) fn violations(events: &[Event], grants: &[Grant]) -> Vec<String> {
         }
         let first = queue.iter().map(|(key, create)| (*create, key.clone())).min();
         have_held.extend(first.clone());
-        let (revision, holder) = (revision_of(&events[0]), first.map(|(_, key)| key));
+        let revision = revision_of(&events[0]);
+        let holder = first.map(|(_, key)| key);
         if writer.is_some() && writer != holder {
             found.push(format!("{writer:?} wrote at {revision}, while {holder:?} held the lock"));
         }
@@ -61,12 +64,14 @@ pub(crate) fn violations(events: &[Event], grants: &[Grant]) -> Vec<String> {
 #[test]
 fn the_check_finds_both_of_etcds_second_holders() {
     let event = |kind: EventType, key: &str, value: &str, at| {
-        let (key, value) = (bytes(key), bytes(value));
+        let key = bytes(key);
+        let value = bytes(value);
         let kv =
             KeyValue { key, value, create_revision: at, mod_revision: at, ..Default::default() };
         Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }
     };
-    let (put, delete) = (EventType::Put, EventType::Delete);
+    let put = EventType::Put;
+    let delete = EventType::Delete;
     // a loses its place, b queues, and a queues again.
     let events = [
         event(put, "h", "", 2),

@@ -36,7 +36,8 @@ async fn waiters_are_served_in_the_order_of_their_arrival() {
     let Store { client, .. } = &Store::start().await;
     grant(client, &[1, 2, 3]).await;
     lock(client, "n", 2).await.unwrap();
-    let (second, third) = (waiter(client, "n", 3).await, waiter(client, "n", 1).await);
+    let second = waiter(client, "n", 3).await;
+    let third = waiter(client, "n", 1).await;
     second.assert_waits().await;
     let unlocked_at = unlock(client, "n/2").await.unwrap();
     let held = second.ended().await.unwrap();
@@ -120,7 +121,8 @@ async fn a_waiter_that_is_cancelled_loses_its_key() {
     let Store { client, .. } = &Store::start().await;
     grant(client, &[1, 2, 3]).await;
     lock(client, "n", 1).await.unwrap();
-    let (cancelled, next) = (waiter(client, "n", 2).await, waiter(client, "n", 3).await);
+    let cancelled = waiter(client, "n", 2).await;
+    let next = waiter(client, "n", 3).await;
     drop(cancelled);
     until_key(client, "n/2", false).await;
     next.assert_waits().await;
@@ -165,14 +167,16 @@ async fn a_waiter_of_the_json_gateway_is_served_or_loses_its_key_with_its_connec
     grant(client, &[1, 2, 3]).await;
     lock(client, "n", 1).await.unwrap();
     let json_waiter = async |lease: i64| {
-        let (address, body) = (address.clone(), format!(r#"{{"name":"bg==","lease":{lease}}}"#));
+        let address = address.clone();
+        let body = format!(r#"{{"name":"bg==","lease":{lease}}}"#);
         let call =
             async move { Ok(http::request(&address, "POST", "/v3/lock/lock", &body).await?) };
         let call = Pending::start(call);
         until_key(client, &format!("n/{lease}"), true).await;
         call
     };
-    let (closed, next) = (json_waiter(2).await, json_waiter(3).await);
+    let closed = json_waiter(2).await;
+    let next = json_waiter(3).await;
     drop(closed);
     until_key(client, "n/2", false).await;
     unlock(client, "n/1").await.unwrap();

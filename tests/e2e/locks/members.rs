@@ -37,8 +37,10 @@ async fn lock_with_leader(client: Client, lease: i64) -> CallResult<()> {
 #[tokio::test]
 async fn waiters_observers_and_clean_ups_outlive_the_raft_leader() {
     let (mut members, [leader, one, other]) = cluster().await;
-    let (one, other) = (members.client(one), members.client(other));
-    let (cancelled, waiting) = (waiter(&one, "n", 2).await, candidate(&other, "n", 3, "C").await);
+    let one = members.client(one);
+    let other = members.client(other);
+    let cancelled = waiter(&one, "n", 2).await;
+    let waiting = candidate(&other, "n", 3, "C").await;
     let mut observer = observe(&one, "n").await.unwrap();
     assert_eq!(told(&mut observer).await, "A");
     members.cores[leader].kill();

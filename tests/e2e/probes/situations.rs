@@ -69,7 +69,8 @@ fn but(change: impl FnOnce(&mut ObserveResponse)) -> ObserveResponse {
 fn role(role: i32, leader: u64) -> ObserveResponse {
     but(|observed| {
         let consensus = observed.consensus.as_mut().unwrap();
-        (consensus.role, consensus.leader_id) = (role, leader);
+        consensus.role = role;
+        consensus.leader_id = leader;
     })
 }
 

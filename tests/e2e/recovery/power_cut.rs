@@ -85,7 +85,8 @@ fn a_core_that_does_not_sync_is_found_out() {
 
 /// A library that replaces libc's syncs. Needs the C++ compiler, as the build of RocksDB does.
 fn without_sync(dir: &Path) -> PathBuf {
-    let (source, library) = (dir.join("nosync.cc"), dir.join("nosync.so"));
+    let source = dir.join("nosync.cc");
+    let library = dir.join("nosync.so");
     std::fs::write(&source, NO_SYNC).unwrap();
     let mut compiler = Command::new("c++");
     compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);

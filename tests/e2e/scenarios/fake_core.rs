@@ -56,7 +56,8 @@ async fn migrating() {
 }
 
 async fn check_with_progress(scenario: &str, pair: &Pair) {
-    let (fake, sidecar) = (&pair.fake, &pair.sidecar);
+    let fake = &pair.fake;
+    let sidecar = &pair.sidecar;
     let progress = async {
         loop {
             fake.changes(|observed| observed.process.as_mut().unwrap().progress_done += 1);

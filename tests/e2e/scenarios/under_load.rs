@@ -24,7 +24,8 @@ async fn no_probe_is_wrong_under_full_load() {
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let (client, stop) = (core.client(), Arc::clone(&stop));
+        let client = core.client();
+        let stop = Arc::clone(&stop);
         writers.spawn(async move {
             let mut written = 0_u64;
             while !stop.load(Ordering::Relaxed) {

@@ -76,7 +76,8 @@ async fn refusal_of_damage(damage: impl Fn(&mut [u8])) -> String {
     damage(&mut bytes[start..]);
     std::fs::write(&path, bytes).unwrap();
     server.core.launch_again();
-    let (ended, output) = (server.core.settled().await, server.core.output());
+    let ended = server.core.settled().await;
+    let output = server.core.output();
     assert_eq!(ended.and_then(|it| it.code()), Some(65), "{ended:?}: {output}");
     let name = path.file_name().unwrap().to_str().unwrap();
     let error = output.lines().find(|it| it.contains("ERROR") && it.contains(name));
@@ -129,7 +130,8 @@ async fn cve_2020_15113_others_read_neither_the_data_nor_a_key_that_core_makes()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cve_2020_15115_a_guesser_is_slowed_and_locks_no_other_address_out() {
     let (server, _root) = Server::with_auth(&Settings::default()).await;
-    let (end, mut guessers) = (Instant::now() + Duration::from_secs(3), JoinSet::new());
+    let end = Instant::now() + Duration::from_secs(3);
+    let mut guessers = JoinSet::new();
     for _ in 0..8 {
         let guesser = server.dial.with_source(2).caller();
         guessers.spawn(async move {
@@ -194,7 +196,8 @@ async fn cve_2023_32082_the_keys_of_a_lease_need_the_right_to_read_them() {
 #[tokio::test]
 async fn cve_2026_33413_members_alarms_leases_and_compactions_need_a_token() {
     let (server, root) = Server::with_auth(&Settings::default()).await;
-    let (anyone, id) = (server.caller(), root.lease_with("a", 600).await);
+    let anyone = server.caller();
+    let id = root.lease_with("a", 600).await;
     for method in ["MemberList", "Alarm", "LeaseLeases"] {
         refused(anyone.ask(method, ()).await, NO_NAME);
     }
@@ -233,7 +236,8 @@ async fn cve_2026_33343_a_nested_transaction_is_checked_to_any_depth() {
 async fn cve_2026_44283_a_put_in_a_transaction_needs_its_previous_value_and_its_lease() {
     let (_server, root) = Server::with_auth(&Settings::default()).await;
     root.add_user("alice", &[on_prefix(Write, "drop/")]).await;
-    let (alice, lease) = (root.login("alice").await, root.lease_with("other", 600).await);
+    let alice = root.login("alice").await;
+    let lease = root.lease_with("other", 600).await;
     alice.ask("Txn", txn([put("drop/a", "1").op()])).await.unwrap();
     for operation in [
         pb::PutRequest { prev_kv: true, ..put("drop/a", "1") }.op(),

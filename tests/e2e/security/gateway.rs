@@ -43,7 +43,8 @@ async fn put_by_websocket(dial: &Dial, name: &'static str, value: &str) -> Resul
 async fn a_token_counts_in_authorization_and_in_the_protocol_of_a_websocket_but_in_no_cookie() {
     let (server, root) = Server::with_auth(&Settings::default()).await;
     root.tenant("ann").await;
-    let (dial, login) = (&server.dial, json!({"name": "ann", "password": password("ann")}));
+    let dial = &server.dial;
+    let login = json!({"name": "ann", "password": password("ann")});
     let login = gateway(dial, &[]).await.call("/v3/auth/authenticate", login).await;
     let token = login["token"].as_str().unwrap();
     for (header, key, status) in [

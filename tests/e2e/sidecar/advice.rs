@@ -31,7 +31,8 @@ async fn a_member_that_waits_for_its_first_start_has_a_name_and_no_false_alarm()
 
 #[tokio::test]
 async fn a_sidecar_on_another_data_directory_is_not_told_to_stop_core() {
-    let (core, other) = (Core::start().await, tempfile::tempdir().unwrap());
+    let core = Core::start().await;
+    let other = tempfile::tempdir().unwrap();
     let mut sidecar =
         Sidecar::launch(other.path(), &[("METASTORE_LISTEN_CLIENT_URLS", core.url().as_str())]);
     assert_eq!(sidecar.process().ended().await.code(), Some(64));

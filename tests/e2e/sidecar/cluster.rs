@@ -19,7 +19,8 @@ async fn member(sidecar: &Sidecar, index: usize) -> Option<Value> {
 async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
     let mut members = Members::start(3, &[]).await;
     let leader = members.leader().await;
-    let (own, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let own = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let sidecar = Sidecar::start(&members.cores[own], &[]).await;
     for index in 0..3 {
         eventually("the member is in step", LIMIT, async || {
@@ -60,7 +61,8 @@ async fn a_follower_shows_version_lag_and_trouble_of_every_member() {
 async fn the_headline_counts_the_members_and_names_the_lost_ones() {
     let mut members = Members::start(3, &[]).await;
     let leader = members.leader().await;
-    let (own, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let own = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let on_host = Sidecar::start(&members.cores[own], &[ANY_DISK]).await;
     let in_pod = Sidecar::start(&members.cores[own], &[ANY_DISK, IN_POD]).await;
     let text = shown(&on_host, &format!("leader m{leader} (")).await;

@@ -43,7 +43,8 @@ impl Expected {
 async fn into_etcd(programs: &Programs, random: &mut StdRng, dir: &Path) {
     let mut core = Core::start_with(CORE).await;
     let expected = Expected::write(&core.client(), random).await;
-    let (saved, exported) = (dir.join("saved.db"), dir.join("exported.db"));
+    let saved = dir.join("saved.db");
+    let exported = dir.join("exported.db");
     programs.save(&core.url(), &ROOT.join(":"), &saved).await;
     assert!(core.stop().await.success());
     run(&core_binary(), &[&"export", &core.data(), &exported]).await;
@@ -58,7 +59,9 @@ async fn into_etcd(programs: &Programs, random: &mut StdRng, dir: &Path) {
 }
 
 async fn out_of_etcd(programs: &Programs, random: &mut StdRng, dir: &Path) {
-    let (data, saved, restored) = (dir.join("etcd"), dir.join("etcd.db"), dir.join("restored"));
+    let data = dir.join("etcd");
+    let saved = dir.join("etcd.db");
+    let restored = dir.join("restored");
     let mut etcd = programs.start(&data).await;
     let expected = Expected::write(&etcd.client(), random).await;
     programs.save(&etcd.url, &ROOT.join(":"), &saved).await;
@@ -80,7 +83,8 @@ async fn out_of_etcd(programs: &Programs, random: &mut StdRng, dir: &Path) {
 
 async fn both_ways(tools: &str) {
     let Some(programs) = Programs::of(tools) else { return };
-    let (mut random, dir) = (seeded(), tempfile::tempdir().unwrap());
+    let mut random = seeded();
+    let dir = tempfile::tempdir().unwrap();
     into_etcd(&programs, &mut random, dir.path()).await;
     out_of_etcd(&programs, &mut random, dir.path()).await;
 }

@@ -63,7 +63,8 @@ async fn an_error_that_only_resembles_a_refusal_does_not_repeat_a_write() {
         Status::internal("etcdserver: user name is empty"),
         Status::internal("etcdserver: corrupt cluster"),
     ] {
-        let (code, name) = (error.code(), error.message().to_owned());
+        let code = error.code();
+        let name = error.message().to_owned();
         let held = proxies.hold(When::After, "Put", 0);
         let (written, ()) =
             tokio::join!(client.put(put(&name, "")), async { held.await.fail(error) });

@@ -25,8 +25,8 @@ async fn a_restore_copies_the_first_member_that_responds_and_shows_progress() {
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
     Workload::new(&etcd.client(), &mut seeded()).run().await;
-    let (urls, data) =
-        (format!("http://127.0.0.1:{},{}", free_port(), etcd.url), site.path("data"));
+    let urls = format!("http://127.0.0.1:{},{}", free_port(), etcd.url);
+    let data = site.path("data");
     let ended =
         site.core(&["restore", &urls, "--data-dir", text(&data), "--bump-revision=0"]).await;
     ended.assert(0, "downloading: ");
@@ -83,7 +83,8 @@ async fn wrong_credentials_are_refused_and_never_shown() {
         ended.assert(64, sentence);
         assert!(!ended.output.contains(PASSWORD), "{ended:?}");
     }
-    let (user, data) = (ROOT.join(":"), site.path("data"));
+    let user = ROOT.join(":");
+    let data = site.path("data");
     site.core(&["restore", &etcd.url, "--user", &user, "--data-dir", text(&data)])
         .await
         .assert(0, "2 users");

@@ -56,13 +56,15 @@ pub(crate) struct Stayed {
 
 impl Stayed {
     pub(crate) async fn start(clients: &[Client], ttl: i64) -> Self {
-        let (lease, mut tasks) = (clients[0].granted(ttl).await, JoinSet::new());
+        let lease = clients[0].granted(ttl).await;
+        let mut tasks = JoinSet::new();
         let request = LockRequest { name: bytes("lock"), lease };
         LockClient::new(clients[0].channel()).lock(request).await.unwrap();
-        let (written, held_until) =
-            (Arc::<Mutex<Vec<_>>>::default(), Arc::new(Mutex::new(Instant::now())));
+        let written = Arc::<Mutex<Vec<_>>>::default();
+        let held_until = Arc::new(Mutex::new(Instant::now()));
         for (index, client) in clients.iter().enumerate() {
-            let (writer, written) = (client.clone(), Arc::clone(&written));
+            let writer = client.clone();
+            let written = Arc::clone(&written);
             tasks.spawn(async move {
                 for key in (0..).map(|number| numbered(&format!("stayed/{index}"), number)) {
                     if let Ok(Ok(response)) = timeout(CALL_TIMEOUT, writer.put(put(&key, ""))).await
@@ -72,7 +74,8 @@ impl Stayed {
                     sleep(PAUSE).await;
                 }
             });
-            let (holder, held_until) = (client.clone(), Arc::clone(&held_until));
+            let holder = client.clone();
+            let held_until = Arc::clone(&held_until);
             tasks.spawn(async move {
                 loop {
                     let sent = Instant::now();
@@ -122,11 +125,13 @@ async fn crash((moment @ (when, method, passing), victim): (Moment, Victim)) {
     let Some(site) = Site::new() else { return };
     eprintln!("{victim:?} is killed at {moment:?}");
     let mut source = SourceCluster::start(&site, 3, "").await;
-    let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
     let mut standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
     let stayed = Stayed::start(&source.clients, 3).await;
     let waiter = tokio::spawn(lock_at(standby.client()));
-    let (held, kept) = (proxies.hold(when, method, passing), source.leader().await);
+    let held = proxies.hold(when, method, passing);
+    let kept = source.leader().await;
     let command = take_over(&standby, &site, id);
     let held = held.await;
     match victim {

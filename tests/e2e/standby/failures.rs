@@ -57,7 +57,8 @@ async fn a_missed_compaction_stops_following() {
 #[tokio::test]
 async fn a_compaction_up_to_the_next_revision_stops_nothing() {
     let Some(site) = Site::new() else { return };
-    let (etcd, core) = (site.etcd().await, Core::start().await);
+    let etcd = site.etcd().await;
+    let core = Core::start().await;
     for url in [etcd.url.clone(), core.url()] {
         let source = Client::new(&url);
         write(&source, &[("kept", "1"), ("a", "1")]).await;
@@ -82,7 +83,8 @@ const ORIGINAL: Writes<'_> = &[("a", "1"), ("b", "1")];
 /// A standby of an etcd with the first writes, which then follows an etcd with the same cluster id
 /// and the second ones, as after a restore.
 async fn after_restore(site: &Site, writes: [Writes<'_>; 2]) -> (Core, [Etcd; 2]) {
-    let (first, second) = (site.etcd().await, site.programs.start(&site.path("second")).await);
+    let first = site.etcd().await;
+    let second = site.programs.start(&site.path("second")).await;
     write(&first.client(), writes[0]).await;
     write(&second.client(), writes[1]).await;
     let mut standby = standby_of(site, &first.url, &[OFTEN]).await;
@@ -138,12 +140,14 @@ async fn the_hashes_agree_although_etcdutl_has_bumped_the_source() {
     let Some(site) = Site::new() else { return };
     let mut etcd = site.etcd().await;
     for name in ["once", "twice"] {
-        let (file, data) = (site.path(&format!("{name}.db")), site.path(name));
+        let file = site.path(&format!("{name}.db"));
+        let data = site.path(name);
         write(&etcd.client(), ORIGINAL).await;
         site.programs.save(&etcd.url, "", &file).await;
         site.programs.restore_with_bump(&file, &data).await;
         etcd = site.programs.start(&data).await;
-        let (standby, source) = (standby_of(&site, &etcd.url, &[OFTEN]).await, etcd.client());
+        let standby = standby_of(&site, &etcd.url, &[OFTEN]).await;
+        let source = etcd.client();
         shows(&standby, "metastore_standby_hashes_agree", 1).await;
         source.compact_to(source.set("a", "2").await).await;
         converges(&standby, &source).await;
@@ -197,7 +201,8 @@ async fn a_revision_that_is_too_large_is_reported_and_copied_with_a_higher_limit
 async fn a_leader_that_cannot_reach_the_source_transfers_the_leadership() {
     let Some(site) = Site::new() else { return };
     let source = Core::start().await;
-    let (list, url) = (cluster::list(2), source.url());
+    let list = cluster::list(2);
+    let url = source.url();
     let mut cores = [
         cluster::launch_on(&copy(&site, &url, &[]).await, &list, 0, &[]),
         cluster::launch(&list, 1, &[("METASTORE_FOLLOW", &url)]),
@@ -210,7 +215,8 @@ async fn a_leader_that_cannot_reach_the_source_transfers_the_leadership() {
 #[tokio::test]
 async fn a_wrong_url_is_reported_and_following_resumes_with_the_right_one() {
     let Some(site) = Site::new() else { return };
-    let (source, other) = (Core::start().await, site.etcd().await);
+    let source = Core::start().await;
+    let other = site.etcd().await;
     write(&other.client(), &[("foreign", "1")]).await;
     let mut standby = standby_of(&site, &source.url(), &[]).await;
     for (url, sentence) in [

@@ -19,7 +19,8 @@ async fn three_empty_members_wait_for_their_source_and_become_its_standby() {
     let mut source = Core::start().await;
     source.client().set("old", "1").await;
     source.kill();
-    let (list, url) = (cluster::list(3), source.url());
+    let list = cluster::list(3);
+    let url = source.url();
     let launch = |index| cluster::launch(&list, index, &[("METASTORE_FOLLOW", &url)]);
     let mut cores = [0, 1, 2].map(launch);
     logged(&cores[0], "the first copy of the source has failed: cannot connect").await;
@@ -44,7 +45,8 @@ async fn three_empty_members_wait_for_their_source_and_become_its_standby() {
 async fn a_source_that_is_being_fenced_or_is_fenced_is_not_copied() {
     let Some(site) = Site::new() else { return };
     let source = SourceCluster::start(&site, 1, "").await;
-    let (etcd, follow) = (&source.clients[0], [("METASTORE_FOLLOW", &*source.urls[0])]);
+    let etcd = &source.clients[0];
+    let follow = [("METASTORE_FOLLOW", &*source.urls[0])];
     etcd.set("old", "1").await;
     etcd.alarms(AlarmAction::Activate, AlarmType::Corrupt).await;
     let mut standby = Core::launch(&follow);

@@ -37,7 +37,8 @@ async fn a_standby_serves_watches_and_serializable_reads_and_refuses_the_rest() 
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
     let standby = standby_of(&site, &etcd.url, &[("METASTORE_ROOT_PASSWORD", "unused")]).await;
-    let (source, client) = (etcd.client(), standby.client());
+    let source = etcd.client();
+    let client = standby.client();
     let mut watching = Watching::one(&client, watch("a")).await;
     let id = source.granted(3600).await;
     source.put(pb::PutRequest { lease: id, ..put("a", "1") }).await.unwrap();
@@ -97,7 +98,8 @@ async fn a_lease_expires_at_the_source_alone() {
     let Some(site) = Site::new() else { return };
     let source = Core::start().await;
     let standby = standby_of(&site, &source.url(), &[]).await;
-    let (client, id) = (source.client(), source.client().granted(3).await);
+    let client = source.client();
+    let id = source.client().granted(3).await;
     client.put(pb::PutRequest { lease: id, ..put("held", "") }).await.unwrap();
     reaches(&standby, 2).await;
     throughout("the renewed key stays", Duration::from_secs(6), async || {
@@ -178,7 +180,8 @@ async fn a_change_of_users_ends_only_the_tokens_that_it_concerns() {
     standby.ready().await;
     let client = standby.client();
     enable_auth(&etcd.client()).await;
-    let (mut root, name) = (as_root(&etcd.client()).await, || "ann".to_owned());
+    let mut root = as_root(&etcd.client()).await;
+    let name = || "ann".to_owned();
     let add = pb::AuthUserAddRequest { name: name(), password: "old".into(), ..Default::default() };
     root.user_add(add).await.unwrap();
     root.user_grant_role(pb::AuthUserGrantRoleRequest { user: name(), role: "root".into() })

@@ -102,7 +102,8 @@ async fn forwarded_writes_get_the_responses_and_errors_of_etcd() {
     let Some(site) = Site::new() else { return };
     let (etcd, standby) = pair(&site).await;
     let other = site.programs.start(&site.path("other")).await;
-    let (seen, expected) = (responses(&standby.client()).await, responses(&other.client()).await);
+    let seen = responses(&standby.client()).await;
+    let expected = responses(&other.client()).await;
     seen.iter().zip(&expected).for_each(|(seen, expected)| assert_eq!(seen, expected));
     assert_equal(&standby, &etcd.client()).await;
     let own = standby.client().status(pb::StatusRequest {}).await.unwrap().header.unwrap();
@@ -116,7 +117,8 @@ async fn forwarded_writes_get_the_responses_and_errors_of_etcd() {
 async fn each_side_reads_what_the_other_has_acknowledged() {
     let Some(site) = Site::new() else { return };
     let (etcd, standby) = pair(&site).await;
-    let (source, client) = (etcd.client(), standby.client());
+    let source = etcd.client();
+    let client = standby.client();
     for number in (0..200).map(|it| it.to_string()) {
         source.set("theirs", &number).await;
         assert_eq!(client.value("theirs").await, number);
@@ -132,7 +134,8 @@ async fn a_lease_is_renewed_at_the_source_and_ends_there() {
     let Some(site) = Site::new() else { return };
     let (etcd, standby) = pair(&site).await;
     let client = standby.client();
-    let (id, began) = (client.granted(2).await, tokio::time::Instant::now());
+    let id = client.granted(2).await;
+    let began = tokio::time::Instant::now();
     client.put(pb::PutRequest { lease: id, ..put("held", "") }).await.unwrap();
     while began.elapsed().as_secs() < 3 {
         assert_eq!(client.keep_alive(&[id]).await.unwrap()[0].ttl, 2);
@@ -152,7 +155,8 @@ async fn a_lease_is_renewed_at_the_source_and_ends_there() {
 async fn both_sides_wait_in_one_queue_for_a_lock_and_an_election() {
     let Some(site) = Site::new() else { return };
     let (etcd, standby) = pair(&site).await;
-    let (source, client) = (etcd.client(), standby.client());
+    let source = etcd.client();
+    let client = standby.client();
     let lock = |client: &Client, lease| {
         let mut locks = LockClient::new(client.channel());
         let request = v3lockpb::LockRequest { name: bytes("lock"), lease };
@@ -162,7 +166,8 @@ async fn both_sides_wait_in_one_queue_for_a_lock_and_an_election() {
         let has = async || (count(&source, "lock").await == len).then_some(());
         eventually("the queue has its length", LIMIT, has).await;
     };
-    let (first, lease) = (lock(&source, 0).await.unwrap(), client.granted(600).await);
+    let first = lock(&source, 0).await.unwrap();
+    let lease = client.granted(600).await;
     let cancelled = lock(&client, 0);
     queue_has(2).await;
     let second = lock(&client, lease);
@@ -174,7 +179,8 @@ async fn both_sides_wait_in_one_queue_for_a_lock_and_an_election() {
     locks.unlock(v3lockpb::UnlockRequest { key: first }).await.unwrap();
     assert_eq!(second.await.unwrap(), lock(&client, lease).await.unwrap());
 
-    let (name, mut here) = (bytes("election"), ElectionClient::new(client.channel()));
+    let name = bytes("election");
+    let mut here = ElectionClient::new(client.channel());
     for value in ["first", "second"].map(bytes) {
         let request =
             v3electionpb::CampaignRequest { name: name.clone(), lease, value: value.clone() };
@@ -191,7 +197,8 @@ async fn a_write_whose_response_is_lost_is_not_repeated() {
     let mut etcd = site.etcd().await;
     let proxies = Proxies::start(std::slice::from_ref(&etcd.url)).await;
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
-    let (client, held) = (standby.client(), proxies.hold(When::After, "Put", 0));
+    let client = standby.client();
+    let held = proxies.hold(When::After, "Put", 0);
     let (written, ()) = tokio::join!(client.put(put("once", "")), async { drop(held.await) });
     let unknown = "etcdserver: request timed out, possibly due to connection lost";
     assert_refused(written, Code::Unavailable, unknown);
@@ -212,14 +219,16 @@ async fn a_caller_has_only_its_own_rights_although_the_standby_is_root() {
     let etcd = site.etcd().await;
     let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];
     let standby = standby_of(&site, &etcd.url, &[&credentials[..], &[FORWARD]].concat()).await;
-    let (source, client) = (etcd.client(), standby.client());
+    let source = etcd.client();
+    let client = standby.client();
     let lease = client.granted(600).await;
     client.put(pb::PutRequest { lease, ..put("secret", "") }).await.unwrap();
     let role = pb::AuthRoleAddRequest { name: "here".to_owned() };
     let refused = pb::auth_client::AuthClient::new(client.channel()).role_add(role).await;
     assert!(refused.unwrap_err().message().contains("does not forward changes of users"));
     enable_auth(&source).await;
-    let (mut auth, name) = (as_root(&source).await, || "app".to_owned());
+    let mut auth = as_root(&source).await;
+    let name = || "app".to_owned();
     let perm = Some(authpb::Permission { perm_type: 2, key: bytes("app"), ..<_>::default() });
     auth.role_add(pb::AuthRoleAddRequest { name: name() }).await.unwrap();
     auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: name(), perm })
@@ -262,7 +271,8 @@ async fn responses_beyond_the_memory_budget_arrive_whole() {
     const KEYS: usize = 80;
     let Some(site) = Site::new() else { return };
     let (etcd, standby) = pair(&site).await;
-    let (values, client) = (Values::of(500_000), standby.client());
+    let values = Values::of(500_000);
+    let client = standby.client();
     values.fill(&etcd.client(), "k", 0..KEYS, |_| 0).await;
     client.revision().await;
     let before = standby.peak_bytes();
@@ -284,10 +294,12 @@ async fn the_first_key_of_a_queue_stays_when_its_call_is_cancelled() {
     let etcd = site.etcd().await;
     let proxies = Proxies::start(std::slice::from_ref(&etcd.url)).await;
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
-    let (source, mut locks) = (etcd.client(), LockClient::new(standby.client().channel()));
+    let source = etcd.client();
+    let mut locks = LockClient::new(standby.client().channel());
     let request = |lease| v3lockpb::LockRequest { name: bytes("lock"), lease };
     let first = locks.lock(request(0)).await.unwrap().into_inner().key;
-    let (lease, mut waiting) = (source.granted(600).await, locks.clone());
+    let lease = source.granted(600).await;
+    let mut waiting = locks.clone();
     let waiter = tokio::spawn(async move { waiting.lock(request(lease)).await });
     let is_queued = async || (count(&standby.client(), "lock").await == 2).then_some(());
     eventually("the second call waits", LIMIT, is_queued).await;

@@ -56,7 +56,8 @@ pub(crate) async fn leader(standby: &Members) -> usize {
 
 /// Starts `take-over` beside `core`. It saves the source in the directory `saved`.
 pub(crate) fn take_over(core: &Core, site: &Site, source_id: u64) -> Process {
-    let (id, saved) = (format!("{source_id:x}"), site.path("saved"));
+    let id = format!("{source_id:x}");
+    let saved = site.path("saved");
     core.command(&["take-over", "--cluster-id", &id, "--save-to", text(&saved)])
 }
 

@@ -14,7 +14,8 @@ use crate::harness::{converges, revision_of, standby_of};
 const KEYS: usize = 30_000;
 
 async fn follows_large_revisions(site: &Site, url: &str) {
-    let (source, standby) = (Client::new(url), standby_of(site, url, &[]).await);
+    let source = Client::new(url);
+    let standby = standby_of(site, url, &[]).await;
     let leases = [source.granted(3600).await, source.granted(3600).await];
     Values::of(8).fill(&source, "k", 0..KEYS, |number| leases[number % 2]).await;
     Values::of(1 << 20).fill(&source, "large", 0..20, |_| 0).await;
@@ -56,7 +57,8 @@ async fn a_standby_follows_deletes_of_a_million_keys_in_the_memory_of_a_pod() {
     const MILLION: usize = 1_000_000;
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
-    let (source, id) = (etcd.client(), etcd.client().granted(3600).await);
+    let source = etcd.client();
+    let id = etcd.client().granted(3600).await;
     Values::of(16).fill(&source, "plain", 0..MILLION, |_| 0).await;
     // Every tenth key is not on the lease, so its keys form no long ranges.
     Values::of(16)

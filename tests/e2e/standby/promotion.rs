@@ -88,10 +88,11 @@ async fn a_standby_of_etcd_3_5_is_promoted() {
 async fn the_backups_of_a_standby_restore_as_a_primary() {
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
-    let (source, backups) = (etcd.client(), site.path("backups"));
+    let source = etcd.client();
+    let backups = site.path("backups");
     std::fs::create_dir(&backups).unwrap();
-    let (standby, url) =
-        (standby_of(&site, &etcd.url, &[]).await, format!("file://{}", text(&backups)));
+    let standby = standby_of(&site, &etcd.url, &[]).await;
+    let url = format!("file://{}", text(&backups));
     let variables = [("METASTORE_BACKUP_URL", &*url), ("METASTORE_BACKUP_LOG_INTERVAL", "1s")];
     let sidecar = Sidecar::start(&standby, &variables).await;
     eventually("the first backup exists", LIMIT, async || {
@@ -102,9 +103,11 @@ async fn the_backups_of_a_standby_restore_as_a_primary() {
     })
     .await;
     Workload::new(&source, &mut seeded()).change_keys(200).await;
-    let (moment, expected) = (source.revision().await.to_string(), hash(&source).await);
+    let moment = source.revision().await.to_string();
+    let expected = hash(&source).await;
     source.set("later", "").await;
-    let (data, until) = (site.path("restored"), [MOVE, &["--to-revision", &moment]].concat());
+    let data = site.path("restored");
+    let until = [MOVE, &["--to-revision", &moment]].concat();
     let restored = eventually("the log is stored", LIMIT, async || {
         tokio::time::sleep(Duration::from_millis(500)).await;
         Some(site.restore(&backups, &data, &until).await).filter(|it| it.code == Some(0))

@@ -64,16 +64,20 @@ impl Held {
 
 impl Proxies {
     pub(crate) async fn start(members: &[String]) -> Self {
-        let (trap, mut servers, mut urls) = (Arc::<Traps>::default(), JoinSet::new(), Vec::new());
+        let trap = Arc::<Traps>::default();
+        let mut servers = JoinSet::new();
+        let mut urls = Vec::new();
         let ranges = Arc::<RwLock<()>>::default();
         for member in members {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             urls.push(format!("http://{}", listener.local_addr().unwrap()));
-            let (channel, trap) = (Client::new(member).channel(), Arc::clone(&trap));
+            let channel = Client::new(member).channel();
+            let trap = Arc::clone(&trap);
             let ranges = Arc::clone(&ranges);
             let service = tower::service_fn(move |request: http::Request<Body>| {
-                let (channel, trap, ranges) =
-                    (channel.clone(), Arc::clone(&trap), Arc::clone(&ranges));
+                let channel = channel.clone();
+                let trap = Arc::clone(&trap);
+                let ranges = Arc::clone(&ranges);
                 async move {
                     if request.uri().path().ends_with("/Range") {
                         drop(ranges.read().await);

@@ -57,8 +57,9 @@ async fn standby(site: &Site, urls: &str) -> Members {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_follow_etcd_with_tls_and_users_through_kills_at_both_sides() {
     let Some(site) = Site::new() else { return };
-    let (mut source, mut random, mut choices) =
-        (SourceCluster::with_tls(&site).await, seeded(), seeded());
+    let mut source = SourceCluster::with_tls(&site).await;
+    let mut random = seeded();
+    let mut choices = seeded();
     let client = source.clients[0].clone();
     enable_auth(&client).await;
     let mut workload = Workload::new(&client, &mut random);
@@ -70,7 +71,8 @@ async fn three_members_follow_etcd_with_tls_and_users_through_kills_at_both_side
         for _ in 0..15 {
             workload.change_users().await;
         }
-        let (at_source, at_standby) = (round % 3, leader(&standby).await);
+        let at_source = round % 3;
+        let at_standby = leader(&standby).await;
         let passed = revision_of(&standby.cores[at_standby]).await.unwrap();
         source.processes[at_source].kill();
         tokio::time::sleep(Duration::from_millis(choices.random_range(0..500))).await;
@@ -98,7 +100,8 @@ async fn three_members_follow_etcd_with_tls_and_users_through_kills_at_both_side
         assert_equal(core, &client).await;
     }
     AuthClient::new(client.channel()).auth_enable(pb::AuthEnableRequest {}).await.unwrap();
-    let (users, last) = (Users::of(&client).await, client.set("last", "").await);
+    let users = Users::of(&client).await;
+    let last = client.set("last", "").await;
     let taken = Ended::of(take_over(&standby.cores[0], &site, source.id().await)).await;
     taken.assert(0, &format!("after revision {last}."));
     assert_eq!(Users::of(&standby.client(1)).await, users);

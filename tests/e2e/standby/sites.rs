@@ -67,7 +67,8 @@ async fn only_a_standby_runs_the_thread_standby() {
 async fn clients_at_both_sites_are_linearizable_through_changes_of_the_roles() {
     let mut first = Members::start(3, &[FORWARD]).await;
     let to_first = Relays::distant(&urls(&first));
-    let (list, source) = (cluster::list(3), to_first.urls.join(","));
+    let list = cluster::list(3);
+    let source = to_first.urls.join(",");
     let cores =
         (0..3).map(|at| cluster::launch(&list, at, &[(FOLLOW, &source), FORWARD])).collect();
     let mut second = Members { list, cores };
@@ -101,9 +102,10 @@ async fn clients_at_both_sites_are_linearizable_through_changes_of_the_roles() {
 #[tokio::test]
 async fn a_source_that_has_handed_over_serves_nothing_stale_and_follows_later() {
     let mut first = Core::start().await;
-    let (id, old) = (cluster_id(&first.client()).await, first.client());
-    let (second, third) =
-        (standby_of(&first.url(), &[]).await, standby_of(&first.url(), &[]).await);
+    let id = cluster_id(&first.client()).await;
+    let old = first.client();
+    let second = standby_of(&first.url(), &[]).await;
+    let third = standby_of(&first.url(), &[]).await;
     let lease = old.granted(600).await;
     old.put(pb::PutRequest { lease, ..put("leased", "") }).await.unwrap();
     let checked = check(&second).await;
@@ -137,11 +139,13 @@ async fn a_source_that_has_handed_over_serves_nothing_stale_and_follows_later() 
 /// A writer and the holder of a lock stay at a source that forwards nothing.
 async fn crash(when: When, kills_source: bool) {
     let mut source = Core::start().await;
-    let (proxies, id) = (Proxies::start(&[source.url()]).await, cluster_id(&source.client()).await);
+    let proxies = Proxies::start(&[source.url()]).await;
+    let id = cluster_id(&source.client()).await;
     let mut standby = standby_of(&proxies.urls, &[FORWARD]).await;
     let stayed = Stayed::start(&[source.client()], 3).await;
     let waiter = tokio::spawn(lock_at(standby.client()));
-    let (held, command) = (proxies.hold(when, "HandOver", 0), take_over(&standby, id));
+    let held = proxies.hold(when, "HandOver", 0);
+    let command = take_over(&standby, id);
     let held = held.await;
     let victim = if kills_source { &mut source } else { &mut standby };
     victim.kill();
@@ -171,8 +175,8 @@ async fn after_a_late_call_only_the_successor_can_take_over() {
     let second = standby_of(&first.url(), &[]).await;
     follow(&mut first, &second.url()).await;
     let revision = first.client().set("old", "").await;
-    let (first_id, second_id) =
-        (cluster_id(&first.client()).await, cluster_id(&second.client()).await);
+    let first_id = cluster_id(&first.client()).await;
+    let second_id = cluster_id(&second.client()).await;
     let late = async |first: &Core, cluster_id| {
         let successor = Some(Successor { cluster_id, hand_overs: 0 });
         let request = HandOverRequest { successor, revision, auth_revision: 1, ..<_>::default() };
@@ -191,10 +195,12 @@ async fn after_a_late_call_only_the_successor_can_take_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_root_may_ask_and_a_change_of_users_undoes_the_attempt() {
     let source = Core::start_with(&[("METASTORE_BCRYPT_COST", "4")]).await;
-    let (proxies, id) = (Proxies::start(&[source.url()]).await, cluster_id(&source.client()).await);
+    let proxies = Proxies::start(&[source.url()]).await;
+    let id = cluster_id(&source.client()).await;
     let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];
     let standby = standby_of(&proxies.urls, &credentials).await;
-    let (held, command) = (proxies.hold(When::Before, "HandOver", 0), take_over(&standby, id));
+    let held = proxies.hold(When::Before, "HandOver", 0);
+    let command = take_over(&standby, id);
     let held = held.await;
     enable_auth(&source.client()).await;
     held.release();
@@ -216,7 +222,8 @@ async fn only_root_may_ask_and_a_change_of_users_undoes_the_attempt() {
 async fn a_source_with_a_dead_member_is_refused_in_words() {
     let mut source = Members::start(3, &[]).await;
     let standby = standby_of(&urls(&source).join(","), &[]).await;
-    let (leader, id) = (source.leader().await, cluster_id(&source.cores[0].client()).await);
+    let leader = source.leader().await;
+    let id = cluster_id(&source.cores[0].client()).await;
     source.cores[(leader + 1) % 3].kill();
     let refused = eventually("the member is missed", LIMIT, async || {
         Some(check(&standby).await).filter(|it| it.code != Some(0))
@@ -237,7 +244,8 @@ async fn a_source_of_an_older_release_is_followed_and_refused_in_words() {
     let data = tempfile::tempdir().unwrap();
     let mut source = Core::launch_program(&released_binary(), data.path(), &[]);
     source.ready().await;
-    let (standby, id) = (standby_of(&source.url(), &[]).await, cluster_id(&source.client()).await);
+    let standby = standby_of(&source.url(), &[]).await;
+    let id = cluster_id(&source.client()).await;
     check(&standby).await.assert(69, "runs an older release of metastore");
     Ended::of(take_over(&standby, id)).await.assert(69, "nothing was changed");
     source.client().set("a", "").await;

@@ -36,7 +36,9 @@ async fn a_cut_ends_them_only_with_forwarding_and_a_stop_also_without() {
     let relays = Relays::distant(std::slice::from_ref(&etcd.url));
     let forwarding = standby_of(&site, &relays.urls[0], &[FORWARD]).await;
     let read_only = standby_of(&site, &relays.urls[0], &[]).await;
-    let [source, client, reader] = [etcd.client(), forwarding.client(), read_only.client()];
+    let source = etcd.client();
+    let client = forwarding.client();
+    let reader = read_only.client();
     let led = Watching::led(&client, key_a()).await.unwrap();
     let mut plain = Watching::one(&client, key_a()).await;
     let mut read_only_led = Watching::led(&reader, key_a()).await.unwrap();

@@ -62,7 +62,8 @@ async fn clients_are_linearizable_through_a_move_from_etcd_3_4() {
 async fn move_under_load(site: &Site) {
     let source = SourceCluster::start(site, 3, "").await;
     let relays = Relays::distant(&source.urls);
-    let (urls, id) = (relays.urls.join(","), source.id().await);
+    let urls = relays.urls.join(",");
+    let id = source.id().await;
     let variables = [("METASTORE_FOLLOW", &*urls), FORWARD];
     let standby = three_on(&copy(site, &urls, &[]).await, &variables).await;
     let members: Vec<_> = standby.cores.iter().map(Core::url).collect();
@@ -89,12 +90,14 @@ async fn move_under_load(site: &Site) {
 async fn the_data_stays_the_same_and_the_saved_snapshot_rebuilds_the_source() {
     let Some(site) = Site::new() else { return };
     let mut source = SourceCluster::start(&site, 1, "").await;
-    let (etcd, id) = (source.clients[0].clone(), source.id().await);
+    let etcd = source.clients[0].clone();
+    let id = source.id().await;
     let mut standby = standby_of(&site, &source.urls[0], &[]).await;
     let lease = etcd.granted(600).await;
     etcd.put(pb::PutRequest { lease, ..put("leased", "") }).await.unwrap();
     etcd.granted(700).await;
-    let (data, before) = (Data::of(&etcd).await, brief(&etcd).await);
+    let data = Data::of(&etcd).await;
+    let before = brief(&etcd).await;
 
     let checked = check(&standby).await;
     checked.assert(0, &format!("take-over --cluster-id {id:x} --save-to DIR"));
@@ -143,20 +146,24 @@ async fn the_data_stays_the_same_and_the_saved_snapshot_rebuilds_the_source() {
 async fn a_dead_member_and_a_missing_right_are_refused_in_words() {
     let Some(site) = Site::new() else { return };
     let mut source = SourceCluster::start(&site, 3, "").await;
-    let (kept, id) = (source.leader().await, source.id().await);
-    let (etcd, dead) = (source.clients[kept].clone(), (kept + 1) % 3);
+    let kept = source.leader().await;
+    let id = source.id().await;
+    let etcd = source.clients[kept].clone();
+    let dead = (kept + 1) % 3;
     let mut standby = standby_of(&site, &source.urls.join(","), &[]).await;
     let dead_id =
         source.clients[dead].status(<_>::default()).await.unwrap().header.unwrap().member_id;
     source.processes[dead].kill();
-    let (before, remedy) = (brief(&etcd).await, format!("`etcdctl member remove {dead_id:x}`"));
+    let before = brief(&etcd).await;
+    let remedy = format!("`etcdctl member remove {dead_id:x}`");
     check(&standby).await.assert(69, &remedy);
     Ended::of(take_over(&standby, &site, id)).await.assert(69, &remedy);
     assert_eq!(brief(&etcd).await, before);
     assert!(!site.path("saved").exists());
 
     etcd.member_remove(pb::MemberRemoveRequest { id: dead_id }).await.unwrap();
-    let (mut auth, name) = (AuthClient::new(etcd.channel()), || "reader".to_owned());
+    let mut auth = AuthClient::new(etcd.channel());
+    let name = || "reader".to_owned();
     auth.user_add(pb::AuthUserAddRequest { name: name(), password: name(), ..<_>::default() })
         .await
         .unwrap();
@@ -174,11 +181,14 @@ async fn a_dead_member_and_a_missing_right_are_refused_in_words() {
 async fn an_operator_who_clears_the_alarm_undoes_the_attempt_or_loses_no_write() {
     let Some(site) = Site::new() else { return };
     let source = SourceCluster::start(&site, 1, "").await;
-    let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
-    let (etcd, client) = (&source.clients[0], standby.client());
+    let etcd = &source.clients[0];
+    let client = standby.client();
 
-    let (held, command) = (proxies.hold(When::After, "Alarm", 0), take_over(&standby, &site, id));
+    let held = proxies.hold(When::After, "Alarm", 0);
+    let command = take_over(&standby, &site, id);
     let held = held.await;
     assert_refused(
         etcd.put(put("refused", "")).await,
@@ -196,8 +206,8 @@ async fn an_operator_who_clears_the_alarm_undoes_the_attempt_or_loses_no_write()
 
     // Now it is too late to notice before the source has lost its quorum.
     let ended = etcd.granted(600).await;
-    let (held, command) =
-        (proxies.hold(When::Before, "MemberAdd", 0), take_over(&standby, &site, id));
+    let held = proxies.hold(When::Before, "MemberAdd", 0);
+    let command = take_over(&standby, &site, id);
     let held = held.await;
     disarm(etcd).await;
     etcd.revoke(pb::LeaseRevokeRequest { id: ended }).await.unwrap();
@@ -216,19 +226,23 @@ async fn a_user_that_is_changed_under_the_alarm_is_copied_although_that_outdates
     std::fs::write(site.path("jwt"), "a key of sufficient length for HS256").unwrap();
     let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", text(&site.path("jwt")));
     let source = SourceCluster::start(&site, 1, &jwt).await;
-    let (proxies, id, etcd) =
-        (Proxies::start(&source.urls).await, source.id().await, &source.clients[0]);
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
+    let etcd = &source.clients[0];
     let credentials = [("METASTORE_FOLLOW_USER", ROOT[0]), ("METASTORE_FOLLOW_PASSWORD", ROOT[1])];
     let standby = standby_of(&site, &proxies.urls, &credentials).await;
     enable_auth(etcd).await;
-    let (held, command) =
-        (proxies.hold(When::Before, "MemberAdd", 0), take_over(&standby, &site, id));
-    let (held, name) = (held.await, || "late".to_owned());
+    let held = proxies.hold(When::Before, "MemberAdd", 0);
+    let command = take_over(&standby, &site, id);
+    let held = held.await;
+    let name = || "late".to_owned();
     let user = pb::AuthUserAddRequest { name: name(), password: name(), ..<_>::default() };
     as_root(etcd).await.user_add(user).await.unwrap();
-    let (users, last_snapshot) = (Users::of(etcd).await, proxies.hold(When::Before, "Snapshot", 0));
+    let users = Users::of(etcd).await;
+    let last_snapshot = proxies.hold(When::Before, "Snapshot", 0);
     held.release();
-    let (last_snapshot, mut auth) = (last_snapshot.await, as_root(&standby.client()).await);
+    let last_snapshot = last_snapshot.await;
+    let mut auth = as_root(&standby.client()).await;
     let role = || pb::AuthRoleAddRequest { name: name() };
     assert_eq!(auth.role_add(role()).await.unwrap_err().code(), Code::FailedPrecondition);
     last_snapshot.release();
@@ -266,10 +280,13 @@ async fn a_standby_that_has_the_users_but_has_not_enabled_auth_does_not_take_ove
 async fn members_that_an_operator_adds_meanwhile_are_removed_too() {
     let Some(site) = Site::new() else { return };
     let source = SourceCluster::start(&site, 3, "").await;
-    let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
     let standby = standby_of(&site, &proxies.urls, &[]).await;
-    let (held, command) = (proxies.hold(When::After, "Alarm", 0), take_over(&standby, &site, id));
-    let (held, etcd) = (held.await, &source.clients[source.leader().await]);
+    let held = proxies.hold(When::After, "Alarm", 0);
+    let command = take_over(&standby, &site, id);
+    let held = held.await;
+    let etcd = &source.clients[source.leader().await];
     add_member(etcd, true).await;
     add_member(etcd, false).await;
     held.release();
@@ -283,19 +300,20 @@ async fn members_that_an_operator_adds_meanwhile_are_removed_too() {
 async fn of_two_standbys_only_one_takes_over() {
     let Some(site) = Site::new() else { return };
     let source = SourceCluster::start(&site, 1, "").await;
-    let (etcd, id) = (&source.clients[0], source.id().await);
+    let etcd = &source.clients[0];
+    let id = source.id().await;
     let proxies = [Proxies::start(&source.urls).await, Proxies::start(&source.urls).await];
     let first = standby_of(&site, &proxies[0].urls, &[]).await;
     let second = standby_of(&site, &proxies[1].urls, &[]).await;
     etcd.set("key", "").await;
     // Each has seen only its own alarm, because an operator clears the first one.
-    let (held, winner) =
-        (proxies[0].hold(When::Before, "MemberAdd", 0), take_over(&first, &site, id));
+    let held = proxies[0].hold(When::Before, "MemberAdd", 0);
+    let winner = take_over(&first, &site, id);
     let held = held.await;
     Ended::of(take_over(&second, &site, id)).await.assert(69, "another standby is taking over");
     disarm(etcd).await;
-    let (late, loser) =
-        (proxies[1].hold(When::Before, "MemberAdd", 0), take_over(&second, &site, id));
+    let late = proxies[1].hold(When::Before, "MemberAdd", 0);
+    let loser = take_over(&second, &site, id);
     let late = late.await;
     held.release();
     Ended::of(winner).await.assert(0, DONE);
@@ -334,11 +352,14 @@ async fn a_command_that_another_one_overtakes_reports_the_result_of_that_attempt
 async fn two_commands_at_once_share_one_attempt_although_a_member_of_etcd_freezes() {
     let Some(site) = Site::new() else { return };
     let source = SourceCluster::start(&site, 3, "").await;
-    let (proxies, id) = (Proxies::start(&source.urls).await, source.id().await);
+    let proxies = Proxies::start(&source.urls).await;
+    let id = source.id().await;
     let standby = standby_of(&site, &proxies.urls, &[FORWARD]).await;
-    let (held, kept) = (proxies.hold(When::Before, "MemberRemove", 0), source.leader().await);
+    let held = proxies.hold(When::Before, "MemberRemove", 0);
+    let kept = source.leader().await;
     let commands = [(); 2].map(|()| take_over(&standby, &site, id));
-    let (held, frozen) = (held.await, &source.processes[(kept + 1) % 3]);
+    let held = held.await;
+    let frozen = &source.processes[(kept + 1) % 3];
     frozen.signal(Signal::STOP);
     // The call is lost, so the standby chooses again which member it removes.
     drop(held);

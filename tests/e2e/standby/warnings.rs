@@ -139,7 +139,8 @@ async fn a_standby_that_would_not_know_the_users_of_certificates_is_reported() {
     let Some(site) = Site::new() else { return };
     let source = SourceCluster::with_tls(&site).await;
     enable_auth(&source.clients[0]).await;
-    let (urls, [ca, root]) = (source.urls.join(","), ["ca", "root"].map(|it| site.path(it)));
+    let urls = source.urls.join(",");
+    let [ca, root] = ["ca", "root"].map(|it| site.path(it));
     let standby = Core::start_with(&[
         ("METASTORE_FOLLOW", &urls),
         ("METASTORE_FOLLOW_TRUSTED_CA_FILE", text(&ca)),

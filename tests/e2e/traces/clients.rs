@@ -44,12 +44,14 @@ async fn a_client_that_marks_every_call_has_only_some_of_them_traced() {
     // A slow call would be traced in any case.
     let none_is_slow = ("METASTORE_WARNING_UNARY_REQUEST_DURATION", "1h");
     let core = Core::start_with(&[ON, (ADDRESS, &address), none_is_slow]).await;
-    let (client, header) = (core.client(), format!("00-{TRACE}-{CLIENTS_SPAN}-01"));
+    let client = core.client();
+    let header = format!("00-{TRACE}-{CLIENTS_SPAN}-01");
     let mut calls = 0;
     let dropped = eventually("some calls are not traced", LIMIT, async || {
         let mut crowd = JoinSet::new();
         for _ in 0..CROWD {
-            let (mut kv, request) = (client.kv(), in_trace(key("a"), &header));
+            let mut kv = client.kv();
+            let request = in_trace(key("a"), &header);
             crowd.spawn(async move { kv.range(request).await.unwrap() });
         }
         crowd.join_all().await;

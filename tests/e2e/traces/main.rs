@@ -175,8 +175,8 @@ async fn a_collector_that_hangs_costs_no_call() {
 #[tokio::test]
 async fn a_collector_gets_traces_only_if_its_certificate_is_known() {
     let Some(collector) = Collector::start_with_tls("a collector with TLS").await else { return };
-    let (address, certificate) =
-        (format!("https://127.0.0.1:{}", collector.port), collector.certificate());
+    let address = format!("https://127.0.0.1:{}", collector.port);
+    let certificate = collector.certificate();
     let variables = [ON, ALL, (ADDRESS, &*address), ("OTEL_EXPORTER_OTLP_CERTIFICATE", "")];
     let core = Core::start_with(&variables).await;
     core.client().set("distrusted", "1").await;
@@ -220,7 +220,8 @@ fn settings(is_on: bool, port: u16) -> String {
 #[tokio::test]
 async fn traces_follow_the_settings_and_return_with_the_collector() {
     let dir = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let (file, port) = (dir.path().join("settings"), free_port());
+    let file = dir.path().join("settings");
+    let port = free_port();
     std::fs::write(&file, settings(true, port)).unwrap();
     let mut core = Core::start_with(&[("METASTORE_ENV_FILE", file.to_str().unwrap())]).await;
     let client = core.client();

@@ -75,7 +75,8 @@ pub(crate) async fn measured(core: &Core) -> UsageReport {
 
 /// Panics if the command leaves anything in its temporary directory.
 pub(crate) async fn inspect(source: &Path, arguments: &[&str]) -> Ran {
-    let (mut command, scratch) = (Command::new(core_binary()), tempfile::tempdir().unwrap());
+    let mut command = Command::new(core_binary());
+    let scratch = tempfile::tempdir().unwrap();
     command.env_clear().env("TMPDIR", scratch.path()).arg("inspect").arg(source).args(arguments);
     let ran = run(command).await;
     assert_eq!(scratch.path().read_dir().unwrap().count(), 0, "{ran:?}");
@@ -189,8 +190,9 @@ impl Listed {
         let kvs = client.range(pb::RangeRequest { revision, ..everything() }).await.unwrap().kvs;
         let start_revision = compacted + 1;
         let create = pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_everything() };
-        let (mut watch, mut history, mut seen) =
-            (Watching::one(client, create).await, Vec::new(), compacted.max(1));
+        let mut watch = Watching::one(client, create).await;
+        let mut history = Vec::new();
+        let mut seen = compacted.max(1);
         while seen < revision {
             for event in watch.next().await.events {
                 seen = event.kv.unwrap().mod_revision;

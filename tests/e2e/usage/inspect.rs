@@ -17,7 +17,8 @@ use crate::harness::{LIMIT, Listed, inspect, run, write_randomly};
 /// The ids and the members, as `inspect` must show them.
 async fn identity(client: &Client) -> [Value; 3] {
     let list = client.member_list(pb::MemberListRequest::default()).await.unwrap();
-    let (header, hex) = (list.header.unwrap(), |id: u64| json!(format!("{id:x}")));
+    let header = list.header.unwrap();
+    let hex = |id: u64| json!(format!("{id:x}"));
     let members = list.members.iter().map(|it| {
         json!({"id": hex(it.id), "name": it.name, "peer_urls": it.peer_ur_ls, "client_urls": it.client_ur_ls, "is_learner": false})
     });
@@ -31,7 +32,8 @@ fn identity_in(found: &Value) -> [Value; 3] {
 #[tokio::test]
 async fn files_of_etcd_agree_with_etcdutl_and_with_a_full_list() {
     let Some(site) = Site::new() else { return };
-    let (mut etcd, mut random) = (site.etcd().await, seeded());
+    let mut etcd = site.etcd().await;
+    let mut random = seeded();
     let client = etcd.client();
     write_randomly(&client, &mut random, 100).await;
     let compacted = client.revision().await;
@@ -39,16 +41,19 @@ async fn files_of_etcd_agree_with_etcdutl_and_with_a_full_list() {
     client.compact_to(compacted).await;
     client.granted(600).await;
     let revision = client.set("last", "1").await;
-    let (listed, ids) = (Listed::at(&client, compacted, revision).await, identity(&client).await);
+    let listed = Listed::at(&client, compacted, revision).await;
+    let ids = identity(&client).await;
     client.alarms(pb::alarm_request::AlarmAction::Activate, pb::AlarmType::Nospace).await;
-    let (file, directory) = (site.save(&etcd).await, site.path("etcd"));
+    let file = site.save(&etcd).await;
+    let directory = site.path("etcd");
     inspect(&directory, &[]).await.assert_refused(69, "etcd is running");
     etcd.process.stop().await;
     let before = files_below(&site.path(""));
 
-    let (status, found) =
-        (site.programs.status(&file).await, inspect(&file, &["--json"]).await.json());
-    let (own, of_file) = (["revision", "keys"].map(|it| &found[it]), &found["etcd"]);
+    let status = site.programs.status(&file).await;
+    let found = inspect(&file, &["--json"]).await.json();
+    let own = ["revision", "keys"].map(|it| &found[it]);
+    let of_file = &found["etcd"];
     assert_eq!(own, ["revision", "totalKey"].map(|it| &status[it]));
     assert_eq!(
         ["hash", "total_size", "version"].map(|it| &of_file[it]),
@@ -78,7 +83,8 @@ async fn files_of_etcd_agree_with_etcdutl_and_with_a_full_list() {
 #[tokio::test]
 async fn the_history_of_a_key_has_values_only_on_request() {
     let mut core = Core::start().await;
-    let (client, large) = (core.client(), "large".repeat(1000));
+    let client = core.client();
+    let large = "large".repeat(1000);
     let ids = identity(&client).await;
     client.set("k", "compacted").await;
     client.compact_to(client.set("k", "oldest").await).await;
@@ -91,7 +97,8 @@ async fn the_history_of_a_key_has_values_only_on_request() {
     inspect(core.data(), &[]).await.assert_refused(69, "core is running");
     // The writes are only in the log.
     core.kill();
-    let (data, before) = (core.data(), files_below(core.data()));
+    let data = core.data();
+    let before = files_below(core.data());
 
     let found = inspect(data, &["--key=k", "--json"]).await.json();
     assert_eq!(identity_in(&found), ids);
@@ -124,10 +131,12 @@ async fn the_history_of_a_key_has_values_only_on_request() {
 
 #[tokio::test]
 async fn backups_are_inspected_at_any_revision_and_stay_untouched() {
-    let (core, bucket) = (Core::start().await, tempfile::tempdir().unwrap());
+    let core = Core::start().await;
+    let bucket = tempfile::tempdir().unwrap();
     let url = format!("file://{}", text(bucket.path()));
     let settings = [("METASTORE_BACKUP_URL", &*url), ("METASTORE_BACKUP_LOG_INTERVAL", "1s")];
-    let (client, mut sidecar) = (core.client(), Sidecar::start(&core, &settings).await);
+    let client = core.client();
+    let mut sidecar = Sidecar::start(&core, &settings).await;
     let is_stored = async |revision: i64| {
         let ran =
             Some(inspect(bucket.path(), &["--json"]).await).filter(|it| it.code == Some(0))?;
@@ -206,8 +215,8 @@ async fn a_signal_removes_the_copy() {
         ("AWS_ACCESS_KEY_ID", "id".into()),
         ("AWS_SECRET_ACCESS_KEY", "key".into()),
     ];
-    let (variables, scratch) =
-        (variables.map(|(name, text)| (name.to_owned(), text)), site.path("scratch"));
+    let variables = variables.map(|(name, text)| (name.to_owned(), text));
+    let scratch = site.path("scratch");
     fs::create_dir(&scratch).unwrap();
     let arguments = ["inspect", "s3://bucket/store", "--scratch", text(&scratch)];
     let mut process =

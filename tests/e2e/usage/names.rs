@@ -55,7 +55,8 @@ async fn open_ports_show_two_levels_and_none_once_users_are_required() {
 #[tokio::test]
 async fn hostile_keys_stay_text_and_series_stay_few() {
     let mut core = Core::start_with(&[(DEPTH, "6")]).await;
-    let (client, sidecar) = (core.client(), Sidecar::start(&core, &[]).await);
+    let client = core.client();
+    let sidecar = Sidecar::start(&core, &[]).await;
     for number in 0..300_u16 {
         // The longest names that all levels can have, in bytes that are all escaped.
         let [high, low] = number.to_be_bytes().map(|it| [0x80 | it >> 4, 0x80 | it & 15]);

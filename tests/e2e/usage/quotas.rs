@@ -214,7 +214,8 @@ async fn a_delete_through_one_member_frees_space_at_all() {
         used(core, "/q/", false).await;
     }
     let leader = members.leader().await;
-    let (client, late) = (members.client(leader), &members.cores[(leader + 1) % 3]);
+    let client = members.client(leader);
+    let late = &members.cores[(leader + 1) % 3];
     let at_late = late.client();
     for number in 0..20 {
         let key = format!("/q/{number}");

@@ -16,7 +16,9 @@ use crate::harness::{LIMIT, Listed, OFTEN, group, inspect, measured, usage, writ
 
 #[tokio::test]
 async fn usage_is_within_its_error_after_writes_compactions_and_a_restart() {
-    let (mut core, mut random, mut compacted) = (Core::start().await, seeded(), 0);
+    let mut core = Core::start().await;
+    let mut random = seeded();
+    let mut compacted = 0;
     for round in 0..3 {
         write_randomly(&core.client(), &mut random, 150).await;
         let middle = core.client().revision().await;
@@ -29,7 +31,8 @@ async fn usage_is_within_its_error_after_writes_compactions_and_a_restart() {
             core.kill();
             core.restart().await;
         }
-        let (client, report) = (core.client(), measured(&core).await);
+        let client = core.client();
+        let report = measured(&core).await;
         assert_eq!(report.revision, client.revision().await);
         Listed::at(&client, compacted, report.revision).await.assert_within_error(&report);
         let in_use = client.status(pb::StatusRequest {}).await.unwrap().db_size_in_use;
@@ -50,8 +53,10 @@ async fn usage_is_within_its_error_after_writes_compactions_and_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_beside_writes_states_an_error_that_covers_them() {
-    let (core, mut random) = (Core::start().await, seeded());
-    let (client, is_done) = (core.client(), AtomicBool::new(false));
+    let core = Core::start().await;
+    let mut random = seeded();
+    let client = core.client();
+    let is_done = AtomicBool::new(false);
     // More rows than one slice of the scan reads.
     Values::of(1).fill(&client, "/middle", 0..40_000, |_| 0).await;
     let write = async {
@@ -77,7 +82,8 @@ async fn a_scan_beside_writes_states_an_error_that_covers_them() {
 async fn each_member_counts_all_writes_and_its_own_watchers() {
     let members = Members::start(3, &[OFTEN]).await;
     let leader = members.leader().await;
-    let (client, follower) = (members.client(leader), &members.cores[(leader + 1) % 3]);
+    let client = members.client(leader);
+    let follower = &members.cores[(leader + 1) % 3];
     let is_sampled = async || {
         follower.metric::<f64>(r#"metastore_usage_writes_per_second{level="0",prefix=""}"#).await
     };
@@ -119,7 +125,8 @@ async fn each_member_counts_all_writes_and_its_own_watchers() {
 async fn writes_that_a_member_has_missed_are_not_counted_as_new() {
     let mut members = Members::start(3, &[OFTEN]).await;
     let leader = members.leader().await;
-    let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let late = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     members.cores[late].stop().await;
     Values::of(1).fill(&members.client(leader), "/missed", 0..500, |_| 0).await;
     [leader, other].iter().for_each(|it| members.cores[*it].pause());
@@ -138,7 +145,8 @@ async fn writes_that_a_member_has_missed_are_not_counted_as_new() {
 #[tokio::test]
 async fn under_nospace_the_page_and_the_command_name_the_prefix() {
     let core = Core::start_with(&[OFTEN, ("METASTORE_QUOTA_BACKEND_BYTES", "2MiB")]).await;
-    let (client, sidecar) = (core.client(), Sidecar::start(&core, &[]).await);
+    let client = core.client();
+    let sidecar = Sidecar::start(&core, &[]).await;
     client.set("/registry/pods/default/a", "1").await;
     while client.put(put("/registry/events/default/a", vec![1; 50_000])).await.is_ok() {}
     let is_named = async || {

@@ -26,7 +26,8 @@ use crate::quotas::{QUOTAS, used};
 
 /// Panics if the command leaves anything in its temporary directory. Its check does not wait.
 pub(crate) async fn undo_with(core: &Core, variables: &[(&str, &str)], line: &str) -> Ran {
-    let (mut command, scratch) = (Command::new(core_binary()), tempfile::tempdir().unwrap());
+    let mut command = Command::new(core_binary());
+    let scratch = tempfile::tempdir().unwrap();
     command.env_clear().env("TMPDIR", scratch.path()).envs(variables.iter().copied());
     command.arg("undo").arg("--data-dir").arg(core.data()).args(line.split(' '));
     command.args(line.contains("--apply").then_some("--wait=0"));
@@ -109,16 +110,19 @@ async fn by_default_only_deleted_keys_come_back_and_each_option_adds_one_kind() 
 async fn through_a_follower_a_prefix_returns_to_its_earlier_state_after_random_writes() {
     let members = Members::start(3, &[]).await;
     let follower = &members.cores[(members.leader().await + 1) % 3];
-    let (client, mut random) = (follower.client(), seeded());
+    let client = follower.client();
+    let mut random = seeded();
     write_randomly(&client, &mut random, 60).await;
     // More than a page, with values of the largest size.
     for number in 0..3 {
         client.set(format!("/registry/large/{number}"), vec![number; (3 << 19) - 100]).await;
     }
-    let (revision, then) = (client.revision().await, values(&client, "/registry/").await);
+    let revision = client.revision().await;
+    let then = values(&client, "/registry/").await;
     write_randomly(&client, &mut random, 60).await;
     delete_prefix(&client, "/registry/l").await;
-    let (now, others) = (values(&client, "/registry/").await, values(&client, "/hosts/").await);
+    let now = values(&client, "/registry/").await;
+    let others = values(&client, "/hosts/").await;
 
     let line = format!("/registry/ --to-revision {revision} --overwrite --delete --apply");
     undo(follower, &format!("{line} --segment 1")).await.text();
@@ -137,8 +141,8 @@ async fn an_undo_keeps_concurrent_writes_outlasts_a_compaction_and_goes_on_after
     let core = Core::start().await;
     let client = core.client();
     Values::of(8).fill(&client, "/a", 0..KEYS, |_| 0).await;
-    let (revision, mut expected) =
-        (client.revision().await.to_string(), values(&client, "/a/").await);
+    let revision = client.revision().await.to_string();
+    let mut expected = values(&client, "/a/").await;
     let begin = async || {
         delete_prefix(&client, "/a/").await;
         let mut watch = Watching::one(&client, watch_prefix("/a/")).await;
@@ -217,7 +221,8 @@ async fn a_compacted_revision_names_the_command_that_uses_the_backups() {
 #[tokio::test]
 async fn a_snapshot_is_a_source_and_keys_stay_text() {
     let core = Core::start().await;
-    let (client, key) = (core.client(), b"\xff\xff<b>\x1b[2J\n\xe2\x80\xae");
+    let client = core.client();
+    let key = b"\xff\xff<b>\x1b[2J\n\xe2\x80\xae";
     client.set(key, "secret").await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), client.snapshot().await.unwrap().concat()).unwrap();

@@ -84,7 +84,9 @@ fn write(directory: &Path, target: &str, seeds: Vec<Vec<u8>>) {
 /// One of each kind.
 fn commands() -> Vec<Command> {
     let txns = messages::txns().into_iter().map(|txn| Command::Txn(convert::txn(txn)));
-    let (member, kind, cause) = (1, AlarmKind::NoSpace, AlarmCause::Disk);
+    let member = 1;
+    let kind = AlarmKind::NoSpace;
+    let cause = AlarmCause::Disk;
     let others = [
         Command::LeaseGrant { id: 7, ttl: 60 },
         Command::Put(convert::put(messages::put("leased", 7))),

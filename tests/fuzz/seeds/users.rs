@@ -11,7 +11,9 @@ use metastore_fuzz::put_short_bytes;
 /// One of each kind. Together they leave a row of each kind.
 pub fn commands() -> Vec<Command> {
     let password = || PasswordHash("hash".into());
-    let (user, role, other) = (|| "user".to_owned(), || "role".to_owned(), || "other".to_owned());
+    let user = || "user".to_owned();
+    let role = || "role".to_owned();
+    let other = || "other".to_owned();
     let range = |end: &'static str| KeyRange::from_wire("a".into(), end.into());
     let grant = |access, end| AuthChange::Grant {
         role: role(),

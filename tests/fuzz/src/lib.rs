@@ -12,7 +12,8 @@ pub fn write(
     machine: &Machine,
     applied: Applied,
 ) -> Result<(), Fault> {
-    let (mut batch, mut changes) = (Batch::default(), ChunkChanges::default());
+    let mut batch = Batch::default();
+    let mut changes = ChunkChanges::default();
     for mutation in mutations {
         store.counts().track(&mut changes, mutation, store.engine().newest(), &mut batch)?;
         batch.add(mutation);
@@ -69,7 +70,8 @@ impl<'d> Input<'d> {
     /// A row of the store: see [`put_row`].
     pub fn row(&mut self) -> Option<(Column, &'d [u8], &'d [u8])> {
         let column = usize::from(self.byte()?) % Column::ALL.len();
-        let (key, value) = (self.byte()?, self.byte()?);
+        let key = self.byte()?;
+        let value = self.byte()?;
         Some((Column::ALL[column], self.take(key.into())?, self.take(value.into())?))
     }
 }

@@ -21,7 +21,8 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fn run(input: &[u8], size: usize) -> (Vec<u8>, bool) {
-    let (mut rewriter, mut output) = (Rewriter::new(LIMIT), Vec::new());
+    let mut rewriter = Rewriter::new(LIMIT);
+    let mut output = Vec::new();
     for part in input.chunks(size) {
         rewriter.push(part);
         while let Some(bytes) = rewriter.pull() {

@@ -26,7 +26,8 @@ fuzz_target!(|data: &[u8]| {
         let body = start + HEADER;
         let end = input.len().min(body + usize::from(u16::from_be_bytes([high, low])));
         assert_eq!(output[start..body], input[start..body]);
-        let (sent, passed) = (&input[body..end], &output[body..end]);
+        let sent = &input[body..end];
+        let passed = &output[body..end];
         assert!(unmasked(passed) == sent || passed == sent, "the hello cannot be restored");
         start = end;
     }
@@ -59,10 +60,12 @@ impl AsyncRead for Client<'_> {
 
 fn run(input: &[u8], size: usize) -> (Vec<u8>, bool) {
     let mut client = Client { rest: input, size, is_pending: false };
-    let (mut hellos, mut output, mut bytes) = (Hellos::default(), Vec::new(), vec![0; size]);
+    let mut hellos = Hellos::default();
+    let mut output = Vec::new();
+    let mut bytes = vec![0; size];
     while !hellos.is_done() {
-        let (mut buffer, mut context) =
-            (ReadBuf::new(&mut bytes), Context::from_waker(Waker::noop()));
+        let mut buffer = ReadBuf::new(&mut bytes);
+        let mut context = Context::from_waker(Waker::noop());
         if let Poll::Ready(read) =
             hellos.poll_read(Pin::new(&mut client), &mut context, &mut buffer)
         {

@@ -54,7 +54,8 @@ fn variables(lines: &[u8]) -> Variables {
 /// be printed anywhere.
 fn reads_back(settings: &Settings) {
     let variables = settings.effective.iter().map(|effective| {
-        let (name, source) = (effective.variable.name, effective.source.as_str());
+        let name = effective.variable.name;
+        let source = effective.source.as_str();
         let written =
             effective.written_as().map(|it| format!(" {}", metastore_settings::harmless(&it)));
         let source = source.to_owned() + &written.unwrap_or_default();

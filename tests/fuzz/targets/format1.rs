@@ -21,16 +21,19 @@ fuzz_target!(|data: &[u8]| {
 fn entry(data: &[u8]) {
     let (key, row) = data.split_at(data.len().min(9));
     let Some(entry) = decode_entry(key, row) else { return };
-    let (index, term) = (entry.index.to_be_bytes(), entry.term.to_be_bytes());
+    let index = entry.index.to_be_bytes();
+    let term = entry.term.to_be_bytes();
     assert_eq!([&b"e"[..], &index, &term, &[entry.kind], &entry.data].concat(), data);
 }
 
 fn rows(data: &[u8]) {
-    let (mut input, mut batch) = (Input::new(data), Batch::default());
+    let mut input = Input::new(data);
+    let mut batch = Batch::default();
     while let Some((column, key, value)) = input.row() {
         batch.put(column, &[key], &[value]);
     }
-    let (old, new) = (MemoryEngine::default(), Store::new(Arc::new(MemoryEngine::default())));
+    let old = MemoryEngine::default();
+    let new = Store::new(Arc::new(MemoryEngine::default()));
     old.write(&batch).expect("memory takes it");
     let Ok(old) = OldRows::open(old.newest()) else { return };
     old.count().expect("memory can be read");

@@ -14,8 +14,10 @@ fuzz_target!(|data: &[u8]| {
     let mut input = Input::new(data);
     let (Some(high), Some(low)) = (input.byte(), input.byte()) else { return };
     let limit = usize::from(u16::from_be_bytes([high, low]));
-    let (mut cut, mut whole) = (Framing::new(limit), Framing::new(limit));
-    let (mut messages, mut len) = (Vec::new(), 0);
+    let mut cut = Framing::new(limit);
+    let mut whole = Framing::new(limit);
+    let mut messages = Vec::new();
+    let mut len = 0;
     let mut is_refused = false;
     while let Some(frame) = input.short_bytes() {
         whole.push(frame);

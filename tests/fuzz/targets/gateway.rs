@@ -15,7 +15,8 @@ use prost::Message;
 
 fuzz_target!(|data: &[u8]| {
     let Some((size, body)) = data.split_first() else { return };
-    let (size, whole) = (usize::from(*size) + 1, body.len() + 1);
+    let size = usize::from(*size) + 1;
+    let whole = body.len() + 1;
     assert_eq!(transactions(body, size), transactions(body, whole));
     assert_eq!(frames(body, size), frames(body, whole));
 });
@@ -23,7 +24,8 @@ fuzz_target!(|data: &[u8]| {
 /// The transactions before the first error, and whether there is one.
 fn transactions(body: &[u8], size: usize) -> (Vec<TxnRequest>, bool) {
     let schema = Method::find("/etcdserverpb.KV/Txn").unwrap().request;
-    let (mut requests, mut all) = (JsonRequests::new(schema, 2000, IfEmpty::Nothing), Vec::new());
+    let mut requests = JsonRequests::new(schema, 2000, IfEmpty::Nothing);
+    let mut all = Vec::new();
     for read in body.chunks(size) {
         requests.push(read);
         while let Some(message) = requests.take_message().transpose() {
@@ -36,7 +38,9 @@ fn transactions(body: &[u8], size: usize) -> (Vec<TxnRequest>, bool) {
 
 /// The data, and all else up to the end of the conversation.
 fn frames(body: &[u8], size: usize) -> (Vec<u8>, Vec<Received>) {
-    let (mut frames, mut data, mut others) = (Frames::default(), Vec::new(), Vec::new());
+    let mut frames = Frames::default();
+    let mut data = Vec::new();
+    let mut others = Vec::new();
     for read in body.chunks(size) {
         frames.push(read);
         while let Some(received) = frames.take() {

@@ -52,7 +52,8 @@ fn history_key(data: &[u8]) {
 fn any_key_is_escaped_in_order(data: &[u8]) {
     let (a, b) = data.split_at(data.len() / 2);
     assert_eq!(codec::escape_key(a).cmp(&codec::escape_key(b)), a.cmp(b));
-    let (a, b) = (codec::escape_key(a), codec::escape_key_start(b));
+    let a = codec::escape_key(a);
+    let b = codec::escape_key_start(b);
     assert!(!a.is_empty() && a.ends_with(&[0, 1]) && !b.ends_with(&[0, 1]));
 }
 

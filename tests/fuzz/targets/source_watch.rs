@@ -16,7 +16,8 @@ fuzz_target!(|data: &[u8]| {
 
 /// What is decoded, and whether an error follows.
 fn run(body: &[u8], size: usize) -> (Vec<Decoded>, bool) {
-    let (mut decoder, mut found) = (WatchDecoder::default(), Vec::new());
+    let mut decoder = WatchDecoder::default();
+    let mut found = Vec::new();
     for part in body.chunks(size) {
         decoder.push(part);
         while let Some(decoded) = decoder.pop().transpose() {

@@ -100,7 +100,8 @@ impl World {
         let revision = workload::revision(&mut self.rng, &known);
         let key: Bytes = workload::key(&mut self.rng, &known);
         let from = self.rng.between(1, known.revision + 1);
-        let (spec, max) = (workload::spec(&mut self.rng, &known), self.rng.below(5));
+        let spec = workload::spec(&mut self.rng, &known);
+        let max = self.rng.below(5);
         let Some(member) = &self.member else { return Ok(()) };
         let model = &self.history.model;
         reads::check_range(&member.reader, &query, model)?;
@@ -115,7 +116,8 @@ impl World {
     }
 
     fn check_rights(&mut self) -> Verdict {
-        let (known, model) = (self.known(), &self.history.model);
+        let known = self.known();
+        let model = &self.history.model;
         let caller = workload::users::caller(&mut self.rng, &model.auth);
         let command = workload::users::command(&mut self.rng, &known, model);
         let Some(member) = &self.member else { return Ok(()) };

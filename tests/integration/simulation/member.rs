@@ -155,7 +155,8 @@ impl Member {
             term: 0,
             is_announced_early: false,
         };
-        let (its_status, its_leases) = (Arc::clone(&status), Arc::clone(&leases));
+        let its_status = Arc::clone(&status);
+        let its_leases = Arc::clone(&leases);
         let replica = Replica::open(config, store.clone(), Box::new(log), its_status, its_leases)?;
         Ok(Self {
             boot: config.boot,

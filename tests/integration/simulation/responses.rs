@@ -72,10 +72,12 @@ fn as_fault(error: Unreadable) -> Fault {
 /// All rows, read in slices of one, two, three and more. Every second slice ends because the next
 /// row is refused.
 fn kvs(rows: &mut impl Slices) -> Result<Vec<Kv>, Unreadable> {
-    let (mut kvs, mut slice) = (Vec::new(), 0);
+    let mut kvs = Vec::new();
+    let mut slice = 0;
     while rows.has_more() {
         slice += 1;
-        let (end, refuses) = (kvs.len() + slice, slice % 2 == 0);
+        let end = kvs.len() + slice;
+        let refuses = slice % 2 == 0;
         rows.read(Detail::Whole, &mut |row| {
             if kvs.len() == end {
                 return Taken::Refused;

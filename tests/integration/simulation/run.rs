@@ -207,7 +207,8 @@ pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
     let verdict = catch_unwind(AssertUnwindSafe(|| play(&mut cluster)));
     let verdict = verdict.unwrap_or_else(|_| Err(Finding("it panicked".into())));
     let Cluster { trace, changes, history, .. } = cluster;
-    let (digest, applied) = (trace.digest(), history.applied as usize);
+    let digest = trace.digest();
+    let applied = history.applied as usize;
     match verdict {
         Ok(()) => {
             Ok(Report { digest, changes, applied, tally: history.tally, ..Report::default() })

@@ -67,7 +67,9 @@ fn a_put_undone_at_the_compacted_revision_is_no_delete() -> Verdict {
 
 #[test]
 fn a_lease_ends_though_its_end_was_refused_once() -> Verdict {
-    let (member, kind, cause) = (MEMBER, AlarmKind::Corrupt, AlarmCause::Operator);
+    let member = MEMBER;
+    let kind = AlarmKind::Corrupt;
+    let cause = AlarmCause::Operator;
     let mut world = after([Command::LeaseGrant { id: 1, ttl: 1 }])?;
     // The alarm comes before the revocation in the log: the revocation is proposed while the alarm
     // is not applied yet, and refused when it is.

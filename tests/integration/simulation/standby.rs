@@ -52,7 +52,8 @@ impl Pair {
     pub(crate) fn new(seed: u64) -> Self {
         let machine =
             Machine::new(&[ClusterMember { id: MEMBER, ..Default::default() }], Plan::Honest);
-        let (store, mut batch) = (Store::new(Arc::clone(&machine.engine) as _), Batch::default());
+        let store = Store::new(Arc::clone(&machine.engine) as _);
+        let mut batch = Batch::default();
         batch.add(&Mutation::SetStandby(Some(Standby::of(7))));
         batch.add(&Mutation::SetLevel(LEVEL_STANDBY));
         store.engine().write(&batch).and_then(|()| store.engine().flush()).unwrap();
@@ -108,8 +109,11 @@ impl Pair {
 
     /// Anything that a client may ask, but no alarm, which would pause following.
     fn request(&mut self) -> Command {
-        let (model, number, crowd) = (&self.source.model, self.number, self.crowd);
-        let (revision, compacted) = (model.revision(), model.compacted);
+        let model = &self.source.model;
+        let number = self.number;
+        let crowd = self.crowd;
+        let revision = model.revision();
+        let compacted = model.compacted;
         let known = Known { revision, compacted, is_alarmed: false, number, crowd };
         self.number += 1;
         match workload::users::request(&mut self.rng, &known, model).1 {
@@ -128,7 +132,8 @@ impl Pair {
 
     /// The leader's cursor goes on without waiting for outcomes.
     fn copy_revision(&mut self) {
-        let (model, number) = (&self.source.model, self.next);
+        let model = &self.source.model;
+        let number = self.next;
         let of_revision = model.changes().iter().filter(|it| it.main == number);
         let mut changes: Vec<_> = of_revision.map(key_change).collect();
         let Some(member) = self.member.as_ref().filter(|_| !changes.is_empty()) else { return };
@@ -152,7 +157,8 @@ impl Pair {
         let granted = model.leases.iter().map(|(id, ttl)| (*id, *ttl)).collect();
         let ended = own.leases.iter().map(|it| it.0).filter(|id| !model.leases.contains_key(id));
         let users = Box::new(own.auth.tables.difference(&self.source_auth.tables));
-        let (ended, revision) = (ended.collect(), model.compacted);
+        let ended = ended.collect();
+        let revision = model.compacted;
         for follow in
             [Follow::Leases { granted, ended }, Follow::Users(users), Follow::Compact { revision }]
         {
@@ -183,7 +189,8 @@ impl Pair {
     }
 
     fn open(&mut self) -> Verdict {
-        let (keys, bytes) = (1 + self.rng.below(4), self.rng.below(100));
+        let keys = 1 + self.rng.below(4);
+        let bytes = self.rng.below(100);
         let sizes = PartSizes { keys, bytes, apart_bytes: self.apart_bytes };
         let config = Member::config(MEMBER, self.rng.roll(), 5, sizes, 1_700_000_000_000);
         let opened = Member::open(&self.machine, config);
@@ -193,7 +200,8 @@ impl Pair {
 
     /// Applies all proposals, and then waits until every lease of a primary would have expired.
     fn wait(&mut self) -> Verdict {
-        let (before_ms, wait_ms) = (self.now_ms, 1000 * (workload::TTL_MAX + 2));
+        let before_ms = self.now_ms;
+        let wait_ms = 1000 * (workload::TTL_MAX + 2);
         self.now_ms += wait_ms;
         self.guarded(|member| {
             run(member, before_ms)?;
@@ -249,7 +257,8 @@ impl Pair {
         let leases: BTreeMap<_, _> =
             model.leases.iter().map(|(id, ttl)| (*id, *ttl.max(&1))).collect();
         same("the leases", &own.leases.iter().collect(), &leases)?;
-        let (tables, wanted) = (&own.auth.tables, &self.source_auth.tables);
+        let tables = &own.auth.tables;
+        let wanted = &self.source_auth.tables;
         same("the users", &tables.difference(wanted), &tables.difference(tables))?;
         state::check_rows(&member.reader, &self.source, model.compacted.max(1)..=model.revision())?;
         reads::check_events(&member.reader, &everything(), (model.compacted.max(1), 3), model)
@@ -277,10 +286,12 @@ impl Pair {
         let own = self.commit((2, Undo(Cause::TimedOut)), Phase::Settling)?;
         same("the state", &(own.standby, own.revision, &own.leases), &(None, revision, &before))?;
         // It extends one lease, and neither shortens nor adds one.
-        let (extended, long) = (before.iter().next().map(|(id, _ttl)| id), 1_000_000);
+        let extended = before.iter().next().map(|(id, _ttl)| id);
+        let long = 1_000_000;
         let leases = extended.into_iter().chain([i64::MAX]).flat_map(|id| [(id, long), (id, 1)]);
         let leases = leases.collect();
-        let (may_renew, before_ms) = (self.rng.percent(50), self.now_ms);
+        let may_renew = self.rng.percent(50);
+        let before_ms = self.now_ms;
         let own = self.commit((2, Finish { leases, may_renew }), Phase::Finished)?.leases;
         // 0 is the full TTL. If a crash has made the commit wait again, a checkpoint has followed.
         let left = extended.map(|id| Some(own.left(id)).filter(|it| *it != 0).unwrap_or(long));
@@ -301,7 +312,8 @@ impl Pair {
     fn hand_over(&mut self, kind: SourceKind) -> Verdict {
         use role::Change::{Begin, Finish, Serve};
         let own = self.settled(Command::NO_OP)?;
-        let (successor, revision) = (Successor { cluster_id: 9, hand_overs: 0 }, own.revision);
+        let successor = Successor { cluster_id: 9, hand_overs: 0 };
+        let revision = own.revision;
         let claim =
             Claim { successor, source_hand_overs: 0, revision, users: own.auth.tables.brief() };
         let hand_over = |claim| Command::Follow(Follow::HandOver(claim));
@@ -354,9 +366,11 @@ impl Pair {
 
     /// A revision that does not fit these keys writes nothing, and stops following.
     fn diverge(&mut self) -> Verdict {
-        let (number, now_ms) = (self.next, self.now_ms);
+        let number = self.next;
+        let now_ms = self.now_ms;
         let put = |key: &'static str, version| {
-            let (key, value) = (key.into(), Some("v".into()));
+            let key = key.into();
+            let value = Some("v".into());
             KeyChange::Put(SourcePut { key, value, lease: 0, create: number, version })
         };
         let wrong = [put("new", 2), KeyChange::Delete { key: "missing".into() }];
@@ -378,13 +392,15 @@ impl Pair {
 fn key_change(change: &Change) -> KeyChange {
     let key = change.key.clone();
     let Some(kv) = &change.written else { return KeyChange::Delete { key } };
-    let (value, create) = (Some(kv.value.clone()), kv.create_revision);
+    let value = Some(kv.value.clone());
+    let create = kv.create_revision;
     KeyChange::Put(SourcePut { key, value, lease: kv.lease, create, version: kv.version })
 }
 
 /// Steps the replica until it has nothing left to do.
 fn run(member: &mut Member, now_ms: i64) -> Result<(), Fault> {
-    let (mut inputs, mut outputs) = (Vec::new(), Outputs::default());
+    let mut inputs = Vec::new();
+    let mut outputs = Outputs::default();
     member.inbox.take(&mut inputs, Duration::ZERO, true);
     member.replica.set_now(now_ms);
     member.replica.tick(&mut outputs);

@@ -36,7 +36,8 @@ fn table_of(data: &Path, column: &str) -> PathBuf {
 /// Flips one bit in the middle of a file.
 fn flip(path: &Path) {
     let file = File::options().read(true).write(true).open(path).unwrap();
-    let (mut byte, middle) = ([0], file.metadata().unwrap().len() / 2);
+    let mut byte = [0];
+    let middle = file.metadata().unwrap().len() / 2;
     file.read_exact_at(&mut byte, middle).unwrap();
     file.write_all_at(&[byte[0] ^ 1], middle).unwrap();
 }
@@ -170,8 +171,8 @@ async fn a_member_whose_compaction_finds_damage_installs_a_snapshot() {
     flip(&table_of(members.cores[0].data(), "latest"));
     // A second table that overlaps the first one, with the same rows: RocksDB merges the two.
     let state = members.cores[0].data().join("state");
-    let (engine, mut batch) =
-        (RocksEngine::open(&state, false, 1 << 20).unwrap(), Batch::default());
+    let engine = RocksEngine::open(&state, false, 1 << 20).unwrap();
+    let mut batch = Batch::default();
     for key in [numbered("s", 0), numbered("v", VALUES - 1)] {
         let row = engine.newest().get(Column::Latest, &key).unwrap().unwrap();
         batch.put(Column::Latest, &[&key], &[&row]);

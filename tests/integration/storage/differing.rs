@@ -60,7 +60,8 @@ async fn fill(client: &Client) -> Result<(), Status> {
 async fn a_member_with_different_data_gets_a_snapshot_from_the_majority() {
     let mut members = Members::start(3, &[]).await;
     for is_leader in [false, true] {
-        let (key, leader) = (format!("a-{is_leader}"), members.leader().await);
+        let key = format!("a-{is_leader}");
+        let leader = members.leader().await;
         let altered = if is_leader { leader } else { (leader + 1) % 3 };
         members.client(0).set(&key, "a").await;
         damage(&mut members, altered, &key).await;

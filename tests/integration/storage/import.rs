@@ -20,7 +20,8 @@ async fn random_damage_is_refused_or_leaves_a_sound_store() {
     let Some(site) = Site::new() else { return };
     let (whole, _) = with_branch(&site, &site.snapshot(150, 10).await).await;
     let used: Vec<_> = (0..whole.len()).filter(|at| whole[*at] != 0 || at % PAGE < 64).collect();
-    let (mut random, mut refused) = (seeded(), 0);
+    let mut random = seeded();
+    let mut refused = 0;
     for _ in 0..500 {
         let mut bytes = whole.clone();
         bytes[used[random.random_range(0..used.len())]] ^= 1 << random.random_range(0..8);
@@ -43,7 +44,8 @@ async fn random_damage_is_refused_or_leaves_a_sound_store() {
 async fn a_group_of_the_import_holds_few_large_pages() {
     let Some(site) = Site::new() else { return };
     let (mut bytes, branch) = with_branch(&site, &site.snapshot(300, 100).await).await;
-    let (pages, leaves) = (bytes.len() / PAGE + 20_000, usize::from(bytes[branch + 10]));
+    let pages = bytes.len() / PAGE + 20_000;
+    let leaves = usize::from(bytes[branch + 10]);
     for meta in [16, PAGE + 16] {
         bytes[meta + 40..][..8].copy_from_slice(&pages.to_le_bytes());
         let sum = meta_checksum(&bytes[meta..][..56]);
@@ -57,7 +59,8 @@ async fn a_group_of_the_import_holds_few_large_pages() {
     }
     bytes.resize(pages * PAGE, 0);
     let bolt = Bolt::open(&bytes, bytes.len() as u64, "db").unwrap();
-    let (store, groups) = (Store::new(Arc::new(MemoryEngine::default())), Cell::new(0));
+    let store = Store::new(Arc::new(MemoryEngine::default()));
+    let groups = Cell::new(0);
     let contents = Contents::read(&bolt, &drop).unwrap();
     import(&bolt, &contents, true, &store, &|_done| groups.set(groups.get() + 1)).unwrap();
     assert!(leaves > 3 && groups.get() >= 3, "{groups:?}");

@@ -18,7 +18,8 @@ fn at(revision: i64) -> [u8; 16] {
 /// Records a compaction, and reclaims thriftily. Each revision has ended one version of `bytes`.
 fn compact(store: &Store, compacted: i64, newest: i64, bytes: i64) -> bool {
     let mut machine = Machine { revision: newest, compacted, ..Machine::default() };
-    (machine.totals.dead.rows, machine.totals.dead.bytes) = (newest, newest * bytes);
+    machine.totals.dead.rows = newest;
+    machine.totals.dead.bytes = newest * bytes;
     machine.totals.forgotten.rows = compacted;
     machine.totals.forgotten.bytes = compacted * bytes;
     let mut batch = Batch::default();
@@ -81,7 +82,8 @@ fn the_rows_of_each_file_are_known_after_a_restart() {
     let open = |is_new| {
         Store::new(Arc::new(RocksEngine::open(directory.path(), is_new, 1 << 20).unwrap()))
     };
-    let (store, values) = (open(true), Values::of(VALUE_BYTES / 2));
+    let store = open(true);
+    let values = Values::of(VALUE_BYTES / 2);
     // More files than RocksDB looks at. Half of each value compresses away.
     for file in 0..30 {
         let mut batch = Batch::default();

@@ -41,7 +41,8 @@ impl Spill for EarlyRows<'_> {
 fn begin_to_apply(core: &Core, request: pb::TxnRequest, revision: i64) {
     let engine = RocksEngine::open(&core.data().join("state"), false, 1 << 20).unwrap();
     let store = Store::new(Arc::new(engine));
-    let (mut machine, rows) = (store.recover().unwrap().machine, store.newest());
+    let mut machine = store.recover().unwrap().machine;
+    let rows = store.newest();
     assert_eq!(machine.revision, revision, "the stop has flushed everything");
     let early = EarlyRows(&store);
     let mut overlay = Overlay::new(&rows).with_spill(&early);
@@ -53,8 +54,10 @@ fn begin_to_apply(core: &Core, request: pb::TxnRequest, revision: i64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forced_new_cluster_shows_nothing_of_an_unfinished_delete() {
     let mut core = Core::start().await;
-    let (client, values) = (core.client(), Values::of(5_000));
-    let [lease, other_lease] = [client.granted(600).await, client.granted(600).await];
+    let client = core.client();
+    let values = Values::of(5_000);
+    let lease = client.granted(600).await;
+    let other_lease = client.granted(600).await;
     values.fill(&client, "k", 0..KEYS, |_| lease).await;
     let revision = client.set("plain", "1").await;
     core.stop().await;
@@ -90,7 +93,8 @@ async fn the_early_rows_of_a_large_delete_without_its_entry_are_refused() {
     let at = Revision::start_of(core.client().set("a", "1").await + 1);
     core.stop().await;
     let mut batch = Batch::default();
-    let (key, ended) = ("a".into(), None);
+    let key = "a".into();
+    let ended = None;
     let event = LoggedEvent { at, key, is_delete: true, dead_rows: 0, dead_bytes: 0, ended };
     batch.add(&Mutation::LogEvent(event));
     let engine = RocksEngine::open(&core.data().join("state"), false, 1 << 20).unwrap();
@@ -101,7 +105,8 @@ async fn the_early_rows_of_a_large_delete_without_its_entry_are_refused() {
 
 #[tokio::test]
 async fn no_checkpoint_has_a_part_of_a_large_delete() {
-    let (core, copy) = (Core::start().await, tempfile::tempdir().unwrap());
+    let core = Core::start().await;
+    let copy = tempfile::tempdir().unwrap();
     let client = core.client();
     Values::of(10).fill(&client, "many", 0..60_000, |_| 0).await;
     let deleting = tokio::spawn(async move { client.delete(delete_everything()).await });

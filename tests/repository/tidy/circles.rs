@@ -109,7 +109,8 @@ fn children(code: &str) -> impl Iterator<Item = &str> {
 impl Module {
     fn read(file: &str, path: &Path, code: &str) -> Self {
         let children: Vec<&str> = children(code).collect();
-        let (mut imports, mut names) = (Vec::new(), Vec::new());
+        let mut imports = Vec::new();
+        let mut names = Vec::new();
         let mut rest = code;
         let begins = |word: &crate::text::Word<'_>| {
             // `pub(in crate::shelf)` says where a name may be used, and imports nothing.

@@ -208,7 +208,8 @@ fn long_pages_are_reported() {
 
 #[test]
 fn the_lines_of_code_are_counted() {
-    let (mut all, mut without) = (0, 0);
+    let mut all = 0;
+    let mut without = 0;
     for (path, text) in sources().iter().filter(|(path, _)| path.ends_with(".rs")) {
         let code = without_comments_and_strings(text);
         all += lines_of_code(&code);

@@ -25,7 +25,8 @@ fn tree(selection: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn this_package_enables_every_feature_of_the_workspace() {
-    let (all, own) = (tree(&["--workspace"]), tree(&["--package=metastore-workspace"]));
+    let all = tree(&["--workspace"]);
+    let own = tree(&["--package=metastore-workspace"]);
     let missing: Vec<_> = all.difference(&own).filter(|it| !it.starts_with("metastore-")).collect();
     assert!(missing.is_empty(), "add to tests/repository/Cargo.toml: {missing:#?}");
 }

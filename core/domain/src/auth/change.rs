@@ -20,12 +20,14 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
         AuthChange::Enable if before.is_enabled => return Ok(Vec::new()),
         AuthChange::Enable => {
             rules.check_root()?;
-            (switch.is_enabled, switch.revision) = (true, before.revision);
+            switch.is_enabled = true;
+            switch.revision = before.revision;
             Vec::new()
         }
         AuthChange::Disable if !before.is_enabled => return Ok(Vec::new()),
         AuthChange::Disable => {
-            (switch.is_enabled, switch.disabled_at) = (false, switch.revision);
+            switch.is_enabled = false;
+            switch.disabled_at = switch.revision;
             Vec::new()
         }
         AuthChange::AddRoot { .. } if tables.user(ROOT).is_some() => return Ok(Vec::new()),

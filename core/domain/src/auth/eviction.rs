@@ -100,7 +100,8 @@ impl Candidates {
         long_lived: impl Iterator<Item = TokenHash>,
         idle_ms: impl Fn(&TokenHash) -> i64,
     ) -> Vec<TokenHash> {
-        let (no_tokens, no_queue) = (BTreeMap::new(), BTreeMap::new());
+        let no_tokens = BTreeMap::new();
+        let no_queue = BTreeMap::new();
         let chosen = self.chosen.get(user).unwrap_or(&no_tokens);
         let own = own.saturating_sub(chosen.len());
         let for_cluster = if all > ALL_MAX { own.saturating_sub(OF_USER_WHEN_FULL) } else { 0 };

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_change_of_a_copy_copies_one_chunk() {
-        let (mut map, value) = (SharedMap::default(), Arc::new(()));
+        let mut map = SharedMap::default();
+        let value = Arc::new(());
         (0..10_000).for_each(|key| map.insert(key, Arc::clone(&value)));
         let mut copy = map.clone();
         copy.remove(&5000);
@@ -116,7 +117,8 @@ mod tests {
         fn it_has_the_entries_of_a_plain_map(
             runs in prop::collection::vec((0..1500u16, 0..500u16, any::<Option<u8>>()), 0..20),
         ) {
-            let (mut map, mut plain) = (SharedMap::default(), BTreeMap::new());
+            let mut map = SharedMap::default();
+            let mut plain = BTreeMap::new();
             for (first, length, value) in runs {
                 for key in first..first + length {
                     prop_assert_eq!(map.get(&key), plain.get(&key));

@@ -48,7 +48,8 @@ fn has(auth: &mut Auth, hash: [u8; 32]) -> bool {
 
 #[test]
 fn a_second_grant_narrows_the_first_among_others_of_the_same_key() {
-    let (mut auth, user) = (enabled(), Caller::client("u", 0));
+    let mut auth = enabled();
+    let user = Caller::client("u", 0);
     for (end, access) in [("b", Access::Read), ("c", Access::ReadWrite), ("c", Access::Read)] {
         auth.change(grant("a", end, access)).unwrap();
     }
@@ -66,7 +67,8 @@ fn a_token_survives_a_grant_and_ends_with_its_password_its_user_or_auth() {
         vec![AuthChange::Disable, AuthChange::Enable],
     ] {
         let mut auth = enabled();
-        let (hash, issued_at) = (log_in(&mut auth, 1), auth.tables.switch().revision);
+        let hash = log_in(&mut auth, 1);
+        let issued_at = auth.tables.switch().revision;
         let caller = Caller::client("u", issued_at);
         auth.change(grant("a", "", Access::Read)).unwrap();
         assert_eq!(check(&auth, &caller, Need::User), Ok(()));
@@ -93,7 +95,8 @@ fn a_new_password_looks_only_at_the_tokens_of_its_user_and_ends_them_by_hash() {
 
 #[test]
 fn a_common_name_without_a_user_has_no_rights() {
-    let (auth, stranger) = (enabled(), Caller::client("stranger", 0));
+    let auth = enabled();
+    let stranger = Caller::client("stranger", 0);
     assert_eq!(check(&auth, &stranger, Need::User), Err(AuthError::Denied));
     assert_eq!(check(&auth, &stranger, Need::RootOrUser("stranger")), Err(AuthError::UserNotFound));
 }
@@ -197,7 +200,8 @@ fn new_tokens_outlast_those_of_long_lived_clients_that_are_gone() {
 fn a_full_cluster_evicts_the_oldest_tokens_of_the_user_that_logs_in() {
     let mut auth = enabled();
     for number in 0..88_000 {
-        let (hash, user) = (falling(100 + number), format!("other {}", number % 10));
+        let hash = falling(100 + number);
+        let user = format!("other {}", number % 10);
         auth.change_tokens(TokenChange::Issue { hash, user, issued_at: u64::MAX }).unwrap();
     }
     let ended: Vec<_> = (0..100).flat_map(|it| log_in_and_evict(&mut auth, falling(it))).collect();

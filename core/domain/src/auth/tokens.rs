@@ -67,7 +67,8 @@ impl Tokens {
         let ranks = self.of_user.get(&token.user).filter(|_| !token.is_ended())?;
         let counts = (ranks.len(), self.count());
         let long_lived = ranks.range((true, i64::MIN, [0; 32])..).map(|(_, _, hash)| *hash);
-        let (all, now_ms) = (&self.all, self.now_ms);
+        let all = &self.all;
+        let now_ms = self.now_ms;
         let idle_ms =
             |hash: &TokenHash| all.get(hash).map_or(0, |it| now_ms.saturating_sub(it.used_ms));
         let due = self.candidates.choose(&token.user, counts, long_lived, idle_ms);

@@ -248,8 +248,8 @@ mod tests {
     fn three(connected: &[u64]) -> Roster {
         let member =
             |id| Member { id, name: format!("m{id}"), peer_urls: url(id), ..Member::default() };
-        let (members, connected) =
-            ([1, 2, 3].map(member).into(), connected.iter().copied().collect());
+        let members = [1, 2, 3].map(member).into();
+        let connected = connected.iter().copied().collect();
         Roster { leader: 1, members, connected, ..Roster::default() }
     }
 

@@ -170,7 +170,8 @@ mod tests {
 
         fn blank(&mut self, index: usize) -> Candidate {
             self.incarnations += 1;
-            let (environment, name) = ("same".to_owned(), index.to_string());
+            let environment = "same".to_owned();
+            let name = index.to_string();
             Candidate { environment, name, incarnation: self.incarnations, ..Candidate::default() }
         }
 
@@ -229,7 +230,8 @@ mod tests {
             let mut scenario = Scenario::new();
             let mut is_wiped = false;
             for _ in 0..200 {
-                let (index, other) = (random(COUNT), random(COUNT));
+                let index = random(COUNT);
+                let other = random(COUNT);
                 match random(20) {
                     0..10 => scenario.heard[index][other] = Some(scenario.members[other].clone()),
                     10..19 if scenario.members[index].cluster_id == 0 => _ = scenario.step(index),

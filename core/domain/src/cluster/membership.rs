@@ -88,7 +88,8 @@ impl Membership {
                 if voters.len() >= VOTERS_MAX {
                     return Err(Rejection::TooManyVoters);
                 }
-                (member.is_learner, member.is_joining) = (false, false);
+                member.is_learner = false;
+                member.is_joining = false;
                 id
             }
             MemberChange::Remove { id } => {

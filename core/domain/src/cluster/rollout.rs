@@ -165,7 +165,8 @@ mod tests {
         let mut facts = beside(&[Available, Available]);
         facts.others[0].age = FRESH;
         assert_eq!(decide(&facts), waits_for(&["0"]));
-        (facts.elapsed, facts.others[0].age) = (2 * SECOND, 3 * SECOND);
+        facts.elapsed = 2 * SECOND;
+        facts.others[0].age = 3 * SECOND;
         assert_eq!(decide(&facts), waits_for(&["0"]));
     }
 

@@ -411,7 +411,8 @@ impl Txn {
 
     /// Whether there are at most 8 conditions, each on a single key.
     pub fn compares_few_keys(&self) -> bool {
-        let (mut count, mut are_single) = (0, true);
+        let mut count = 0;
+        let mut are_single = true;
         self.visit_compares(&mut |compare| {
             count += 1;
             are_single &= compare.range.as_single().is_some();

@@ -55,7 +55,8 @@ mod tests {
     use crate::command::{Compare, Operand, Put, Relation};
 
     fn put(bytes: usize) -> Put {
-        let (key, value) = (Bytes::from_static(b"k"), vec![0; bytes].into());
+        let key = Bytes::from_static(b"k");
+        let value = vec![0; bytes].into();
         Put { key, value, lease: 0, prev_kv: false, ignore_value: false, ignore_lease: false }
     }
 

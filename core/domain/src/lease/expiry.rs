@@ -47,7 +47,8 @@ impl Deadlines {
     /// A checkpoint was written. `left` is in seconds; 0: the lease has its full time again.
     pub fn checkpoint(&mut self, id: i64, left: i64, now: i64) {
         if let Some(running) = self.running.get_mut(&id) {
-            (running.left_ms, running.has_checkpoint) = (left.saturating_mul(1000), left > 0);
+            running.left_ms = left.saturating_mul(1000);
+            running.has_checkpoint = left > 0;
             running.noted_at = now;
         }
     }
@@ -74,7 +75,8 @@ impl Deadlines {
         let due: Vec<_> = due.map(|(id, it)| (*id, (it.deadline - now + 999) / 1000)).collect();
         for (id, _) in &due {
             if let Some(running) = self.running.get_mut(id) {
-                (running.has_checkpoint, running.noted_at) = (true, now);
+                running.has_checkpoint = true;
+                running.noted_at = now;
             }
             self.search_from = id.wrapping_add(1);
         }
@@ -145,7 +147,8 @@ impl Deadlines {
             if let Some(running) = self.running.get_mut(&id).filter(|_| before.left_ms > 0) {
                 self.order.remove(&(running.deadline, id));
                 running.deadline = now.saturating_add(grace_ms).saturating_add(before.left_ms);
-                (running.left_ms, running.has_checkpoint) = (before.left_ms, true);
+                running.left_ms = before.left_ms;
+                running.has_checkpoint = true;
                 self.order.insert((running.deadline, id));
             }
         }

@@ -59,7 +59,8 @@ mod tests {
     use crate::command::{Compare, DeleteRange, Operand, Put, Range, Relation};
 
     fn put(key: &'static str) -> Put {
-        let (key, value) = (Bytes::from(key), Bytes::new());
+        let key = Bytes::from(key);
+        let value = Bytes::new();
         Put { key, value, lease: 0, prev_kv: false, ignore_value: false, ignore_lease: false }
     }
 

@@ -139,7 +139,8 @@ mod tests {
         let mut marks = Marks::default();
         let mut stored = std::collections::BTreeMap::new();
         for step in 0..90 * 24 * 360 {
-            let (now, mut mutations) = (step * INTERVAL_MS, Vec::new());
+            let now = step * INTERVAL_MS;
+            let mut mutations = Vec::new();
             marks.note(now, step, &mut mutations);
             for mutation in mutations {
                 match mutation {
@@ -189,7 +190,8 @@ mod tests {
         fn marks_are_bounded(
             gaps in proptest::collection::vec((0..63_u32, 0..1000_i64), 1..40),
         ) {
-            let (mut marks, mut now) = (Marks::default(), 0_i64);
+            let mut marks = Marks::default();
+            let mut now = 0_i64;
             for (scale, step) in gaps {
                 for _ in 0..400 {
                     now = now.saturating_add((1_i64 << scale).saturating_mul(step) / 400);

@@ -62,7 +62,8 @@ impl Machine {
         caller: &Caller,
         command: Command,
     ) -> Result<Effects, Fault> {
-        let (mut change, level) = (Change::default(), self.level());
+        let mut change = Change::default();
+        let level = self.level();
         // The rights may have changed since the command was proposed.
         let first_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
         let allowed = self.auth.tables.check(caller, &command, &first_key)?;
@@ -146,7 +147,8 @@ impl Machine {
                 Ok(Response::DeleteRange(deleted))
             }
             Command::Txn(txn) => {
-                let (now, compacted) = (self.revision, self.compacted);
+                let now = self.revision;
+                let compacted = self.compacted;
                 self.write(overlay, change, |writer, leases| {
                     txn::evaluate::run(writer, &txn::Context { leases, now, compacted }, txn)
                 })?
@@ -199,7 +201,8 @@ impl Machine {
                 _ => Err(Rejection::OutOfOrder),
             });
         };
-        let (mut standby, mut outcome) = (before, Ok(Response::Follow));
+        let mut standby = before;
+        let mut outcome = Ok(Response::Follow);
         match command {
             Follow::Revision(it) if it.number != self.revision + 1 => {
                 outcome = Err(Rejection::OutOfOrder);
@@ -212,7 +215,8 @@ impl Machine {
                 change.mutations.extend(leases);
             }
             Follow::Revision(_) => {
-                (standby.stopped, outcome) = (Some(Stop::Diverged), Err(Rejection::OutOfOrder));
+                standby.stopped = Some(Stop::Diverged);
+                outcome = Err(Rejection::OutOfOrder);
             }
             Follow::Compact { revision } => outcome = self.compact(overlay, revision, change)?,
             Follow::Leases { granted, ended } => {
@@ -298,7 +302,8 @@ impl Machine {
         change: &mut Change,
     ) -> Response {
         if let Some(member) = self.membership.members.get_mut(&id) {
-            (member.name, member.client_urls) = (name, client_urls);
+            member.name = name;
+            member.client_urls = client_urls;
             change.mutations.push(Mutation::SetMember(member.clone()));
         }
         Response::PublishMember

@@ -70,7 +70,8 @@ pub fn of_lease<V: View>(
         }
         return Ok(true);
     }
-    let (mut span, mut left) = (None, most);
+    let mut span = None;
+    let mut left = most;
     loop {
         left -= keys.len();
         count_deletes(writer, &keys);
@@ -175,7 +176,8 @@ fn read_part(
         let found = version.map(|version| KeyValue { key: key.clone(), version });
         return Ok((found.into_iter().collect(), None));
     }
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     let mut rest = None;
     view.scan(range, Detail::Heads, &mut |row| {
         if found.len() == most || bytes >= PART_BYTES {

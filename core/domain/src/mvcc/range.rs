@@ -56,7 +56,9 @@ pub fn read_page(
 ) -> Result<bool, Fault> {
     let limit = if query.limit > 0 { query.limit } else { i64::MAX };
     let detail = if query.keys_only { Detail::Heads } else { detail };
-    let (mut taken, mut is_full, mut more) = (0, false, false);
+    let mut taken = 0;
+    let mut is_full = false;
+    let mut more = false;
     view.scan_at(order(query), &query.range, at, detail, &mut |row| {
         if query.is_filtered() && !passes(query, &row.fields()) {
             return ControlFlow::Continue(());
@@ -84,7 +86,9 @@ pub fn arrange(
     let sort = query.sort.unwrap_or(Sort { target: SortTarget::Key, descending: false });
     let by_value = sort.target == SortTarget::Value;
     let detail = if by_value { Detail::Whole } else { Detail::Heads };
-    let (mut count, mut passed, mut bytes) = (0, 0, 0);
+    let mut count = 0;
+    let mut passed = 0;
+    let mut bytes = 0;
     let mut first = BinaryHeap::new();
     view.scan_at(Order::Ascending, &query.range, at, detail, &mut |row| {
         count += 1;
@@ -159,7 +163,8 @@ fn passes(query: &Range, fields: &Fields<'_>) -> bool {
 
 /// The order of two rows. Equal ones are in the order of their keys.
 fn compare(a: RowRef<'_>, b: RowRef<'_>, sort: Sort) -> Ordering {
-    let (x, y) = (a.fields(), b.fields());
+    let x = a.fields();
+    let y = b.fields();
     let ascending = match sort.target {
         SortTarget::Key => a.key.cmp(b.key),
         SortTarget::Version => x.version.cmp(&y.version),
@@ -180,14 +185,16 @@ fn without_value(row: RowRef<'_>) -> RowRef<'_> {
 /// The row without its value but with its lease, as in etcd's keys-only response sorted by value.
 fn with_lease_only(kv: &KeyValue) -> KeyValue {
     let fields = kv.version.fields();
-    let (modified, lease) = (kv.version.modified, fields.lease);
+    let modified = kv.version.modified;
+    let lease = fields.lease;
     let version = Version::encode(fields.create, modified, fields.version, &[], lease);
     KeyValue { key: kv.key.clone(), version }
 }
 
 /// A `KeyValue` message of a row, framed as a repeated field: `tag`, length, message.
 pub fn put_framed(out: &mut BytesMut, tag: u8, row: RowRef<'_>) {
-    let (key_len, len) = (row.key.len(), key_value_len(row));
+    let key_len = row.key.len();
+    let len = key_value_len(row);
     out.reserve(1 + varint_len(len as u64) + len);
     out.put_u8(tag);
     put_varint(out, len as u64);

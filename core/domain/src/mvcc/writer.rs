@@ -203,7 +203,8 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
 
     fn move_lease(&mut self, key: &Bytes, old: Option<&Version>, new: Option<&Version>) {
         let lease_of = |version: Option<&Version>| version.map_or(0, |it| it.fields().lease);
-        let (from, to) = (lease_of(old), lease_of(new));
+        let from = lease_of(old);
+        let to = lease_of(new);
         if from == to {
             return;
         }

@@ -143,7 +143,8 @@ fn deleted<T>(
     prefixes: &Prefixes<T>,
 ) -> Result<ByPrefix<Amount>, Fault> {
     // Ranges may overlap. No two versions were written at the same position.
-    let (mut sums, mut seen) = (ByPrefix::<Amount>::new(), BTreeSet::new());
+    let mut sums = ByPrefix::<Amount>::new();
+    let mut seen = BTreeSet::new();
     let mut left = DELETED_KEYS_MAX;
     // As in etcd, a range without an end may contain a put. That is counted as an overwrite.
     let mut written = BTreeSet::new();

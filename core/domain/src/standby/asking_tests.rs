@@ -50,7 +50,8 @@ impl World {
         self.with(at, |site| {
             let after = HandOver::after(site.hand_over, &claim);
             if site.standby_of.is_none() && after.is_some() {
-                (site.standby_of, site.hand_over) = (Some(cluster_id), after);
+                site.standby_of = Some(cluster_id);
+                site.hand_over = after;
             }
         })
     }
@@ -60,7 +61,8 @@ impl World {
         let Site { standby_of: Some(source), hand_over, attempt } = self.sites[at] else {
             return Vec::new();
         };
-        let (own, source) = (Successor::of(at as u64, hand_over), source as usize);
+        let own = Successor::of(at as u64, hand_over);
+        let source = source as usize;
         let now = Some((
             rule(own, &self.sites[source]),
             HandOver::count_of(self.sites[source].hand_over),
@@ -108,7 +110,8 @@ fn walk(rule: StandingOf) -> Result<usize, String> {
     let site = |standby_of| Site { standby_of, hand_over: None, attempt: None };
     let sites = [site(None), site(Some(0)), site(Some(0))];
     let first = World { sites, calls: BTreeSet::new(), attempts: 0 };
-    let (mut seen, mut open) = (HashSet::from([first.clone()]), vec![first]);
+    let mut seen = HashSet::from([first.clone()]);
+    let mut open = vec![first];
     while let Some(world) = open.pop() {
         if world.primaries() > 1 || !world.can_recover(rule) {
             return Err(format!("{} primaries: {world:?}", world.primaries()));

@@ -114,7 +114,8 @@ impl Condenser {
                 let Some(key) = keys.next_if(|key| *key == row.key) else {
                     return ControlFlow::Break(());
                 };
-                (count, end) = (count + 1, Some(key));
+                count += 1;
+                end = Some(key);
                 if keys.peek().is_some() {
                     ControlFlow::Continue(())
                 } else {

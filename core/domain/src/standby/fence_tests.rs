@@ -113,7 +113,8 @@ impl World {
 
     /// Observes the source, or performs the step that was decided. Returns a performed step.
     fn advance(&mut self, index: usize, is_overdue: bool) -> Option<(FenceStep, Outcome)> {
-        let (etcd, standby) = (&mut self.etcd, &mut self.standbys[index]);
+        let etcd = &mut self.etcd;
+        let standby = &mut self.standbys[index];
         let Some((step, at)) = standby.pending.take() else {
             let facts = Facts { source: etcd.report(), is_stopped: false, is_overdue };
             let at = facts.source.as_ref().map_or(0, |it| it.reporter);
@@ -163,7 +164,8 @@ impl World {
             // A crash, or a change of leader.
             add(1, &|it| {
                 let crashed = &mut it.standbys[index];
-                (crashed.attempt, crashed.pending) = (Attempt::resumed(crashed.id), None);
+                crashed.attempt = Attempt::resumed(crashed.id);
+                crashed.pending = None;
             });
             let Some((step, _)) = standby.pending else { continue };
             // The response is lost, or the request, or the source refuses.
@@ -237,7 +239,8 @@ impl World {
 
 /// Returns how the first standby's attempts have ended.
 fn walk(start: World) -> HashSet<FenceStep> {
-    let (mut seen, mut open) = (HashSet::from([start.clone()]), vec![start]);
+    let mut seen = HashSet::from([start.clone()]);
+    let mut open = vec![start];
     let mut ends = HashSet::new();
     while let Some(world) = open.pop() {
         world.assert_safe();
@@ -249,7 +252,8 @@ fn walk(start: World) -> HashSet<FenceStep> {
 
 #[test]
 fn an_undisturbed_take_over_reads_no_snapshot_and_keeps_the_leader() {
-    let (mut world, mut steps) = (World::new(3, 1, 0), Vec::new());
+    let mut world = World::new(3, 1, 0);
+    let mut steps = Vec::new();
     world.etcd.leader = 2;
     while world.standbys[0].ended.is_none() {
         steps.extend(world.standbys[0].pending.map(|(step, _)| step));

@@ -30,7 +30,8 @@ impl Lag {
         if self.samples.len() > SAMPLES_MAX {
             self.samples = self.samples.iter().copied().step_by(2).collect();
         }
-        (self.responded_at, self.source_revision) = (now_ms, Some(source_revision));
+        self.responded_at = now_ms;
+        self.source_revision = Some(source_revision);
     }
 
     /// The source's revision at its last response.

@@ -95,7 +95,8 @@ fn check(
 /// Refuses a range at a revision that cannot be read. A negative revision counts as compacted here,
 /// while in a range outside a transaction it means the newest. Both are as in etcd.
 fn readable(context: &Context<'_>, range: &Range) -> Result<(), Rejection> {
-    let (asked, compacted) = (range.revision, context.compacted);
+    let asked = range.revision;
+    let compacted = context.compacted;
     if asked < 0 {
         return Err(Rejection::Compacted { asked, compacted });
     }

@@ -85,7 +85,8 @@ impl From<Write> for Command {
     /// One revision for each key: a Kubernetes client that resumes a watch, or lists, in the middle
     /// of a revision never receives the rest of it.
     fn from(Write { key, value, modified }: Write) -> Self {
-        let (range, operand) = (KeyRange::single(key.clone()), Operand::Modified(modified));
+        let range = KeyRange::single(key.clone());
+        let operand = Operand::Modified(modified);
         let guard = Compare { range: range.clone(), relation: Relation::Equal, operand };
         let operation = match value {
             Some(value) => Operation::Put(Put {

@@ -70,7 +70,8 @@ impl WriteSample {
 
     /// The rate of the [`shortened`] keys that pass `test`.
     pub fn rate(&self, now_ms: i64, test: impl Fn(&[u8]) -> bool) -> Rate {
-        let (mut writes, mut variance) = (0.0, 0.0);
+        let mut writes = 0.0;
+        let mut variance = 0.0;
         for reservoir in self.current(now_ms) {
             let hits = reservoir.keys.iter().filter(|key| test(key)).count() as f64;
             let weight = reservoir.weight();

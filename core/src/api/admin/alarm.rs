@@ -42,7 +42,8 @@ impl Alarms {
         if cause == AlarmCause::Disk {
             self.hold(status, request.raise);
         }
-        let (member, kind) = (worker.context.identity.member_id, AlarmKind::NoSpace);
+        let member = worker.context.identity.member_id;
+        let kind = AlarmKind::NoSpace;
         let command = match request.raise {
             true => Command::RaiseAlarm { member, kind, cause },
             false => Command::ClearAlarm { member, kind, cause },

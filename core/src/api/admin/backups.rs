@@ -73,8 +73,8 @@ impl Backups for BackupsService {
         &self,
         request: Request<pb::ReadLogRequest>,
     ) -> Result<Response<pb::ReadLogResponse>, Status> {
-        let (worker, pb::ReadLogRequest { from_index, linearizable }) =
-            (self.admin.worker()?, request.into_inner());
+        let worker = self.admin.worker()?;
+        let pb::ReadLogRequest { from_index, linearizable } = request.into_inner();
         let context = &worker.context;
         if let Some(why) = self.admin.status.distrust() {
             return Err(Status::failed_precondition(why));
@@ -105,7 +105,8 @@ impl Backups for BackupsService {
         request: Request<pb::KeepLogRequest>,
     ) -> Result<Response<pb::KeepLogResponse>, Status> {
         let pb::KeepLogRequest { stored_index, store_unix_ms, is_done } = request.into_inner();
-        let (status, now_ms) = (&self.admin.status, clock::monotonic_ms());
+        let status = &self.admin.status;
+        let now_ms = clock::monotonic_ms();
         status.stored_log.report(stored_index, now_ms);
         if store_unix_ms != 0 {
             status.stored_log.report_clock(store_unix_ms, now_ms);

@@ -74,10 +74,12 @@ impl Checkpoints {
         })?;
         // The message, and the error that may follow it.
         let (stream, messages) = mpsc::channel(2);
-        let (checkpoints, context, runtime) =
-            (Arc::clone(self), Arc::clone(context), Handle::current());
+        let checkpoints = Arc::clone(self);
+        let context = Arc::clone(context);
+        let runtime = Handle::current();
         let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-            let (log, began_ms) = (&context.replica.status.stored_log, clock::monotonic_ms());
+            let log = &context.replica.status.stored_log;
+            let began_ms = clock::monotonic_ms();
             log.begin_backup();
             let ended = checkpoints.serve(&context, &stream, &runtime);
             let now_ms = clock::monotonic_ms();
@@ -100,7 +102,8 @@ impl Checkpoints {
         runtime: &Handle,
     ) -> Result<(), Status> {
         let status = &*context.replica.status;
-        let (since_ms, was_low) = (clock::monotonic_ms(), status.space.level() == Level::Low);
+        let since_ms = clock::monotonic_ms();
+        let was_low = status.space.level() == Level::Low;
         // Waits for a moment. Returns whether the sidecar still wants the checkpoint.
         let goes_on = || {
             let held_ms = clock::monotonic_ms() - since_ms;
@@ -156,13 +159,15 @@ impl Checkpoints {
 
 /// `None`: a large delete is being written, and a backup must not have a part of it.
 fn take(context: &Context) -> Result<Option<Taken>, Fault> {
-    let (reader, status) = (&context.replica.reader, &context.replica.status);
+    let reader = &context.replica.reader;
+    let status = &context.replica.status;
     if reader.has_unfinished_change()? {
         return Ok(None);
     }
     status.stored_log.set_checkpoint(status.applied_index());
     let data_dir = context.settings().member.absolute_data_dir();
-    let (checkpoint, unix_ms) = (reader.checkpoint(&data_dir, rand::random())?, clock::unix_ms());
+    let checkpoint = reader.checkpoint(&data_dir, rand::random())?;
+    let unix_ms = clock::unix_ms();
     let files = files(&checkpoint).map_err(|error| io_fault(checkpoint.path(), "read", &error))?;
     let frozen = Frozen::open(checkpoint)?;
     // One may have begun before the flush.
@@ -197,7 +202,8 @@ mod tests {
     use crate::replica::Measured;
 
     fn status(level: Level, for_deletes: u64) -> MemberStatus {
-        let (status, for_rewriting) = (MemberStatus::new(), 20 << 20);
+        let status = MemberStatus::new();
+        let for_rewriting = 20 << 20;
         let space = Measured { level, for_growth: 0, for_following: 0, for_deletes, for_rewriting };
         status.space.measure(|| space);
         status

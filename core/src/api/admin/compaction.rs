@@ -24,12 +24,14 @@ pub async fn compact_without_sidecar(worker: Arc<Worker>) {
     let first = |it: &CompactionSettings| FIRST_RUN.min(it.check_interval);
     let status = &worker.context.replica.status;
     let mut settings = current();
-    let (mut since, mut pause) = (Instant::now(), first(&settings));
+    let mut since = Instant::now();
+    let mut pause = first(&settings);
     loop {
         sleep(POLL).await;
         if settings != current() {
             settings = current();
-            (since, pause) = (Instant::now(), first(&settings));
+            since = Instant::now();
+            pause = first(&settings);
         }
         let is_asked =
             settings.auto_compact && settings.has_retention && !status.sidecar.is_present();
@@ -42,7 +44,8 @@ pub async fn compact_without_sidecar(worker: Arc<Worker>) {
         }
         let urgent = is_urgent.then(|| policy::urgent(&settings));
         if compact(&worker, urgent.as_ref().unwrap_or(&settings)).await {
-            (since, pause) = (Instant::now(), settings.check_interval);
+            since = Instant::now();
+            pause = settings.check_interval;
         } else {
             sleep(RETRY).await;
         }

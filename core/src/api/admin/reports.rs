@@ -74,7 +74,8 @@ const BEHIND: &str = "a snapshot: the leader has removed the log entries that it
 
 /// All members by name, this one too.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
-    let (status, now_ms) = (&context.replica.status, clock::monotonic_ms());
+    let status = &context.replica.status;
+    let now_ms = clock::monotonic_ms();
     // An unreachable leader counts as no leader: its last progress report is stale.
     let leader = if context.has_lost_leader() { 0 } else { status.leader() };
     let progress = if leader == 0 { Vec::new() } else { status.progress() };
@@ -138,7 +139,8 @@ fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
 /// A warning if the member list has this member at none of its own peer URLs, as after a restore on
 /// another host.
 pub fn wrong_peer_url(context: &Context) -> Option<String> {
-    let (members, settings) = (context.replica.status.members(), context.settings());
+    let members = context.replica.status.members();
+    let settings = context.settings();
     let listed = members.iter().find(|it| it.id == context.identity.member_id)?;
     let own = &settings.member.advertise_peer_urls;
     // Until the names have resolved, the settings say whether they are meant to be the same.

@@ -35,7 +35,8 @@ impl pb::take_over_server::TakeOver for AdminService {
         &self,
         request: Request<pb::CheckTakeOverRequest>,
     ) -> Result<Response<pb::TakeOverPlan>, Status> {
-        let (context, is_thorough) = (self.current().await?, request.get_ref().is_thorough);
+        let context = self.current().await?;
+        let is_thorough = request.get_ref().is_thorough;
         self.source()?;
         context.take_over.ask(standby::Request::Check { is_thorough }).await.map(Response::new)
     }
@@ -44,7 +45,8 @@ impl pb::take_over_server::TakeOver for AdminService {
         &self,
         request: Request<pb::BeginTakeOverRequest>,
     ) -> Result<Response<pb::TakeOverState>, Status> {
-        let (context, source) = (self.current().await?, self.source()?);
+        let context = self.current().await?;
+        let source = self.source()?;
         if request.get_ref().source_cluster_id != source {
             return Err(Status::invalid_argument(format!("the source is the cluster {source:x}")));
         }

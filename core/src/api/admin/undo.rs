@@ -36,7 +36,8 @@ impl pb::undo_server::Undo for AdminService {
             read => read.map(Some),
         });
         let page = page.await?;
-        let (is_unreadable, page) = (page.is_none(), page.unwrap_or_default());
+        let is_unreadable = page.is_none();
+        let page = page.unwrap_or_default();
         let key = |Key { key, value, create, modified, has_lease }| pb::UndoKey {
             key,
             value,
@@ -60,11 +61,13 @@ impl pb::undo_server::Undo for AdminService {
         &self,
         request: Request<pb::UndoWriteRequest>,
     ) -> Result<Response<pb::UndoWriteResponse>, Status> {
-        let (worker, request) = (self.worker()?, request.into_inner());
+        let worker = self.worker()?;
+        let request = request.into_inner();
         check_writes(&request, worker.context.settings().limits.max_request_bytes)?;
         let pb::UndoWriteRequest { writes, prefix, to_revision, is_from_copy } = request;
         let source = if is_from_copy { "a copy" } else { "the history" };
-        let (prefix, keys) = (shown(&prefix), writes.len());
+        let prefix = shown(&prefix);
+        let keys = writes.len();
         let subject =
             format!("prefix '{prefix}', revision {to_revision} of {source}, keys: {keys}");
         let mut line = Actor::local("Undo").changes(subject);

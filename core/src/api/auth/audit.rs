@@ -86,7 +86,9 @@ impl Change {
 impl Drop for Change {
     fn drop(&mut self) {
         let Self { actor, subject, outcome } = self;
-        let (user, address, request) = (actor.user.as_str(), actor.address(), actor.request);
+        let user = actor.user.as_str();
+        let address = actor.address();
+        let request = actor.request;
         let subject = subject.as_str();
         match outcome.as_deref() {
             None => {
@@ -171,7 +173,9 @@ impl Refusals {
 }
 
 fn refused(actor: &Actor, reason: &str, count: u64) {
-    let (user, address, request) = (actor.user.as_str(), actor.address(), actor.request);
+    let user = actor.user.as_str();
+    let address = actor.address();
+    let request = actor.request;
     tracing::warn!(target: "audit", user, address, request, reason, count, "audit: refused");
 }
 

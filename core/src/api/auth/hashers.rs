@@ -226,7 +226,8 @@ mod tests {
 
     #[test]
     fn a_flood_fills_only_its_own_lane_and_takes_one_turn() {
-        let (mut queue, now) = (Queue::default(), Instant::now());
+        let mut queue = Queue::default();
+        let now = Instant::now();
         let waiting = flood(&mut queue, login(1));
         assert_eq!(waiting.len(), LANE_JOBS_MAX);
         let _others = [login(2), HashPurpose::NewPassword].map(|it| push(&mut queue, it).unwrap());
@@ -254,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_pause_holds_back_only_its_own_lane() {
-        let (mut queue, now) = (Queue::default(), Instant::now());
+        let mut queue = Queue::default();
+        let now = Instant::now();
         queue.pause(login(1), now + PAUSE_MAX);
         let _waiting = [login(1), login(2)].map(|it| push(&mut queue, it).unwrap());
         assert_eq!(next(&mut queue, now), Some(login(2)));

@@ -99,7 +99,8 @@ fn valid_claims(claims: &Map<String, Value>, now_s: i64) -> Option<Claims> {
         Some(time) => time.as_f64().map(|time| Some(time as i64)),
         None => Some(None),
     };
-    let (begins_s, expires_s) = (time("nbf")?, time("exp")?);
+    let begins_s = time("nbf")?;
+    let expires_s = time("exp")?;
     if begins_s.is_some_and(|it| now_s < it) || expires_s.is_some_and(|it| now_s >= it) {
         return None;
     }

@@ -223,7 +223,8 @@ impl KeyFile {
     }
 
     fn lacks(&self, what: &str, signing: Signing) -> String {
-        let (name, needed) = (&self.name, signing.needed_key());
+        let name = &self.name;
+        let needed = signing.needed_key();
         format!("{name} has no {what} for this sign-method; name a PEM file with {needed}")
     }
 }

@@ -63,8 +63,8 @@ fn each_method_verifies_its_own_tokens_until_they_expire() {
         assert_eq!(jwt.verify(token.as_bytes(), NOW + 299), Some(claims), "{method:?}");
         assert_eq!(jwt.verify(token.as_bytes(), NOW + 300), None, "{method:?}");
         let other = jwt.sign("root", 1, NOW).unwrap();
-        let [message, signature] =
-            [other.rsplit_once('.').unwrap().0, token.rsplit_once('.').unwrap().1];
+        let message = other.rsplit_once('.').unwrap().0;
+        let signature = token.rsplit_once('.').unwrap().1;
         assert_eq!(
             jwt.verify(format!("{message}.{signature}").as_bytes(), NOW),
             None,
@@ -145,7 +145,8 @@ fn huge_and_malformed_tokens_are_refused() {
 
 #[test]
 fn a_header_with_another_algorithm_or_an_extension_is_refused() {
-    let (jwt, claims) = (with_secret(), json!({ "username": "root", "revision": 1 }));
+    let jwt = with_secret();
+    let claims = json!({ "username": "root", "revision": 1 });
     let critical = json!({ "alg": "HS256", "crit": ["a"] });
     for header in [json!({ "alg": "none" }), json!({ "alg": "HS384" }), json!({}), critical] {
         let token = jwt.signed(&header, &claims).unwrap();

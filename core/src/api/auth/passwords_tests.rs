@@ -35,7 +35,8 @@ async fn only_the_right_password_matches_its_hash() {
 
 #[tokio::test]
 async fn a_password_of_73_bytes_is_neither_hashed_nor_accepted() {
-    let (longest, longer) = ("a".repeat(72), "a".repeat(73));
+    let longest = "a".repeat(72);
+    let longer = "a".repeat(73);
     let (passwords, hash) = with_hash(&longest).await;
     assert_eq!(passwords.verify(login(&longest, &hash)).await, Ok(true));
     assert_eq!(passwords.verify(login(&longer, &hash)).await, Ok(false));

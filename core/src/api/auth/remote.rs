@@ -195,7 +195,8 @@ impl Remote {
 
 impl Session {
     fn identity(&self) -> (Credentials, Arc<Connection>) {
-        let (caller, token) = (Some(self.verified.caller.clone()), self.verified.hash);
+        let caller = Some(self.verified.caller.clone());
+        let token = self.verified.hash;
         let expires_s = self.verified.expires_s;
         let credentials = Credentials { caller, token, has_unread_token: false, expires_s };
         (credentials, Arc::clone(&self.connection))

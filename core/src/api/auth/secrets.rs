@@ -33,7 +33,8 @@ impl Secrets {
         };
         let reset = ", and if root already exists, run `metastore-core root-password`";
         let root = read(settings.auth.root_password.as_ref(), "METASTORE_ROOT_PASSWORD", reset);
-        let (follow, mut errors) = (&settings.follow, Vec::new());
+        let follow = &settings.follow;
+        let mut errors = Vec::new();
         // Each connection to the source reads these files again.
         if !follow.urls.is_empty() {
             let password = follow.login.as_ref().map(|login| &login.password);

@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn after_the_free_failures_one_attempt_is_allowed_in_each_interval() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         assert_eq!(exhaust(&mut throttle, caller(1, 1), now), FREE_FAILURES);
         assert_eq!(throttle.delay(caller(1, 1), now), INTERVAL);
         for step in 1..20 {
@@ -191,7 +192,8 @@ mod tests {
 
     #[test]
     fn other_users_and_other_addresses_are_not_slowed() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         exhaust(&mut throttle, caller(1, 1), now);
         assert!(throttle.delay(caller(2, 1), now).is_zero());
         assert!(throttle.delay(caller(1, 2), now).is_zero());
@@ -199,7 +201,8 @@ mod tests {
 
     #[test]
     fn an_ipv6_host_slows_no_neighbour_and_gains_little_from_more_addresses() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         for user in 0..1000 {
             exhaust(&mut throttle, Caller { user, ..in_network(1, 0) }, now);
         }
@@ -213,7 +216,8 @@ mod tests {
 
     #[test]
     fn a_success_is_free_and_forgets_no_failure() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         throttle.charge(caller(1, 1), now);
         for _ in 0..100 {
             let origin = throttle.charge(caller(1, 1), now);
@@ -224,7 +228,8 @@ mod tests {
 
     #[test]
     fn many_names_clear_no_record_and_slow_no_other_address() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         exhaust(&mut throttle, caller(0, 1), now);
         for user in 1..10_000 {
             exhaust(&mut throttle, caller(user, 1), now);
@@ -237,7 +242,8 @@ mod tests {
 
     #[test]
     fn many_addresses_take_bounded_memory_and_are_forgotten() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         for address in 0..10_000 {
             exhaust(&mut throttle, caller(1, address), now);
         }

@@ -128,7 +128,8 @@ impl ResponseBuilder {
         if !rows.has_more() {
             return Ok(());
         }
-        let (mut count, before) = (0, self.fields.len);
+        let mut count = 0;
+        let before = self.fields.len;
         rows.read(Detail::Whole, &mut |row| {
             let len = framed_len(row);
             if count > 0 && self.fields.len - before + len > bytes_max {
@@ -159,12 +160,15 @@ impl ResponseBuilder {
         rows.prepare()?;
         let cursor = self.cursor_memory(size_of_val(rows) + rows.held_bytes())?;
         let sent = rows.clone();
-        let (mut len, mut longest) = (0, 0);
+        let mut len = 0;
+        let mut longest = 0;
         while rows.has_more() {
             let mut seen = 0;
             rows.read(Detail::Heads, &mut |row| {
                 let row_len = framed_len(row);
-                (seen, len, longest) = (seen + 1, len + row_len, longest.max(row_len));
+                seen += 1;
+                len += row_len;
+                longest = longest.max(row_len);
                 continue_if(seen < Limit::ReadSliceRows.or(SLICE_ROWS))
             })?;
         }
@@ -203,7 +207,8 @@ impl ResponseBuilder {
     pub fn into_response(mut self) -> EncodedResponse {
         self.memory.resize(self.memory.bytes().min(self.held));
         self.fields.close();
-        let (mut held, mut later) = (Vec::new(), VecDeque::new());
+        let mut held = Vec::new();
+        let mut later = VecDeque::new();
         for part in self.fields.parts {
             match part {
                 Part::Held(bytes) if later.is_empty() => held.push(bytes),

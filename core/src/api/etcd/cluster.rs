@@ -109,7 +109,8 @@ fn members_request(
 async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status> {
     request.client = client::to_wire(&call.authorize_write(&Need::Root).await?);
     let line = call.actor().changes(members::subject(&request));
-    let (kind, requested_id) = (request.kind(), request.id);
+    let kind = request.kind();
+    let requested_id = request.id;
     let id = line.ended(members::change(&call.worker, request, call.record.deadline).await)?.id;
     let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
@@ -159,7 +160,8 @@ fn reachable(urls: &[String], used: Option<&Authority>) -> Vec<String> {
 /// `url` as it is.
 fn replacement(url: &str, used: &Authority) -> Option<String> {
     let url: Uri = url.parse().ok()?;
-    let (host, port) = (url.host()?.trim_matches(['[', ']']), url.port_u16()?);
+    let host = url.host()?.trim_matches(['[', ']']);
+    let port = url.port_u16()?;
     let is_any = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     let port_used = used.port_u16().unwrap_or(port);
     let scheme = url.scheme_str()?;

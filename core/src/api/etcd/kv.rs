@@ -255,7 +255,8 @@ async fn read_txn(
     call.authorize(&txn).await?;
     let context = &call.worker.context;
     let timer = context.telemetry.metrics.durations.start(Request::ReadonlyTxn);
-    let (reader, checked) = (context.replica.reader.clone(), txn.clone());
+    let reader = context.replica.reader.clone();
+    let checked = txn.clone();
     let header = header::before_read(context);
     let pools = &context.admission.read_pools;
     let rows = StoredRows::few_if(txn.compares_few_keys());

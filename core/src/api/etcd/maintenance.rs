@@ -163,7 +163,8 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedRespon
 
 pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    let (reader, revision) = (context.replica.reader.clone(), request.revision);
+    let reader = context.replica.reader.clone();
+    let revision = request.revision;
     let pool = &context.admission.read_pools.hashes;
     let header = header::before_read(context);
     let hashing = pool.read(call.record.deadline, move || reader.hash_kv(revision));

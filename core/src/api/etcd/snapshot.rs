@@ -59,7 +59,8 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
     check_trust(&call)?;
     let (blobs, queue) = mpsc::channel(QUEUE);
     let (report, outcome) = oneshot::channel();
-    let (context, runtime) = (Arc::clone(&call.worker.context), Handle::current());
+    let context = Arc::clone(&call.worker.context);
+    let runtime = Handle::current();
     let actor = call.actor();
     let thread = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
         let since_ms = clock::monotonic_ms();
@@ -164,7 +165,8 @@ fn conclude(
     sent: Result<Exported, WriteError>,
     took_ms: i64,
 ) -> Result<(), Status> {
-    let (user, address) = (actor.user(), actor.address());
+    let user = actor.user();
+    let address = actor.address();
     let error = match sent {
         Ok(Exported { revision, bytes, .. }) => {
             context.telemetry.metrics.store.client_snapshots.observe(took_ms as f64 / 1e3);

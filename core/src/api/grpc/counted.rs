@@ -39,7 +39,8 @@ pub(crate) struct Counted {
 
 impl Counted {
     pub(crate) fn start(call: &Call) -> Self {
-        let (worker, record) = (Arc::clone(&call.worker), Arc::clone(&call.record));
+        let worker = Arc::clone(&call.worker);
+        let record = Arc::clone(&call.record);
         let since = record.rpc.started(&call.metadata.headers);
         record.connection.call_started();
         if record.rpc.rpc.is_finite() {
@@ -77,7 +78,8 @@ impl Future for Started {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(self.response.as_mut().poll(cx));
         let code = code(response.headers());
-        let (call, memory) = (self.call.take(), self.memory.take());
+        let call = self.call.take();
+        let memory = self.memory.take();
         let mut response = response.map(|body| CountedBody { body, call, memory });
         response.body_mut().end(code);
         Poll::Ready(response)

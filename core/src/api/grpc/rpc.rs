@@ -111,7 +111,8 @@ async fn only_message<M: FromWire>(
     body: RequestBody,
 ) -> Result<(M, Admission, Option<Bytes>), Status> {
     let bytes = body.only_message().await?;
-    let (record, received_us) = (&call.record, clock::monotonic_us());
+    let record = &call.record;
+    let received_us = clock::monotonic_us();
     record.pass_at(Stage::Received, received_us);
     record.rpc.received();
     record.request_bytes.store(bytes.len() as u64, Ordering::Relaxed);

@@ -47,7 +47,8 @@ pub(in crate::api) fn dated(mut response: Response<Body>) -> Response<Body> {
 }
 
 fn date(at: OffsetDateTime) -> String {
-    let (weekday, (year, month, day)) = (at.weekday(), at.to_calendar_date());
+    let weekday = at.weekday();
+    let (year, month, day) = at.to_calendar_date();
     let (hour, minute, second) = at.to_hms();
     format!("{weekday:.3}, {day:02} {month:.3} {year} {hour:02}:{minute:02}:{second:02} GMT")
 }

@@ -85,7 +85,8 @@ pub(in crate::api) fn refusal(refused: StaticStatus) -> Response<Body> {
 }
 
 async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Body> {
-    let (path, context) = (head.uri.path(), &worker.context);
+    let path = head.uri.path();
+    let context = &worker.context;
     let is_probe = probes::has(path);
     if !(is_probe || matches!(path, "/metrics" | "/version" | "/debug/vars")) {
         return not_found();

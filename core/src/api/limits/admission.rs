@@ -56,7 +56,8 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let (number, is_due) = (self.waiting.client.number, Instant::now() >= self.at);
+        let number = self.waiting.client.number;
+        let is_due = Instant::now() >= self.at;
         for rate in self.rates.iter() {
             rate.wait_ends(number);
             if !is_due {

@@ -106,7 +106,8 @@ impl Busiest {
 
 impl Past {
     fn follow(&mut self, client: &Client, second: u64) -> ClientUse {
-        let (used, refused) = (client.used(), client.refused.load(Ordering::Relaxed));
+        let used = client.used();
+        let refused = client.refused.load(Ordering::Relaxed);
         let known = self.clients.entry(client.name.clone()).or_insert_with(|| Known::new(used));
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
         let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
@@ -116,7 +117,8 @@ impl Past {
             let [.., newest] = &mut known.refused_before;
             *newest = known.refused;
         }
-        (known.seen, known.refused) = (second, refused);
+        known.seen = second;
+        known.refused = refused;
         // The workers report once a second, so a single sample may miss a report.
         known.lagged.take_if(|(_, last)| second - *last > 2);
         if client.has_lagged.swap(false, Ordering::Relaxed) {
@@ -227,7 +229,8 @@ mod tests {
     #[test]
     fn a_refusal_is_counted_for_most_of_a_minute_whenever_it_happens() {
         for refused_at in [1, 59, 60, 61] {
-            let (clients, mut past) = (Clients::default(), Past::default());
+            let clients = Clients::default();
+            let mut past = Past::default();
             let client = &clients.connect((Ipv4Addr::new(10, 0, 0, 1), 1).into(), drop).client;
             let is_counted = |second: &u64| {
                 client.refused.store(u64::from(*second >= refused_at), Ordering::Relaxed);
@@ -240,7 +243,8 @@ mod tests {
 
     #[test]
     fn the_log_names_few_clients_in_a_second() {
-        let (clients, mut past) = (Clients::default(), Past::default());
+        let clients = Clients::default();
+        let mut past = Past::default();
         for last in 0..25 {
             let connection = clients.connect((Ipv4Addr::new(10, 0, 0, last), 1).into(), drop);
             connection.client.refused.fetch_add(1, Ordering::Relaxed);

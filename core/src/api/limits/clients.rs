@@ -389,7 +389,8 @@ mod tests {
         let connect = |address: &str| clients.connect(at(address), drop);
         let old = connect("10.1.0.1");
         clients.exempt(&[network("10.0.0.0/8")]);
-        let (new, other) = (connect("10.2.0.1"), connect("11.0.0.1"));
+        let new = connect("10.2.0.1");
+        let other = connect("11.0.0.1");
         assert_eq!([old, new, other].map(|it| it.is_exempt()), [true, true, false]);
         clients.exempt(&[network("::1/128"), network("2001:db8::/32")]);
         let is_exempt =

@@ -243,7 +243,8 @@ impl Rate {
     /// Charges bytes that a call has carried; only for rules about bytes. Later calls wait until
     /// the rate has covered these bytes.
     pub(super) fn charge(&self, number: usize, bytes: usize, now: Duration) {
-        let (slot, nanos) = (self.slots.get(number), self.nanos(bytes));
+        let slot = self.slots.get(number);
+        let nanos = self.nanos(bytes);
         slot.charge(nanos, now);
         slot.carried.fetch_add(nanos, Ordering::Relaxed);
     }
@@ -251,7 +252,8 @@ impl Rate {
     /// Charges the real bytes of a request instead of the 1 KiB that [`Self::take`] has charged;
     /// only for rules about bytes.
     pub(super) fn charge_request(&self, number: usize, bytes: usize) {
-        let (slot, nanos) = (self.slots.get(number), self.nanos(bytes));
+        let slot = self.slots.get(number);
+        let nanos = self.nanos(bytes);
         let corrected = |due: u64| Some(due.saturating_add(nanos).saturating_sub(self.call_nanos));
         let _before = slot.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, corrected);
         slot.carried.fetch_add(nanos, Ordering::Relaxed);

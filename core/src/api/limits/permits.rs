@@ -154,7 +154,8 @@ impl Permits {
         if self.is_kept.load(Relaxed) {
             return None;
         }
-        let (permit, counts) = (self.try_take(client, lane, count(bytes))?, self.lanes.of(lane));
+        let permit = self.try_take(client, lane, count(bytes))?;
+        let counts = self.lanes.of(lane);
         if counts.waiting.load(Relaxed) == 0 {
             counts.had_space.store(true, Relaxed);
         }
@@ -187,7 +188,8 @@ impl Permits {
         is_urgent: bool,
         max_wait: Duration,
     ) -> Option<Permit> {
-        let (lane, (sender, permit)) = (Lane::of(bytes), oneshot::channel());
+        let lane = Lane::of(bytes);
+        let (sender, permit) = oneshot::channel();
         let _waiting = Waiting::for_permit(client, lane);
         self.add(client, lane, is_urgent, (count(bytes), sender));
         // A permit may have become free before the call was queued.
@@ -274,7 +276,8 @@ impl Permits {
         let is_owed = self.taken(lane) < LANE_MIN;
         let permit = self.hold(client, lane, count);
         let taken = self.taken(Lane::Small) + self.taken(Lane::Large);
-        let (held, scale) = (client.permits.load(Relaxed), self.scale.load(Relaxed));
+        let held = client.permits.load(Relaxed);
+        let scale = self.scale.load(Relaxed);
         let fits = (PERMITS * scale)
             .checked_sub(taken)
             .is_some_and(|free| is_owed || held <= free.min(CLIENT_MAX * scale));
@@ -289,7 +292,8 @@ impl Permits {
 
     fn add(&self, client: &Arc<Client>, lane: Lane, is_urgent: bool, call: WaitingCall) {
         let mut lists = self.lists.lock();
-        let (lists, waiting) = (lists.of_mut(lane), &self.lanes.of(lane).waiting);
+        let lists = lists.of_mut(lane);
+        let waiting = &self.lanes.of(lane).waiting;
         waiting.fetch_add(1, Relaxed);
         let known = lists.iter().position(|list| Arc::ptr_eq(&list.client, client));
         let at = known.unwrap_or_else(|| {

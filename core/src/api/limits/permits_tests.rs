@@ -16,7 +16,8 @@ fn client(clients: &Clients, last: u8) -> Arc<Client> {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_comes_later_gets_a_permit() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
     let mut held = Vec::new();
     while let Some(permit) = permits.take(&greedy, 0) {
@@ -33,13 +34,15 @@ async fn a_client_that_comes_later_gets_a_permit() {
 
 #[tokio::test(start_paused = true)]
 async fn free_permits_go_to_the_clients_round_robin() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let full = permits.hold(&client(&clients, 9), Lane::Small, PERMITS);
     let [one, other] = [1, 2].map(|last| client(&clients, last));
     let served = Arc::new(Mutex::new(Vec::new()));
     let calls = [&one, &one, &one, &other].map(|client| {
-        let (permits, client, served) =
-            (Arc::clone(&permits), Arc::clone(client), Arc::clone(&served));
+        let permits = Arc::clone(&permits);
+        let client = Arc::clone(client);
+        let served = Arc::clone(&served);
         tokio::spawn(async move {
             let permit = permits.wait(&client, 0, SECOND).await.unwrap();
             served.lock().push(client.name.to_string());
@@ -57,7 +60,8 @@ async fn free_permits_go_to_the_clients_round_robin() {
 
 #[tokio::test(start_paused = true)]
 async fn a_large_command_gets_its_permits_beside_many_small_ones() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [busy, large] = [1, 2].map(|last| client(&clients, last));
     let mut held: VecDeque<_> = (0..100).filter_map(|_| permits.take(&busy, 0)).collect();
     let waiting = {
@@ -76,12 +80,14 @@ async fn a_large_command_gets_its_permits_beside_many_small_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_is_not_refused_because_others_have_long_wait_lists() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [greedy, modest, other] = [1, 2, 3].map(|last| client(&clients, last));
     permits.lanes.of(Lane::Small).throughput.store(1, Relaxed);
     let full = permits.hold(&other, Lane::Small, PERMITS);
     let wait = |client: &Arc<Client>, max_wait| {
-        let (permits, client) = (Arc::clone(&permits), Arc::clone(client));
+        let permits = Arc::clone(&permits);
+        let client = Arc::clone(client);
         tokio::spawn(async move { permits.wait(&client, 0, max_wait).await.is_ok() })
     };
     let waiting: Vec<_> = (0..100).map(|_| wait(&greedy, 200 * SECOND)).collect();
@@ -97,7 +103,8 @@ async fn a_client_is_not_refused_because_others_have_long_wait_lists() {
 
 #[tokio::test(start_paused = true)]
 async fn urgent_calls_keep_to_the_permits_of_their_client() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
     let held: Vec<_> = std::iter::from_fn(|| permits.take_urgent(&greedy, 0)).collect();
     assert_eq!(held.len(), CLIENT_MAX);
@@ -108,11 +115,13 @@ async fn urgent_calls_keep_to_the_permits_of_their_client() {
 
 #[tokio::test(start_paused = true)]
 async fn an_urgent_call_goes_before_the_waiting_writes_of_its_client() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
     let wait = |is_urgent| {
-        let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
+        let permits = Arc::clone(&permits);
+        let client = Arc::clone(&client);
         tokio::spawn(async move {
             permits.acquire(&client, 0, is_urgent, 10 * SECOND).await.expect("a permit")
         })
@@ -129,7 +138,8 @@ async fn an_urgent_call_goes_before_the_waiting_writes_of_its_client() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_that_give_up_behind_a_waiting_one_are_removed() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let _full = permits.hold(&client, Lane::Small, PERMITS);
     let hasty = async {
@@ -147,7 +157,8 @@ async fn calls_that_give_up_behind_a_waiting_one_are_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_gives_up_leaves_nothing_behind() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let full = permits.hold(&client, Lane::Small, PERMITS);
     let late = permits.wait(&client, 0, SECOND).await;
@@ -159,12 +170,14 @@ async fn a_call_that_gives_up_leaves_nothing_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_would_wait_too_long_is_refused_at_once() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     permits.lanes.of(Lane::Small).throughput.store(1, Relaxed);
     let full = permits.hold(&client, Lane::Small, PERMITS);
     let waits = || {
-        let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
+        let permits = Arc::clone(&permits);
+        let client = Arc::clone(&client);
         tokio::spawn(async move { permits.wait(&client, 0, 3 * SECOND).await.is_ok() })
     };
     let waiting = [waits(), waits()];
@@ -179,7 +192,8 @@ async fn a_call_that_would_wait_too_long_is_refused_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_second_in_which_calls_wait_measures_the_throughput_of_the_store() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let throughput = || {
         permits.count_second();
@@ -190,7 +204,8 @@ async fn only_a_second_in_which_calls_wait_measures_the_throughput_of_the_store(
     let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
     let waiting: Vec<_> = (0..100)
         .map(|_| {
-            let (permits, client) = (Arc::clone(&permits), Arc::clone(&client));
+            let permits = Arc::clone(&permits);
+            let client = Arc::clone(&client);
             tokio::spawn(async move { permits.wait(&client, 0, 9 * SECOND).await.is_ok() })
         })
         .collect();
@@ -220,7 +235,8 @@ const POD: usize = 10_000;
 
 /// A call of `client` that waits, and returns its permit.
 async fn queued(permits: &Arc<Permits>, client: &Arc<Client>, bytes: usize) -> JoinHandle<Permit> {
-    let (permits, client) = (Arc::clone(permits), Arc::clone(client));
+    let permits = Arc::clone(permits);
+    let client = Arc::clone(client);
     let call = tokio::spawn(async move { permits.wait(&client, bytes, SECOND).await.unwrap() });
     tokio::task::yield_now().await;
     call
@@ -228,7 +244,8 @@ async fn queued(permits: &Arc<Permits>, client: &Arc<Client>, bytes: usize) -> J
 
 #[tokio::test(start_paused = true)]
 async fn small_writes_overtake_the_large_ones_of_their_client() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, POD)).collect();
     let large = queued(&permits, &client, POD).await;
@@ -242,7 +259,8 @@ async fn small_writes_overtake_the_large_ones_of_their_client() {
 
 #[tokio::test(start_paused = true)]
 async fn small_writes_do_not_starve_the_large_ones_of_their_client() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let _held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 700)).collect();
     let _small = queued(&permits, &client, 700).await;
@@ -255,7 +273,8 @@ async fn small_writes_do_not_starve_the_large_ones_of_their_client() {
 
 #[test]
 fn large_writes_get_fewer_permits_beside_small_ones_unless_members_are_distant() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [one, other] = [1, 2].map(|last| client(&clients, last));
     let most = || {
         let _held: Vec<_> = std::iter::from_fn(|| permits.take(&one, POD)).collect();
@@ -271,7 +290,8 @@ fn large_writes_get_fewer_permits_beside_small_ones_unless_members_are_distant()
 
 #[tokio::test(start_paused = true)]
 async fn clients_take_turns_for_the_permits_that_large_writes_get_beside_small_ones() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
     let _small = permits.take(&modest, 700).unwrap();
     let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&greedy, POD)).collect();
@@ -286,7 +306,8 @@ async fn clients_take_turns_for_the_permits_that_large_writes_get_beside_small_o
 
 #[test]
 fn a_large_member_with_distant_peers_has_more_permits() {
-    let (clients, permits) = (Clients::default(), Arc::new(Permits::default()));
+    let clients = Clients::default();
+    let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let most = |scale_max| {
         permits.follow_latency(Duration::from_millis(48), Duration::ZERO, true, scale_max);

@@ -151,7 +151,8 @@ impl Rates {
 
     /// Forgets clients that have gone. To be called each second.
     pub fn tidy(&self) {
-        let (rules, now) = (self.rules.load(), limiter::now());
+        let rules = self.rules.load();
+        let now = limiter::now();
         self.clients.tidy(|number| rules.every().all(|rate| rate.has_recovered(number, now)));
     }
 

@@ -63,7 +63,8 @@ impl UnauthenticatedBudget {
             connections: 0,
             clients: HashMap::new(),
         };
-        let (is_enforced, ledger) = (Box::new(is_enforced), Mutex::new(ledger));
+        let is_enforced = Box::new(is_enforced);
+        let ledger = Mutex::new(ledger);
         Arc::new(Self { is_enforced, connected: AtomicU64::new(0), ledger })
     }
 

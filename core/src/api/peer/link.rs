@@ -42,7 +42,9 @@ const MEASURE: Duration = Duration::from_secs(2);
 pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
     let context = Arc::clone(&worker.context);
     let mut attempts = Attempts::default();
-    let (mut pause, mut attempt, mut log) = (PAUSE_MIN, 0, LinkLog::default());
+    let mut pause = PAUSE_MIN;
+    let mut attempt = 0;
+    let mut log = LinkLog::default();
     while is_current(&context, &peer) {
         let url = peer.urls.get(attempt % peer.urls.len().max(1)).cloned().unwrap_or_default();
         let ended = tokio::select! {
@@ -89,7 +91,8 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
 /// names no receiver, so every member refuses it, and the refusal tells.
 pub async fn ask_if_removed(context: Arc<Context>, url: String) {
     let Ok(mut client) = dial(&url).await else { return };
-    let (cluster_id, from) = (context.identity.cluster_id, context.identity.member_id);
+    let cluster_id = context.identity.cluster_id;
+    let from = context.identity.member_id;
     let hello = Hello { protocol: PROTOCOL, cluster_id, from, ..Hello::default() };
     let frames = tokio_stream::once(Frame { hello: Some(hello), packet: None });
     let refused = call_with_timeout(RESPONSE_TIMEOUT, client.packets(frames)).await;
@@ -132,7 +135,8 @@ async fn measure(
     let mut shortest = Duration::MAX;
     loop {
         sleep(MEASURE).await;
-        let (sent, since) = (peer.outbox.sent(), Instant::now());
+        let sent = peer.outbox.sent();
+        let since = Instant::now();
         let sent_unix_ms = clock::unix_ms();
         let response = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await;
         peer.facts.lock().record_ping(since.elapsed(), clock::monotonic_ms());
@@ -243,7 +247,8 @@ async fn stream_packets(
         boot: context.replica.proposer.boot,
         listen_address: listen_address(context).map(|it| it.to_string()).unwrap_or_default(),
     };
-    let (inbox, id) = (Arc::clone(&context.replica.inbox), peer.id);
+    let inbox = Arc::clone(&context.replica.inbox);
+    let id = peer.id;
     let metrics = Arc::clone(&context.telemetry.metrics);
     let frames = Frames {
         hello: Some(hello),
@@ -299,8 +304,9 @@ impl LinkLog {
     /// A connection to the member `id` has ended, or an attempt has failed.
     pub(super) fn ended(&mut self, status: &MemberStatus, id: u64, url: &str, ended: &Status) {
         let Some(severity) = self.severity(ended, Instant::now()) else { return };
-        let (name, member, reason) =
-            (status.name_of(id), format!("{id:x}"), peer_errors::for_log(ended));
+        let name = status.name_of(id);
+        let member = format!("{id:x}");
+        let reason = peer_errors::for_log(ended);
         match severity {
             Severity::Info => {
                 tracing::info!(name, member, url, reason, "no connection to another member");

@@ -242,7 +242,8 @@ impl PeerService {
 /// Whether this member may send a snapshot.
 fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Status> {
     let &pb::FilesRequest { room_bytes, kept_bytes, from_any_member, .. } = request;
-    let (status, name) = (&context.replica.status, &context.settings().member.name);
+    let status = &context.replica.status;
+    let name = &context.settings().member.name;
     let state = status.state();
     if state.damage.is_some() || state.is_different {
         return Err(Status::unavailable(format!(
@@ -280,12 +281,14 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
 /// The hash of this member's data at a revision.
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
     let replica = &context.replica;
-    let (reader, origin) = (replica.reader.clone(), replica.status.state().origin);
+    let reader = replica.reader.clone();
+    let origin = replica.status.state().origin;
     // Users first: the members begin at the same time, and end at different times.
     let hash = move || Ok((reader.auth_digest()?, reader.hash_kv(revision)?.0));
     let ((auth_changes, auth_hash), hashed) =
         context.admission.read_pools.hashes.read(None, hash).await?;
-    let (compacted, hash) = (hashed.compacted, hashed.hash);
+    let compacted = hashed.compacted;
+    let hash = hashed.hash;
     Ok(pb::HashResponse { revision, compacted, hash, auth_changes, auth_hash, origin })
 }
 
@@ -402,8 +405,8 @@ impl Peers for PeerService {
         response.has_facts = true;
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
             let replica = &context.replica;
-            (response.member_id, response.boot) =
-                (context.identity.member_id, replica.proposer.boot);
+            response.member_id = context.identity.member_id;
+            response.boot = replica.proposer.boot;
             (response.last_term, response.last_index) = replica.status.log_end();
             let disk = disks::own_report(context);
             response.is_leader = disk.is_leader;

@@ -107,7 +107,8 @@ impl Transfers {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_none| {
             Status::unavailable("the leader is sending snapshots to several members already")
         })?;
-        let (number, runtime) = (rand::random(), Handle::current());
+        let number = rand::random();
+        let runtime = Handle::current();
         let (called, calls) = mpsc::channel(1);
         let (parts, sent) = mpsc::channel(PARTS);
         let call = Call { parts, has: Received::default(), wants_tables };
@@ -120,7 +121,8 @@ impl Transfers {
         let metrics = Some(context.telemetry.metrics.peers.snapshot_send(member));
         let mut transfer =
             Transfer { number, member, origin, cost, calls, newer: None, runtime, metrics };
-        let (transfers, reader) = (Arc::clone(self), context.replica.reader.clone());
+        let transfers = Arc::clone(self);
+        let reader = context.replica.reader.clone();
         let data_dir = context.settings().member.data_dir.clone();
         self.newest.lock().insert(member, (number, called));
         let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
@@ -217,7 +219,8 @@ impl Transfer {
     /// only for the list of tables.
     fn send_missing(&mut self, call: &Call, checkpoint: &Checkpoint) -> std::io::Result<bool> {
         if call.wants_tables {
-            let (transfer, tables) = (self.number, checkpoint.tables()?);
+            let transfer = self.number;
+            let tables = checkpoint.tables()?;
             self.send(call, Ok(FilePart { transfer, tables, ..FilePart::default() }));
             return Ok(false);
         }

@@ -116,7 +116,8 @@ impl Durations {
         let histogram = self.of_request.get(request as usize);
         if let Some(histogram) = histogram.and_then(|it| it.get(usize::from(is_ok))) {
             let make = || {
-                let (name, success) = (format!("{request:?}"), is_ok.to_string());
+                let name = format!("{request:?}");
+                let success = is_ok.to_string();
                 self.all.with_label_values(&[&name, &success])
             };
             histogram.get_or_init(make).observe(took.as_secs_f64());

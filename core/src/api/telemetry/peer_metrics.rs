@@ -147,7 +147,8 @@ impl PeerMetrics {
     }
 
     pub(crate) fn disconnected(&self, to: u64) {
-        let (own, to) = (&self.own, name(to));
+        let own = &self.own;
+        let to = name(to);
         self.sent_failures.with_label_values(&[&to]).inc();
         let active = self.active.with_label_values(&[own, &to]);
         if active.get() > 0 {

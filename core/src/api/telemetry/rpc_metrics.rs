@@ -76,7 +76,9 @@ impl RpcMetrics {
             is_extensive.then(|| register.add(HistogramVec::new(seconds, &labels))).transpose()?;
         let [unary, stream] = Requests::both(register)?;
         let rpcs = RPCS.iter().enumerate().map(|(call_type, rpc)| {
-            let [kind, service, method] = [rpc.kind.name(), rpc.service, rpc.method];
+            let kind = rpc.kind.name();
+            let service = rpc.service;
+            let method = rpc.method;
             let labels = [kind, service, method];
             let code = |code| handled.with_label_values(&[kind, service, method, code]);
             Self {

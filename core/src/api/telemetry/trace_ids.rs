@@ -53,7 +53,8 @@ impl TraceIds {
 /// is not known here.
 impl From<TraceContext> for TraceIds {
     fn from(TraceContext(bytes): TraceContext) -> Self {
-        let (mut trace, mut span) = ([0; 16], [0; 8]);
+        let mut trace = [0; 16];
+        let mut span = [0; 8];
         let ids = trace.iter_mut().chain(&mut span);
         ids.zip(bytes).for_each(|(id, byte)| *id = byte);
         let [.., flags] = bytes;

@@ -120,7 +120,9 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (has_tls, address, reached) = (self.has_tls, self.address, Arc::clone(&self.reached));
+        let has_tls = self.has_tls;
+        let address = self.address;
+        let reached = Arc::clone(&self.reached);
         if self.is_unix {
             return Box::pin(async move { Ok(TokioIo::new(connect_unix(&uri).await?)) });
         }

@@ -99,7 +99,8 @@ impl Outbox {
 fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
     let mut parts = Vec::new();
     if packet_bytes(&packet) > FRAME_BYTES {
-        let (mut part, mut bytes) = (Packet::default(), 0);
+        let mut part = Packet::default();
+        let mut bytes = 0;
         for message in std::mem::take(&mut packet.messages) {
             bytes += message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
             part.messages.push(message);
@@ -117,7 +118,8 @@ fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
                 bytes = 0;
             }
         }
-        (packet.messages, packet.forwarded) = (part.messages, part.forwarded);
+        packet.messages = part.messages;
+        packet.forwarded = part.forwarded;
     }
     parts.push(packet);
     parts.into_iter()

@@ -52,7 +52,8 @@ impl PendingConnections {
     /// A program has connected.
     pub fn accept(self: &Arc<Self>, stream: Connection) -> CallerStream {
         let state = State { left: None, is_closed: false, reader: None };
-        let (address, pending) = (stream.address().ip(), Arc::clone(self));
+        let address = stream.address().ip();
+        let pending = Arc::clone(self);
         let caller = Arc::new(Caller { address, state: Mutex::new(state), pending });
         self.add(&caller);
         CallerStream { stream, caller }

@@ -60,7 +60,8 @@ impl Usage {
         if !batches.is_empty()
             && let Some(writes) = &mut *self.writes.lock()
         {
-            let (now_ms, mut random) = (clock::monotonic_ms(), rand::rng());
+            let now_ms = clock::monotonic_ms();
+            let mut random = rand::rng();
             for event in batches.iter().flat_map(|it| &it.events) {
                 writes.add(&event.key, now_ms, random.next_u64());
             }

@@ -76,7 +76,8 @@ impl Parts {
         held.extend(rest);
         let more = memory.as_ref().map(Share::another);
         let later = later.map(|later| later_parts::read(later, more));
-        let (first, held) = (Some(first.freeze()), held.into_iter());
+        let first = Some(first.freeze());
+        let held = held.into_iter();
         // Most responses are short and have no share.
         let memory = memory.filter(|memory| memory.bytes() > 0).map(Arc::new);
         Ok(Self { open: Bytes::new(), memory, first, held, later })
@@ -93,7 +94,8 @@ impl Parts {
                 let Some(later) = &mut self.later else { return Poll::Ready(None) };
                 match ready!(later.as_mut().poll_next(cx)) {
                     Some(Ok((part, memory))) => {
-                        (self.open, self.memory) = (part, memory.map(Arc::new));
+                        self.open = part;
+                        self.memory = memory.map(Arc::new);
                     }
                     Some(Err(status)) => return Poll::Ready(Some(Err(status))),
                     None => return Poll::Ready(None),
@@ -235,7 +237,8 @@ impl Body for StreamBody {
                 }
                 Some(Poll::Ready(None)) => self.long = None,
                 Some(Poll::Ready(Some(Err(status)))) => {
-                    (self.long, self.end) = (None, Some(status));
+                    self.long = None;
+                    self.end = Some(status);
                 }
                 None if self.has_ended => return Poll::Ready(None),
                 None => {

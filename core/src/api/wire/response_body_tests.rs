@@ -15,7 +15,8 @@ fn sent(body: impl Body<Data = Bytes, Error = Status>) -> (Vec<usize>, Vec<u8>, 
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let mut body = std::pin::pin!(body);
-        let (mut lens, mut bytes) = (Vec::new(), Vec::new());
+        let mut lens = Vec::new();
+        let mut bytes = Vec::new();
         while let Some(frame) = body.frame().await {
             match frame.unwrap().into_data() {
                 Ok(data) => {

@@ -273,9 +273,11 @@ impl Context {
     /// A warning if users guard the client port, and nothing guards the peer port: a caller there
     /// can join as a member, and gets all data.
     pub fn open_peer_port(&self) -> Option<&'static str> {
-        let (status, settings) = (&self.replica.status, self.settings());
+        let status = &self.replica.status;
+        let settings = self.settings();
         let listens = settings.expects_peers() || status.members().len() > 1;
-        let (client, peer) = (&settings.tls.client, &settings.tls.peer);
+        let client = &settings.tls.client;
+        let peer = &settings.tls.peer;
         let ca = |port: &PortTlsSettings| port.trusted_ca_file.as_ref().map(|it| it.path.clone());
         let takes_any_name = peer.allowed_cn.is_empty() && peer.allowed_hostname.is_empty();
         if !(status.auth().is_enabled() && listens) {
@@ -388,7 +390,8 @@ impl Context {
     pub fn metrics_text(&self) -> String {
         let ReplicaHandles { status, leases, quota, .. } = &self.replica;
         self.telemetry.metrics.memory.update(&self.admission.memory);
-        let (rates, dropped) = (&self.admission.rates, (self.hooks.dropped_log_lines)());
+        let rates = &self.admission.rates;
+        let dropped = (self.hooks.dropped_log_lines)();
         let mut text =
             self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);
         // Only a wrong constant could cause an error.
@@ -412,7 +415,8 @@ impl Context {
     /// The levels of prefixes that a caller without a user may see; `None` unless the usage is
     /// measured periodically.
     pub(crate) fn public_depth(&self) -> Option<u32> {
-        let (status, settings) = (&self.replica.status, self.settings());
+        let status = &self.replica.status;
+        let settings = self.settings();
         if settings.usage.interval.is_zero() {
             return None;
         }

@@ -117,7 +117,8 @@ impl Context {
 
     /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
     pub async fn watch_readiness(self: Arc<Self>) {
-        let (mut leaderless_since, mut logged) = (None, Logged::default());
+        let mut leaderless_since = None;
+        let mut logged = Logged::default();
         let mut missing_since = None;
         loop {
             let revision = self.replica.status.visible_revision();

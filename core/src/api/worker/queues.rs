@@ -190,7 +190,8 @@ impl Inner {
         change: impl FnOnce(&mut Name, usize) -> T,
     ) -> Option<T> {
         let name = self.names.get_mut(&id)?;
-        let (own, was_current) = (name.mirror.queue().bytes(), name.mirror.is_current());
+        let own = name.mirror.queue().bytes();
+        let was_current = name.mirror.is_current();
         self.bytes -= own;
         let always = MIRROR_BYTES_ALWAYS + name.range.start().len();
         let free = MIRRORS_BYTES.saturating_sub(self.bytes).min(MIRROR_BYTES);
@@ -204,7 +205,8 @@ impl Inner {
     }
 
     fn follow(&mut self, events: &[Event]) {
-        let (mut found, mut ids) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut ids = Vec::new();
         for event in events {
             self.registry.find(&event.key, &mut found);
             ids.extend(found.iter().flat_map(|group| self.registry.watchers(*group)));

@@ -42,7 +42,8 @@ impl Worker {
             // A trial never fails a write.
             drop(self.read_for(call, command, count).await);
         }
-        let (until, mut pause) = (Instant::now() + WAIT_MAX, Duration::from_millis(1));
+        let until = Instant::now() + WAIT_MAX;
+        let mut pause = Duration::from_millis(1);
         let mut is_current = member.reads_are_linear();
         loop {
             if let Some(reservation) = Reservation::if_ample(&lists, command) {
@@ -80,7 +81,8 @@ impl Worker {
         if command.operations() <= OPERATIONS_MAX {
             return read(reader, command).map_err(|fault| status::fault(&fault));
         }
-        let (reader, command) = (reader.clone(), command.clone());
+        let reader = reader.clone();
+        let command = command.clone();
         let pool = &self.context.admission.read_pools.compares;
         let deadline = call.and_then(|it| it.deadline);
         pool.read(deadline, move || Ok(read(&reader, &command)?)).await

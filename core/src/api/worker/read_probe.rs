@@ -40,7 +40,8 @@ impl Worker {
 /// Whether a read waits for writes that delay the leader too. No other member would serve it
 /// sooner, so the member stays ready for as long as it applies them.
 fn is_overload(context: &Context) -> bool {
-    let (status, readiness) = (&context.replica.status, &context.readiness);
+    let status = &context.replica.status;
+    let readiness = &context.readiness;
     let is_recent = |at_ms: i64| clock::monotonic_ms() - at_ms <= INTERVAL.as_millis() as i64;
     // A transaction that compares large ranges reads for a long time before it writes.
     let is_applying =

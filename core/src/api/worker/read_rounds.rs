@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_round_has_the_reads_that_began_before_it_asked() {
-        let (rounds, inbox) = (ReadRounds::default(), Inbox::default());
+        let rounds = ReadRounds::default();
+        let inbox = Inbox::default();
         let join = |thread| {
             let Joined { round, is_first } = rounds.join(thread);
             (round, is_first)

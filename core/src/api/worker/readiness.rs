@@ -127,7 +127,8 @@ impl Readiness {
 
     /// A listener calls this repeatedly while it cannot accept connections.
     pub fn note_not_accepting(&self, reason: String) {
-        let (mut noted, until) = (self.not_accepting.lock(), Instant::now());
+        let mut noted = self.not_accepting.lock();
+        let until = Instant::now();
         let ongoing = noted.take().filter(|it| it.until.elapsed() < NOT_ACCEPTING_GAP);
         *noted = Some(NotAccepting { reason, since: ongoing.map_or(until, |it| it.since), until });
     }
@@ -164,7 +165,8 @@ mod tests {
     #[test]
     fn one_serving_thread_without_a_read_stalls_the_member_until_its_next_read() {
         let readiness = Readiness::new(Duration::from_secs(1));
-        let (working, blocked) = (readiness.register(), readiness.register());
+        let working = readiness.register();
+        let blocked = readiness.register();
         let stalls = |_: &u32| {
             readiness.tick();
             working();

@@ -44,7 +44,8 @@ async fn wait_after_progress<T>(
     outcome: impl Future<Output = T>,
 ) -> Result<T, Elapsed> {
     let mut outcome = pin!(outcome);
-    let (mut next, mut waited) = (usual, Duration::ZERO);
+    let mut next = usual;
+    let mut waited = Duration::ZERO;
     loop {
         let result = timeout(next, &mut outcome).await;
         if result.is_ok() {
@@ -68,7 +69,8 @@ mod tests {
     /// Whether an outcome that takes `takes` seconds is waited for, and the seconds of the wait. A
     /// large change makes progress for the first `progress` seconds.
     async fn waited(progress: Option<u64>, takes: u64) -> (bool, u64) {
-        let (start, seconds) = (Instant::now(), Duration::from_secs);
+        let start = Instant::now();
+        let seconds = Duration::from_secs;
         let since = || progress.map(|until| start.elapsed().saturating_sub(seconds(until)));
         let result = wait_after_progress(seconds(7), since, sleep(seconds(takes))).await;
         (result.is_ok(), start.elapsed().as_secs())

@@ -70,11 +70,13 @@ impl Worker {
 
     /// A member that may not know the level. Once the cluster has it, all members do.
     fn unready(&self, required: u32) -> Option<Unready> {
-        let (context, status) = (&self.context, &self.context.replica.status);
+        let context = &self.context;
+        let status = &self.context.replica.status;
         if status.state().level >= required {
             return None;
         }
-        let (members, mut unknown) = (status.members(), None);
+        let members = status.members();
+        let mut unknown = None;
         for member in members.iter().filter(|member| member.id != context.identity.member_id) {
             match context.peers.get(member.id).filter(|it| it.is_linked()).and_then(|it| it.level())
             {
@@ -94,7 +96,8 @@ impl Worker {
     /// Reports the simple tokens that were used here. On the leader, also lets time pass for the
     /// others. Never returns.
     pub async fn keep_tokens(self: Arc<Self>) {
-        let (auth, status) = (&self.context.auth, &self.context.replica.status);
+        let auth = &self.context.auth;
+        let status = &self.context.replica.status;
         let Timing { period, keep } = Timing::of(self.context.settings().auth.token_ttl);
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let tick = TokenChange::Tick { elapsed_ms: ms(period), keep_ms: ms(keep) };

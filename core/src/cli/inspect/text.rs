@@ -76,8 +76,10 @@ fn history(History { key, changes, has_more }: &History) -> String {
     let lines = changes.iter().map(|change| match change {
         Change::Delete { revision } => line([&revision.to_string(), "delete", "", "", ""], ""),
         Change::Put { revision, version, lease, value_bytes, value, .. } => {
-            let (revision, version) = (revision.to_string(), version.to_string());
-            let (size, lease) = (bytes(*value_bytes as u64), lease.as_deref().unwrap_or("-"));
+            let revision = revision.to_string();
+            let version = version.to_string();
+            let size = bytes(*value_bytes as u64);
+            let lease = lease.as_deref().unwrap_or("-");
             line(
                 [&revision, "put", &version, &size, lease],
                 &escaped(value.as_deref().unwrap_or_default()),

@@ -60,7 +60,8 @@ impl LogFile {
         fs::read_dir(self.path.parent().unwrap_or(&self.path))?;
         append(&self.path)?;
         let limit = rotation.files_max.map_or(FileLimit::Unlimited, FileLimit::MaxFiles);
-        let (suffix, options) = (AppendTimestamp::default(limit), Some(options()));
+        let suffix = AppendTimestamp::default(limit);
+        let options = Some(options());
         let mut files =
             FileRotate::new(&self.path, suffix, ContentLimit::None, Compression::None, options);
         let rotated = files.rotate();

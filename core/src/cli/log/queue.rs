@@ -86,7 +86,8 @@ impl Queue {
         let mut state = self.state.lock();
         loop {
             if let Some(line) = state.lines.pop_front() {
-                (state.bytes, state.is_writing) = (state.bytes - line.text.len(), true);
+                state.bytes -= line.text.len();
+                state.is_writing = true;
                 return line;
             }
             state.is_writing = false;

@@ -107,7 +107,8 @@ pub(crate) fn hold(settings: &Settings) {
 /// revision.
 pub(crate) fn announce(revision: Option<i64>) {
     let Some(member) = MEMBER.get() else { return };
-    let (data_dir, name) = (harmless(&member.data_dir), harmless(&member.name));
+    let data_dir = harmless(&member.data_dir);
+    let name = harmless(&member.name);
     let settings_file = member.settings_file.as_deref().map(harmless);
     let mut is_first = IS_FIRST.lock();
     if std::mem::take(&mut *is_first) {

@@ -39,7 +39,9 @@ pub(super) fn save(
     })?;
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|it| io_fault(directory, "sync", &it))?;
-    let (snapshot, members, size) = (snapshot.display(), members.display(), words::bytes(bytes));
+    let snapshot = snapshot.display();
+    let members = members.display();
+    let size = words::bytes(bytes);
     Ok(format!("saved the source's snapshot in {snapshot} ({size}), and its members in {members}"))
 }
 

@@ -60,7 +60,8 @@ impl Undo {
             ));
         }
         let mut report = Report::new(&core.scope.prefix, self.selection(), self.limit as usize);
-        (report.applied, report.revision) = (self.apply, state.revision);
+        report.applied = self.apply;
+        report.revision = state.revision;
         let directory = match &self.scratch {
             None if !self.is_from_copy() => settings.member.data_dir.clone(),
             _ => self.copy_directory()?,
@@ -228,7 +229,8 @@ impl Cursor<'_> {
             && let Some(from) = self.next.take()
         {
             let Page { keys, next, .. } = (self.pages)(from)?;
-            (self.keys, self.next) = (keys.into(), next);
+            self.keys = keys.into();
+            self.next = next;
         }
         Ok(self.keys.front().map(|it| &it.key))
     }
@@ -250,7 +252,8 @@ fn pair(
             (None, Some(_)) => Ordering::Greater,
             (Some(then), Some(now)) => then.cmp(now),
         };
-        let (then, now) = (&mut then.keys, &mut now.keys);
+        let then = &mut then.keys;
+        let now = &mut now.keys;
         visit(then.pop_front_if(|_| order.is_le()), now.pop_front_if(|_| order.is_ge()))?;
     }
 }

@@ -99,7 +99,8 @@ mod tests {
         let mut plan = Plan::new(directory.path()).unwrap();
         let mut expected = Vec::new();
         for number in 0..3000_i64 {
-            let (order, key) = (number * 7919 % 101 - 50, Bytes::from(format!("{number:04}")));
+            let order = number * 7919 % 101 - 50;
+            let key = Bytes::from(format!("{number:04}"));
             let value = (number % 3 > 0).then(|| vec![7; number as usize * 3].into());
             expected.push((order, key.clone(), value.clone()));
             plan.add(order, Write { key, value, modified: order }).unwrap();

@@ -30,7 +30,8 @@ pub(super) fn write(
     progress: &dyn Fn(Progress),
 ) -> Result<(), Fault> {
     loop {
-        let ((done, total), writes) = (plan.progress(), batch(plan)?);
+        let (done, total) = plan.progress();
+        let writes = batch(plan)?;
         if writes.is_empty() {
             return Ok(());
         }
@@ -51,7 +52,9 @@ pub(super) fn write(
 
 /// The first put begins a new batch, because it may need the space that the deletes free.
 fn batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
-    let (mut writes, mut bytes, are_deletes) = (Vec::new(), 0, plan.is_delete_next());
+    let mut writes = Vec::new();
+    let mut bytes = 0;
+    let are_deletes = plan.is_delete_next();
     while writes.len() < BATCH_KEYS
         && bytes < BATCH_BYTES
         && plan.is_delete_next() == are_deletes
@@ -64,7 +67,8 @@ fn batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
 }
 
 fn unfinished(why: &str, has_no_space: bool, report: &Report) -> Fault {
-    let (written, all) = (count(report.written), count(report.to_write));
+    let written = count(report.written);
+    let all = count(report.to_write);
     Fault::unavailable(if has_no_space {
         format!(
             "stopped after {written} of {all} writes: {why}; raise the prefix's limit in \

@@ -63,7 +63,8 @@ impl CachedLog {
     ) -> Result<Self, Fault> {
         let LogStart { hard_state, terms } = store.load()?;
         let refuse = |why: String| damaged(format!("{}: the raft log {why}", store.location()));
-        let (base, last) = (terms.base().index, terms.last().index);
+        let base = terms.base().index;
+        let last = terms.last().index;
         if applied > last {
             return Err(refuse(format!(
                 "ends at entry {last}, but entry {applied} is applied: the end of the log is lost"
@@ -270,7 +271,8 @@ impl Storage for CachedLog {
         let mut entries = Vec::new();
         if low < cached_from {
             // Only reads for followers can be deferred to a later iteration.
-            let (is_for_others, read) = (context.can_async(), self.read_for_others.get());
+            let is_for_others = context.can_async();
+            let read = self.read_for_others.get();
             if is_for_others && read >= ITERATION_READ_MAX {
                 return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
             }
@@ -348,7 +350,8 @@ mod tests {
 
     #[test]
     fn old_committed_entries_leave_the_memory_and_can_still_be_read() {
-        let (log, alone) = (MemoryLog::starting_at(1, 1), ConfState::from((vec![1], vec![])));
+        let log = MemoryLog::starting_at(1, 1);
+        let alone = ConfState::from((vec![1], vec![]));
         let mut log = CachedLog::open(Box::new(log), alone, &[], 1).unwrap();
         let append = |log: &mut CachedLog, count, commit| {
             let first = log.terms.last().index + 1;

@@ -211,7 +211,8 @@ impl ConsistencyCheck {
         let leader = Follower { id: leader, votes: true, matched: last, is_active: true };
         let members = || once(&leader).chain(followers);
         self.wrong.retain(|id, _| members().any(|it| it.id == *id));
-        let (wrong, repairing) = (&mut self.wrong, &mut self.repairing);
+        let wrong = &mut self.wrong;
+        let repairing = &mut self.repairing;
         let is_away =
             |it: &Follower| wrong.contains_key(&it.id) || it.matched + CAUGHT_UP_LAG_MAX < last;
         repairing.retain(|id| members().any(|it| it.id == *id && is_away(it)));
@@ -347,7 +348,8 @@ mod tests {
             assert_eq!(sums.take_unsent(1, 1).len(), 1);
             assert!(sums.take_unsent(1, 1).is_empty(), "it has got them");
         }
-        let (mut check, mut found) = (ConsistencyCheck::default(), Vec::new());
+        let mut check = ConsistencyCheck::default();
+        let mut found = Vec::new();
         for (member, sums) in (1..).zip(&mut checksums) {
             for section in sums.take_unsent(2, 2) {
                 found.extend(check.add((member, 0), section, &members(&[1, 2, 3])));
@@ -376,7 +378,8 @@ mod tests {
 
     #[test]
     fn a_member_is_told_until_it_is_back_and_only_then_the_next_one() {
-        let (mut check, followers) = (ConsistencyCheck::default(), followers(&[1, 2, 4, 5], &[5]));
+        let mut check = ConsistencyCheck::default();
+        let followers = followers(&[1, 2, 4, 5], &[5]);
         check.found_wrong(vec![1, 2, 3], 8);
         let tell = |member, at| Some(Remedy::Tell { member, at });
         let mut remedy = |followers: &[Follower], last, back: Option<(u64, u64)>| {

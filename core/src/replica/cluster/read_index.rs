@@ -48,7 +48,8 @@ impl ReadIndexQueue {
     /// `first` must differ from start to start: a response to an earlier process of this member may
     /// still arrive.
     pub(crate) fn new(first: u64, timeout_ms: i64) -> Self {
-        let (waiting, known) = (Vec::new(), Vec::new());
+        let waiting = Vec::new();
+        let known = Vec::new();
         Self {
             waiting,
             in_flight: None,

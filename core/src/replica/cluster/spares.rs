@@ -129,7 +129,8 @@ impl Spares {
         };
         let spare = members().filter(is_spare).map(|it| it.id).collect();
         let healthy = voters().filter(|it| is_healthy(it)).copied().collect();
-        (survey.spare, survey.healthy) = (spare, healthy);
+        survey.spare = spare;
+        survey.healthy = healthy;
         self.verdict = (term, survey.is_spare(own.id));
         survey
     }
@@ -154,7 +155,9 @@ mod tests {
 
     #[test]
     fn a_member_is_spare_while_the_others_are_a_healthy_majority() {
-        let (healthy, lagging, down) = ((100, true), (50, true), (100, false));
+        let healthy = (100, true);
+        let lagging = (50, true);
+        let down = (100, false);
         assert_eq!(spare(&[], [healthy, healthy]), [1, 2, 3]);
         assert_eq!(spare(&[1], [healthy, healthy]), [1]);
         assert_eq!(spare(&[2], [lagging, healthy]), [2]);

@@ -81,7 +81,8 @@ impl Delayed {
 
 impl Expiry {
     pub(crate) fn new(status: Arc<MemberStatus>, leases: Arc<LeaseKeeper>) -> Self {
-        let (proposed, delayed) = (HashMap::new(), HashMap::new());
+        let proposed = HashMap::new();
+        let delayed = HashMap::new();
         Self { status, leases, proposed, delayed, counts: Counts::default() }
     }
 
@@ -100,7 +101,8 @@ impl Expiry {
         counters: &mut InternalCounters,
     ) -> Vec<(u64, Command)> {
         self.counts = Counts::default();
-        let (mut due, mut delayed) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut delayed = 0;
         for id in self.leases.expired(now_ms, REVOKES_MAX) {
             if delayed == DELAYED_MAX {
                 break;

@@ -40,7 +40,8 @@ fn open(
         sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
         ..ReplicaConfig::TEST
     };
-    let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
+    let status = Arc::new(MemberStatus::new());
+    let leases = Arc::new(LeaseKeeper::default());
     let store = Store::new(Arc::clone(engine) as _);
     let log = Box::new(log.clone());
     let replica = Replica::open(config, store, log, Arc::clone(&status), Arc::clone(&leases));
@@ -85,8 +86,11 @@ impl Fixture {
     }
 
     fn put(&mut self, key: String, lease: i64) -> Result<(), Rejection> {
-        let (key, value) = (Bytes::from(key), Bytes::from_static(b"v"));
-        let (prev_kv, ignore_value, ignore_lease) = (false, false, false);
+        let key = Bytes::from(key);
+        let value = Bytes::from_static(b"v");
+        let prev_kv = false;
+        let ignore_value = false;
+        let ignore_lease = false;
         self.propose(Command::Put(Put { key, value, lease, prev_kv, ignore_value, ignore_lease }))
     }
 

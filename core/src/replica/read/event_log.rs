@@ -62,7 +62,8 @@ pub(super) struct Logged {
 
 impl Logged {
     fn of(event: &EventRow<'_>, ended: Option<Version>) -> Self {
-        let (at, is_delete) = (event.at, event.is_delete);
+        let at = event.at;
+        let is_delete = event.is_delete;
         Self { at, key: Bytes::copy_from_slice(event.key), is_delete, ended }
     }
 
@@ -100,8 +101,12 @@ pub(super) fn whole_revisions(
     pass: &Pass,
     wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
 ) -> Result<(Vec<Logged>, i64), Fault> {
-    let (mut found, mut found_bytes, mut seen) = (Vec::new(), 0, 0);
-    let (mut reached, mut current, mut bytes) = (until, from, 0);
+    let mut found = Vec::new();
+    let mut found_bytes = 0;
+    let mut seen = 0;
+    let mut reached = until;
+    let mut current = from;
+    let mut bytes = 0;
     visit_logged(rows, Revision::start_of(from), wanted, &mut |at, event| {
         if at.main > until {
             return ControlFlow::Break(());
@@ -111,7 +116,8 @@ pub(super) fn whole_revisions(
                 reached = current;
                 return ControlFlow::Break(());
             }
-            (current, bytes) = (at.main, 0);
+            current = at.main;
+            bytes = 0;
         }
         seen += 1;
         bytes += event.as_ref().map_or(UNWANTED_WEIGHT, Logged::weight);

@@ -66,8 +66,11 @@ impl Reader {
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
     ) -> Result<(Vec<Event>, Option<Revision>), Unreadable> {
         self.report(self.store.at_one_moment(|rows| {
-            let (mut logged, mut next) = (Vec::new(), None);
-            let (mut bytes, mut seen, mut first) = (0, 0, None);
+            let mut logged = Vec::new();
+            let mut next = None;
+            let mut bytes = 0;
+            let mut seen = 0;
+            let mut first = None;
             visit_logged(rows, from, wanted, &mut |at, event| {
                 if *first.get_or_insert(at) != from || at > last {
                     return ControlFlow::Break(());
@@ -180,7 +183,8 @@ mod tests {
     #[test]
     fn a_missing_previous_value_is_a_fault_unless_it_is_compacted() {
         let (previous, _lost) = Version::encode(2, Revision::new(2, 0), 1, &[7; 100], 0).stored(50);
-        let (at, previous) = (Revision::new(3, 0), Some(previous));
+        let at = Revision::new(3, 0);
+        let previous = Some(previous);
         let event = Event { at, key: "k".into(), version: None, previous };
         for (compacted, is_fault) in [(2, true), (3, false)] {
             let status = Arc::new(MemberStatus::new());

@@ -26,7 +26,8 @@ impl LongEvents {
     pub fn new(reader: &Reader, revision: i64, hold: Option<Hold>) -> Self {
         let fresh = reader.hold();
         let hold = hold.filter(|_| revision <= fresh.compacted()).unwrap_or(fresh);
-        let (next, last) = (Some(Revision::start_of(revision)), Revision::new(revision, i64::MAX));
+        let next = Some(Revision::start_of(revision));
+        let last = Revision::new(revision, i64::MAX);
         Self { reader: reader.clone(), revision, next, last, hold }
     }
 
@@ -58,7 +59,8 @@ impl LongEvents {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };
         let (events, next) =
             self.reader.events_within((from, self.last), self.hold.compacted(), bytes, wanted)?;
-        let (is_over, compacted) = (self.hold.is_over(), self.reader.status.compacted());
+        let is_over = self.hold.is_over();
+        let compacted = self.reader.status.compacted();
         if is_over && self.revision < compacted {
             // The client has stopped reading for long: rows may be missing.
             return Err(Rejection::Compacted { asked: self.revision, compacted }.into());

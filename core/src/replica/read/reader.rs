@@ -153,7 +153,8 @@ impl Reader {
     pub fn txn(&self, txn: Txn) -> Result<(TxnResponse, i64), Unreadable> {
         self.report(self.store.at_one_moment(|rows| {
             let state = rows.state()?;
-            let (mut totals, leases) = (state.totals, Leases::default());
+            let mut totals = state.totals;
+            let leases = Leases::default();
             let mut pending = Overlay::new(rows);
             let mut writer = Writer::new(&mut pending, &mut totals, state.revision + 1);
             let context =
@@ -193,7 +194,8 @@ impl Reader {
             }
             let at = if revision > 0 { revision } else { state.revision };
             let entries = Entries::open(rows, at, state.compacted)?;
-            let (is_over, compacted) = (kept.is_over(), self.status.compacted());
+            let is_over = kept.is_over();
+            let compacted = self.status.compacted();
             if is_over && state.compacted < compacted {
                 return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
             }
@@ -240,7 +242,8 @@ impl Reader {
         read: impl FnOnce(&Rows<'_>) -> Result<T, Unreadable>,
     ) -> Result<T, Unreadable> {
         let result = self.store.at_one_moment(read);
-        let (is_over, compacted) = (kept.is_over(), self.status.compacted());
+        let is_over = kept.is_over();
+        let compacted = self.status.compacted();
         if is_over && oldest < compacted {
             // A compaction may have removed rows, so an error of `read` does not prove damage.
             return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());

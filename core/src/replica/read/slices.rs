@@ -162,7 +162,8 @@ impl Listing {
         &mut self,
         read: impl FnOnce(&mut Self, &Rows<'_>, At) -> Result<T, Unreadable>,
     ) -> Result<T, Unreadable> {
-        let (reader, kept) = (self.reader.clone(), self.kept.clone());
+        let reader = self.reader.clone();
+        let kept = self.kept.clone();
         let oldest = self.before.map_or(i64::MIN, |before| before.main - 1);
         reader.kept(&kept, oldest, |rows| {
             let at = self.moment(rows)?;
@@ -186,7 +187,9 @@ impl Listing {
 
     fn read_by_key(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
         let page = Range { range: self.rest.clone(), limit: self.left, ..self.query.clone() };
-        let (mut taken, mut last, mut is_refused) = (0, Bytes::new(), false);
+        let mut taken = 0;
+        let mut last = Bytes::new();
+        let mut is_refused = false;
         let more = self.read_rows(|_, rows, at| {
             let more = range::read_page(rows, &page, at, detail, &mut |row| {
                 let verdict = take(row);
@@ -307,7 +310,8 @@ impl Slices for Removed {
     }
 
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
-        let (mut taken, mut bytes) = (0, 0);
+        let mut taken = 0;
+        let mut bytes = 0;
         self.reader.kept(&self.kept, self.next.main - 1, |rows| {
             let ended = rows.ended(self.next, self.left, detail, &mut |row| {
                 bytes += row.key.len() + row.whole_len();
@@ -373,7 +377,8 @@ mod tests {
 
     #[test]
     fn a_guard_that_is_over_fails_only_reads_of_compacted_revisions() {
-        let (store, mut batch) = (Store::new(Arc::new(MemoryEngine::default())), Batch::default());
+        let store = Store::new(Arc::new(MemoryEngine::default()));
+        let mut batch = Batch::default();
         batch.set_state(&Machine { revision: 9, ..Machine::default() }, Applied::default());
         store.engine().write(&batch).unwrap();
         let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
@@ -383,7 +388,8 @@ mod tests {
             .reclaim_after(std::time::Duration::ZERO, 5, crate::store::Thoroughness::Thrifty)
             .unwrap();
         let is_readable = |revision: i64| {
-            let (query, before) = (Range::of(KeyRange::all()), Revision::start_of(revision + 1));
+            let query = Range::of(KeyRange::all());
+            let before = Revision::start_of(revision + 1);
             let mut rows = reader.list_at(RangeAt { query, before }, &kept);
             rows.read(Detail::Whole, &mut |_row| Taken::More).is_ok()
         };
@@ -392,7 +398,8 @@ mod tests {
 
     #[test]
     fn the_next_page_of_a_list_does_not_count_the_rest_again() {
-        let (store, mut batch) = (Store::new(Arc::new(MemoryEngine::default())), Batch::default());
+        let store = Store::new(Arc::new(MemoryEngine::default()));
+        let mut batch = Batch::default();
         for key in 1..=20 {
             let at = Revision::start_of(i64::from(key) + 1);
             let version = Version::encode(at.main, at, 1, b"v", 0);

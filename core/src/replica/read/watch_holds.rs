@@ -42,7 +42,8 @@ impl WatchHolds {
         let new = || Held { hold: hold.clone(), from, lagging: BTreeSet::new() };
         let held = self.0.entry(stream).or_insert_with(new);
         if held.hold.is_over() {
-            (held.hold, held.from) = (hold.clone(), from);
+            held.hold = hold.clone();
+            held.from = from;
         }
     }
 

@@ -23,9 +23,12 @@ fn key(number: i64) -> Bytes {
 
 /// A store in which the change at each position has deleted a key of its own, numbered from 1 on.
 fn store_with(positions: impl Iterator<Item = Revision>) -> (WatchHub, Reader) {
-    let (engine, mut batch, mut revision) = (MemoryEngine::default(), Batch::default(), 0);
+    let engine = MemoryEngine::default();
+    let mut batch = Batch::default();
+    let mut revision = 0;
     for (at, number) in positions.zip(1..) {
-        let (key, ended) = (key(number), None);
+        let key = key(number);
+        let ended = None;
         let event = LoggedEvent { at, key, is_delete: true, dead_rows: 0, dead_bytes: 0, ended };
         batch.add(&Mutation::LogEvent(event));
         revision = at.main;
@@ -49,9 +52,11 @@ fn watch(hub: &mut WatchHub, stream: usize, number: i64, start: i64) -> WatcherI
 
 /// A batch without events in memory. With `spilled` it is a large delete of that key.
 fn batch(reader: &Reader, revision: i64, spilled: Option<i64>) -> EventBatch {
-    let (mut footprint, key) = (Footprint::default(), spilled.map(key));
+    let mut footprint = Footprint::default();
+    let key = spilled.map(key);
     footprint.add(key.iter().zip(&key));
-    let (events, hold) = (Vec::new(), reader.hold());
+    let events = Vec::new();
+    let hold = reader.hold();
     EventBatch { events, entry_bytes: 0, revision, is_spilled: spilled.is_some(), footprint, hold }
 }
 
@@ -67,7 +72,9 @@ fn delivered(caught: &CaughtUp) -> Vec<(WatcherId, i64)> {
 #[test]
 fn watchers_that_resume_during_a_scan_share_the_next_one() {
     let (mut hub, reader) = revisions(1000);
-    let (mut expected, mut got, mut read) = (Vec::new(), Vec::new(), 0);
+    let mut expected = Vec::new();
+    let mut got = Vec::new();
+    let mut read = 0;
     // Ten watchers arrive before each of the first 100 passes.
     for pass in 0..300 {
         for number in (1..=1000).rev().skip(10 * pass).take(10) {
@@ -93,7 +100,8 @@ fn a_pass_asks_once_for_a_full_stream_and_reads_nothing_for_it() {
     for number in 1..=1000 {
         watch(&mut hub, 0, number, number);
     }
-    let (other, asked) = (watch(&mut hub, 1, 5, 1), Cell::new(0));
+    let other = watch(&mut hub, 1, 5, 1);
+    let asked = Cell::new(0);
     let ready = |stream| {
         asked.set(asked.get() + 1);
         stream != StreamId(0)
@@ -129,7 +137,8 @@ fn a_watcher_with_a_future_start_needs_no_pass() {
 fn a_part_of_a_long_revision_is_read_without_the_rest() {
     let (_hub, reader) = store_with((0..5000).map(|sub| Revision::new(2, sub)));
     let span = (Revision::new(2, 3000), Revision::new(2, 3001));
-    let (mut part, mut read) = (LongEvents::new(&reader, 2, None).between(span), 0);
+    let mut part = LongEvents::new(&reader, 2, None).between(span);
+    let mut read = 0;
     let events = part.read(256 << 10, &mut |_event| {
         read += 1;
         Wanted::Yes

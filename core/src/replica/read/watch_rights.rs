@@ -51,7 +51,8 @@ impl WatchRights {
                 if tables.is_same_for(name, &self.checked) { self.checked_until } else { 0 };
             due.extend(ids.range(WatcherId(known + 1)..).copied());
         }
-        (self.checked, self.checked_until) = (Arc::clone(tables), self.newest);
+        self.checked = Arc::clone(tables);
+        self.checked_until = self.newest;
         due.sort_unstable();
         due
     }
@@ -69,7 +70,8 @@ mod tests {
             let switch = Switch { changes, is_enabled, ..Switch::default() };
             Arc::new(Tables::restore(&[Row::Switch(switch)]))
         };
-        let (mut rights, [first, second]) = (WatchRights::default(), [1, 2].map(WatcherId));
+        let mut rights = WatchRights::default();
+        let [first, second] = [1, 2].map(WatcherId);
         rights.add(&Caller::Anonymous, first);
         assert_eq!(rights.due(&tables(1, false)), [first]);
         rights.add(&Caller::Anonymous, second);

@@ -9,7 +9,8 @@ use crate::replica::status::reservations::Level;
 /// The command that raises or clears this member's alarm of the disk; `None` if nothing has to
 /// change.
 pub(crate) fn due_for_disk(member: u64, level: Level, alarms: &Alarms) -> Option<Command> {
-    let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
+    let kind = AlarmKind::NoSpace;
+    let cause = AlarmCause::Disk;
     match (level, end_for_disk(member, alarms)) {
         (Level::Low, None) => Some(Command::RaiseAlarm { member, kind, cause }),
         (Level::Ample, end) => end,
@@ -19,7 +20,8 @@ pub(crate) fn due_for_disk(member: u64, level: Level, alarms: &Alarms) -> Option
 
 /// The command that clears the alarm of a member's disk; `None` if it is not raised.
 pub(crate) fn end_for_disk(member: u64, alarms: &Alarms) -> Option<Command> {
-    let (kind, cause) = (AlarmKind::NoSpace, AlarmCause::Disk);
+    let kind = AlarmKind::NoSpace;
+    let cause = AlarmCause::Disk;
     let is_raised = alarms.all().contains(&Alarm { member, kind, cause });
     is_raised.then_some(Command::ClearAlarm { member, kind, cause })
 }
@@ -109,7 +111,9 @@ mod tests {
 
     #[test]
     fn the_alarm_of_the_disk_follows_its_level() {
-        let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Disk);
+        let member = 7;
+        let kind = AlarmKind::NoSpace;
+        let cause = AlarmCause::Disk;
         let raised = Alarms::new(vec![Alarm { member, kind, cause }]);
         // An alarm of another cause does not count.
         let other = Alarms::new(vec![Alarm { member, kind, cause: AlarmCause::Quota }]);

@@ -199,7 +199,8 @@ mod tests {
 
     #[test]
     fn of_a_lease_the_first_keys_fit() {
-        let (store, most) = (store(), 3 * EACH + 1);
+        let store = store();
+        let most = 3 * EACH + 1;
         let fitting = Fitting { keys: 3, bytes: 3 * EACH, is_all: false };
         assert_eq!(of_lease(&store, 7, most, &|| {}).unwrap(), fitting);
     }

@@ -25,7 +25,8 @@ pub struct Refusal {
 impl Reservation {
     /// Reserves an upper bound, and reads nothing. `None` if a prefix is near its limit.
     pub fn if_ample(lists: &Lists, command: &Command) -> Option<Self> {
-        let (mut reservation, mut is_ample) = (Self::default(), true);
+        let mut reservation = Self::default();
+        let mut is_ample = true;
         quota::growth_at_most(command, &lists.enforced, &mut |position, at_most| {
             if let Some(quota) = lists.enforced.get(position).filter(|_| is_ample) {
                 is_ample =
@@ -41,7 +42,8 @@ impl Reservation {
         lists: &Lists,
         command: &Command,
     ) -> Result<Result<Self, Refusal>, Fault> {
-        let (mut reservation, mut waits) = (Self::default(), None);
+        let mut reservation = Self::default();
+        let mut waits = None;
         for (position, growth) in reader.growth(command, &lists.enforced)? {
             let Some(quota) = lists.enforced.get(position) else { continue };
             let mut verdict = Verdict::Fits;
@@ -98,7 +100,8 @@ impl Refusal {
 
 /// Whether a trial quota may have no space for the command. Reads nothing.
 pub fn is_near_trial(lists: &Lists, command: &Command) -> bool {
-    let (mut at_most, mut is_near) = (Amount::ZERO, false);
+    let mut at_most = Amount::ZERO;
+    let mut is_near = false;
     quota::growth_at_most(command, &lists.trial, &mut |position, more| {
         at_most += more;
         let Some(quota) = lists.trial.get(position) else { return };

@@ -127,7 +127,9 @@ impl Quota {
     /// The command that ends the alarm of the quota, if it is raised and the data is below the
     /// quota.
     pub fn alarm_to_clear(&self) -> Option<Command> {
-        let (member, kind, cause) = (self.member, AlarmKind::NoSpace, AlarmCause::Quota);
+        let member = self.member;
+        let kind = AlarmKind::NoSpace;
+        let cause = AlarmCause::Quota;
         let is_raised = self.status.alarms().contains(&Alarm { member, kind, cause });
         let quota = self.share.load().quota;
         let fits = quota < 0 || self.status.logical_bytes() < quota;
@@ -214,7 +216,8 @@ impl Quota {
         if self.is_proposing_alarm.swap(true, Ordering::Relaxed) {
             return None;
         }
-        let (member, kind) = (self.member, AlarmKind::NoSpace);
+        let member = self.member;
+        let kind = AlarmKind::NoSpace;
         let alarm = Command::RaiseAlarm { member, kind, cause };
         Some((alarm, Proposing(&self.is_proposing_alarm)))
     }
@@ -271,7 +274,8 @@ impl Quota {
     /// level and the decision about the ballast use the same measurement.
     fn measure(&self) -> (Inodes, u64) {
         let share = self.share.load();
-        let (inodes, mut free) = (share.disk.inodes(), 0);
+        let inodes = share.disk.inodes();
+        let mut free = 0;
         self.status.space.measure(|| {
             // Rows in memory will need files. In this order, rows that are flushed meanwhile may
             // count twice, but are never left out.

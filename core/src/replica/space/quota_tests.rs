@@ -60,7 +60,8 @@ fn a_refused_write_has_the_cause_of_its_alarm() {
         (1, 1000, Err(AlarmCause::Disk)),
     ] {
         let Fixture { quota, _directory, .. } = fixture(|disk| {
-            (disk.capacity_bytes, disk.quota_backend_bytes) = (capacity, limit);
+            disk.capacity_bytes = capacity;
+            disk.quota_backend_bytes = limit;
         });
         quota.check_disk();
         assert_eq!(quota.reserve_growth(&put(1000)), expected, "{capacity} bytes, quota {limit}");
@@ -94,7 +95,9 @@ fn the_level_follows_what_is_free_with_a_step_in_between() {
 fn an_alarm_is_proposed_by_one_with_its_cause() {
     let Fixture { quota, .. } = fixture(|_| ());
     let (command, proposing) = quota.alarm_to_raise(AlarmCause::Disk).unwrap();
-    let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Disk);
+    let member = 7;
+    let kind = AlarmKind::NoSpace;
+    let cause = AlarmCause::Disk;
     assert_eq!(command, Command::RaiseAlarm { member, kind, cause });
     assert!(quota.alarm_to_raise(AlarmCause::Quota).is_none(), "one is under way");
     drop(proposing);
@@ -145,7 +148,9 @@ fn a_delete_is_counted_only_where_not_all_could_be_deleted() {
 fn a_larger_quota_ends_its_alarm() {
     let Fixture { quota, _directory, .. } = fixture(|disk| disk.quota_backend_bytes = 1000);
     let totals = Totals { live_bytes: 2000, ..Totals::default() };
-    let (member, kind, cause) = (7, AlarmKind::NoSpace, AlarmCause::Quota);
+    let member = 7;
+    let kind = AlarmKind::NoSpace;
+    let cause = AlarmCause::Quota;
     let alarms = Alarms::new(vec![Alarm { member, kind, cause }]);
     quota.status.set_machine(&Machine { totals, alarms, ..Machine::default() });
     quota.change(1500, 0);

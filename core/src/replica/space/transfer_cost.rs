@@ -28,7 +28,8 @@ pub struct TransferCost {
 impl TransferCost {
     /// A transfer begins.
     pub fn new(status: Arc<MemberStatus>, now_ms: i64) -> Self {
-        let (was_low, written) = (status.space.level() == Level::Low, status.applied_bytes());
+        let was_low = status.space.level() == Level::Low;
+        let written = status.applied_bytes();
         Self { status, was_low, since_ms: now_ms, taken: 0, written }
     }
 

@@ -41,7 +41,8 @@ pub(crate) struct Delays {
 
 impl Delays {
     pub(crate) fn new(own: u64, heartbeat_ms: i64) -> Self {
-        let (late_ms, members) = (LATE_TICKS * heartbeat_ms, BTreeMap::new());
+        let late_ms = LATE_TICKS * heartbeat_ms;
+        let members = BTreeMap::new();
         Self { own, late_ms, ticked_at: None, members, leader: 0 }
     }
 
@@ -82,7 +83,8 @@ impl Delays {
                 .into_iter()
                 .collect();
         }
-        let (mut count, mut late) = (0, Vec::new());
+        let mut count = 0;
+        let mut late = Vec::new();
         for (member, durable) in voters {
             count += 1;
             let seen = self.members.entry(member);

@@ -39,7 +39,8 @@ impl MemberStatus {
     /// When the consensus loop last ticked, and when it last applied something, on the monotonic
     /// clock.
     pub fn moved_at(&self) -> (i64, i64) {
-        let (ticked_at, applied_at) = (&self.liveness.ticked_at, &self.liveness.applied_at);
+        let ticked_at = &self.liveness.ticked_at;
+        let applied_at = &self.liveness.applied_at;
         (ticked_at.load(Ordering::Relaxed), applied_at.load(Ordering::Relaxed))
     }
 
@@ -51,7 +52,8 @@ impl MemberStatus {
         let is_appending = self.liveness.consensus.get().0 == Operation::LogAppend;
         let syncing_since = self.syncing_since().filter(|_| is_ticking || is_appending);
         let syncing = syncing_since.map(|since_ms| (Operation::LogSync, 1000 * since_ms));
-        let (consensus, apply) = (self.liveness.consensus.get(), self.liveness.apply.get());
+        let consensus = self.liveness.consensus.get();
+        let apply = self.liveness.apply.get();
         let calls = [consensus, apply].into_iter().chain(syncing);
         let under_way = calls.filter(|(operation, _)| *operation != Operation::None);
         under_way.min_by_key(|(_, since_us)| *since_us).unwrap_or(consensus)
@@ -67,7 +69,8 @@ impl MemberStatus {
 
     /// Whether the newest test read of the thread `upkeep` succeeded, and when that was.
     pub fn local_read(&self) -> (bool, i64) {
-        let (is_ok, at) = (&self.liveness.local_read_ok, &self.liveness.local_read_at);
+        let is_ok = &self.liveness.local_read_ok;
+        let at = &self.liveness.local_read_at;
         (is_ok.load(Ordering::Relaxed), at.load(Ordering::Relaxed))
     }
 

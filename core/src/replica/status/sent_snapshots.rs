@@ -79,7 +79,8 @@ impl SentSnapshots {
     }
 
     fn oldest(&self, now_ms: i64, counts: impl Fn(&Report) -> bool) -> Option<u64> {
-        let (mut own, mut reports) = (self.own.lock(), self.reports.lock());
+        let mut own = self.own.lock();
+        let mut reports = self.reports.lock();
         own.retain(|transfer| transfer.until_ms.is_none_or(|until_ms| now_ms < until_ms));
         reports.retain(|_, report| now_ms < report.until_ms);
         let reported = reports.values().filter(|it| counts(it)).map(|it| it.index);
@@ -94,7 +95,8 @@ mod tests {
     #[test]
     fn entries_stay_until_the_member_has_them() {
         let sent = SentSnapshots::default();
-        let (first, second) = (sent.begin(50, 0), sent.begin(70, 0));
+        let first = sent.begin(50, 0);
+        let second = sent.begin(70, 0);
         assert_eq!(sent.not_needed(100, 1_000_000), 50);
         assert_eq!(sent.not_needed(20, 1_000_000), 20);
         sent.end(first, true, 1_000_000);

@@ -98,7 +98,8 @@ impl Replica {
         self.backlog.put_back(left);
         self.own_sums.take_from(&mut applier.writer.checksums);
         outputs.wrote |= self.applied != applier.applied;
-        (self.applied, self.revision) = (applier.applied, applier.machine.revision);
+        self.applied = applier.applied;
+        self.revision = applier.machine.revision;
         self.alarms.clone_from(&applier.machine.alarms);
         self.applier = Some(applier);
         self.publish_group(decisions, outputs);
@@ -198,7 +199,8 @@ impl Replica {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         if is_spilled || !events.is_empty() {
-            let (revision, hold) = (self.revision, Hold::new(&self.store, &self.status));
+            let revision = self.revision;
+            let hold = Hold::new(&self.store, &self.status);
             let changes =
                 Arc::new(EventBatch { events, entry_bytes, revision, is_spilled, footprint, hold });
             self.next_group = self.next_group.take().and_then(|group| group.after(&changes));

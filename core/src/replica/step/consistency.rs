@@ -112,7 +112,8 @@ impl Replica {
 
     fn refuse_writes(&mut self) {
         if !self.alarms.is_raised(AlarmKind::Corrupt) {
-            let (member, kind) = (self.config.member, AlarmKind::Corrupt);
+            let member = self.config.member;
+            let kind = AlarmKind::Corrupt;
             self.propose_internal(Command::RaiseAlarm {
                 member,
                 kind,
@@ -152,7 +153,8 @@ mod tests {
             sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
             ..ReplicaConfig::TEST
         };
-        let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
+        let status = Arc::new(MemberStatus::new());
+        let leases = Arc::new(LeaseKeeper::default());
         Replica::open(config, store, Box::new(log), status, leases).unwrap()
     }
 
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_member_reports_every_section_that_an_iteration_has_ended() {
-        let (leader, before) = ((FIRST_BASE.term, 2), FIRST_BASE.index);
+        let leader = (FIRST_BASE.term, 2);
+        let before = FIRST_BASE.index;
         // The first section began before the start.
         let reported = reported_after(&mut member(), leader, (before, 5 * SECTION));
         assert_eq!(reported, [2, 3, 4, 5].map(|number| number * SECTION));
@@ -199,7 +202,9 @@ mod tests {
 
     #[test]
     fn a_member_fetches_only_one_snapshot_for_the_same_finding() {
-        let (mut replica, leader, last) = (member(), 2, FIRST_BASE.index);
+        let mut replica = member();
+        let leader = 2;
+        let last = FIRST_BASE.index;
         reported_after(&mut replica, (FIRST_BASE.term, leader), (last, last));
         let receive = |replica: &mut Replica, different_at| {
             let packet = Packet { different_at, ..Packet::default() };
@@ -219,8 +224,11 @@ mod tests {
 
     #[test]
     fn a_member_sends_its_newest_checksums_again_if_the_leader_may_lack_them() {
-        let (mut replica, first, next) = (member(), (FIRST_BASE.term, 2), (FIRST_BASE.term + 1, 3));
-        let (last, all) = (3 * SECTION, [2 * SECTION, 3 * SECTION]);
+        let mut replica = member();
+        let first = (FIRST_BASE.term, 2);
+        let next = (FIRST_BASE.term + 1, 3);
+        let last = 3 * SECTION;
+        let all = [2 * SECTION, 3 * SECTION];
         assert_eq!(reported_after(&mut replica, first, (FIRST_BASE.index, last)), all);
         assert!(reported_after(&mut replica, first, (last, last)).is_empty());
         assert_eq!(reported_after(&mut replica, next, (last, last)), all, "another member leads");

@@ -48,7 +48,8 @@ impl Replica {
     }
 
     fn update_spares(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
-        let (id, matched) = (self.config.member, self.driver.last_index());
+        let id = self.config.member;
+        let matched = self.driver.last_index();
         let own = Follower { id, votes: true, matched, is_active: true };
         let survey = &mut self.leadership.get_or_insert_default().survey;
         *survey =
@@ -110,7 +111,8 @@ impl Replica {
     /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of
     /// spare members: they may be down, or take no entries.
     pub(super) fn propose_disk_alarms(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
-        let (own, level) = (self.config.member, self.status.space.level());
+        let own = self.config.member;
+        let level = self.status.space.level();
         // Only a leader can decide whether this member is spare.
         if self.is_recovered
             && raft_status.leader != 0

@@ -40,7 +40,8 @@ impl Applier {
         status: &Arc<MemberStatus>,
         leases: &Arc<LeaseKeeper>,
     ) -> Result<Self, Fault> {
-        let (status, leases) = (Arc::clone(status), Arc::clone(leases));
+        let status = Arc::clone(status);
+        let leases = Arc::clone(leases);
         for (id, ttl) in machine.leases.iter() {
             leases.granted(id, ttl, 0);
             leases.checkpoint(id, machine.leases.left(id), 0);

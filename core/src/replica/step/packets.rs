@@ -43,7 +43,8 @@ impl Replica {
             if !self.has_space_for(&message) {
                 continue;
             }
-            let (term, clock) = (message.term, message.leader_clock);
+            let term = message.term;
+            let clock = message.leader_clock;
             match self.driver.step(from, message) {
                 Ok(()) => self.follow_clock(from, term, clock),
                 Err(lost @ Refused::Lost { .. }) if is_member => return Err(damaged(lost)),
@@ -64,7 +65,8 @@ impl Replica {
         }
         let raft_status = self.driver.raft_status();
         if is_member {
-            let (first, is_of_leader) = (packet.keep_for_snapshot, raft_status.leader == from);
+            let first = packet.keep_for_snapshot;
+            let is_of_leader = raft_status.leader == from;
             self.status.sent_snapshots.record_report(from, is_of_leader, first, self.now_ms);
         }
         if raft_status.role != Role::Leader {
@@ -198,7 +200,8 @@ fn read(entry: &Entry) -> Result<(), Fault> {
     if entry.data.is_empty() {
         return Ok(());
     }
-    let (changes_members, payload) = (entry.kind != 0, entry.data.clone());
+    let changes_members = entry.kind != 0;
+    let payload = entry.data.clone();
     payload::read(&EntryData { changes_members, payload }).map(drop)
 }
 

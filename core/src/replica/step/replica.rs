@@ -147,7 +147,8 @@ impl Replica {
         let driver_config =
             DriverConfig { member: config.member, election_ticks: config.election_ticks };
         let applied = recovered.applied;
-        let (configuration, lineage) = (&recovered.configuration, &recovered.lineage);
+        let configuration = &recovered.configuration;
+        let lineage = &recovered.lineage;
         let stored = Stored { applied: applied.index, configuration, lineage };
         let driver = Driver::open(driver_config, log, stored)?;
         let applier = Applier::open(&config, store, recovered.machine, applied, &status, &leases)?;
@@ -349,7 +350,8 @@ impl Replica {
     /// The third part: takes the result of the log's sync, and publishes the new state. Returns
     /// whether there may be more to do.
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
-        let (status, wait) = (Arc::clone(&self.status), self.waits_for_syncs());
+        let status = Arc::clone(&self.status);
+        let wait = self.waits_for_syncs();
         let synced = self.driver.finish(wait, &mut |is_syncing| {
             if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
         })?;
@@ -380,7 +382,8 @@ impl Replica {
         self.set_vacancy(&raft_status)?;
         self.send_checksums(&raft_status, outputs);
         if !self.replications.is_empty() {
-            let (followers, now) = (self.driver.followers(), (self.config.clock)());
+            let followers = self.driver.followers();
+            let now = (self.config.clock)();
             self.replications.follow(&followers, now, &mut outputs.replicated);
         }
         self.publish(&raft_status);

@@ -170,7 +170,8 @@ fn member() -> (Replica, Recorder) {
     let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
     let config = ReplicaConfig::TEST;
     let log = Box::new(Log { log, recorder: recorder.clone() });
-    let (status, leases) = (Arc::clone(&recorder.status), Arc::clone(&recorder.leases));
+    let status = Arc::clone(&recorder.status);
+    let leases = Arc::clone(&recorder.leases);
     let mut replica = Replica::open(config, store, log, status, leases).unwrap();
     settle(&mut replica);
     recorder.calls.lock().clear();
@@ -272,7 +273,8 @@ fn entries_are_appended_while_a_job_is_out_until_the_backlog_is_full() {
     let Command::Put(put) = put("k") else { unreachable!() };
     let large = Command::Put(Put { value: vec![0; 1 << 20].into(), ..put });
     commit(&mut replica, [large.clone()]);
-    let (mut job, first) = (replica.next_job().unwrap().unwrap(), recorder.status.commit_index());
+    let mut job = replica.next_job().unwrap().unwrap();
+    let first = recorder.status.commit_index();
     (1..=20).for_each(|_| commit(&mut replica, [large.clone()]));
     assert_eq!(recorder.status.commit_index(), first + 16);
     assert!(replica.next_job().unwrap().is_none(), "one job at a time");
@@ -338,7 +340,8 @@ fn a_sole_voter_with_a_learner_reads_at_once_only_when_it_has_applied_all() {
     assert!(!recorder.status.reads_are_linear());
 
     settle(&mut replica);
-    let (outputs, removal) = (&mut Outputs::default(), MemberChange::Remove { id: 2 });
+    let outputs = &mut Outputs::default();
+    let removal = MemberChange::Remove { id: 2 };
     commit(&mut replica, [Command::ChangeMember(removal)]);
     assert!(replica.next_job().unwrap().is_none(), "the commit index is not durable");
     commit(&mut replica, []);
@@ -391,16 +394,20 @@ fn a_follower_with_a_full_backlog_leaves_entries_in_its_log_and_goes_on() {
     let store = Store::new(Arc::new(MemoryEngine::default()));
     bootstrap(&store, (1..=3).map(|id| Member { id, ..Member::default() }).collect()).unwrap();
     let log = Box::new(MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term));
-    let (status, outputs) = (Arc::new(MemberStatus::new()), &mut Outputs::default());
+    let status = Arc::new(MemberStatus::new());
+    let outputs = &mut Outputs::default();
     let mut replica =
         Replica::open(ReplicaConfig::TEST, store, log, status, Arc::default()).unwrap();
 
     let Command::Put(put) = put("k") else { unreachable!() };
     let command = Command::Put(Put { value: vec![0; 1 << 20].into(), ..put });
     let data = payload::entry(&Proposer { member: 2, boot: 1 }.proposal(0, command)).payload;
-    let (index, term) = (FIRST_BASE.index, FIRST_BASE.term);
+    let index = FIRST_BASE.index;
+    let term = FIRST_BASE.term;
     let entries = vec![peer::Entry { term, data, ..Default::default() }; 40];
-    let (kind, log_term, commit) = (APPEND, term, index + 40);
+    let kind = APPEND;
+    let log_term = term;
+    let commit = index + 40;
     let append =
         peer::Message { kind, term, index, log_term, commit, entries, ..Default::default() };
     let packet = peer::Packet { messages: vec![append], ..Default::default() };
@@ -426,7 +433,8 @@ fn a_follower_with_a_full_backlog_leaves_entries_in_its_log_and_goes_on() {
 #[test]
 fn a_proposal_that_is_withdrawn_or_past_its_deadline_is_not_appended() {
     let (mut replica, _recorder) = member();
-    let (outputs, before) = (&mut Outputs::default(), replica.driver.last_index());
+    let outputs = &mut Outputs::default();
+    let before = replica.driver.last_index();
     for (counter, deadline_ms) in [(1, i64::MAX), (2, 50)] {
         let proposal = Proposer { member: 1, boot: 1 }.proposal(counter, put("k"));
         replica.step(Input::Propose(proposal, CallTimes { deadline_ms, ..CALL }), outputs).unwrap();
@@ -472,7 +480,8 @@ fn a_leader_that_applies_its_marks_late_does_not_jump_forward() {
 fn a_checkpoint_spares_a_lease_that_is_revoked_and_granted_again_ahead_of_it() {
     for is_appended in [false, true] {
         let (mut replica, _recorder) = member();
-        let (outputs, grant) = (&mut Outputs::default(), Command::LeaseGrant { id: 7, ttl: 600 });
+        let outputs = &mut Outputs::default();
+        let grant = Command::LeaseGrant { id: 7, ttl: 600 };
         propose(&mut replica, [grant.clone()]);
         settle(&mut replica);
         pass(&mut replica, 0..=ReplicaConfig::TEST.lease_checkpoint_ms);

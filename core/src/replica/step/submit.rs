@@ -78,7 +78,8 @@ impl Replica {
             && let Some(newest) = self.own.overdue(raft_status.term, since_ms)
         {
             let packet = outputs.packet_to(raft_status.leader);
-            (packet.boot, packet.forwarded_until) = (self.config.boot, Some(newest));
+            packet.boot = self.config.boot;
+            packet.forwarded_until = Some(newest);
         }
     }
 
@@ -112,7 +113,8 @@ impl Replica {
 
     fn append_proposals(&mut self, raft_status: &RaftStatus) {
         let Self { leadership: Some(leadership), driver, leases, .. } = self else { return };
-        let (proposed_at, time_of_day) = (self.time.now_ms(), self.time_of_day);
+        let proposed_at = self.time.now_ms();
+        let time_of_day = self.time_of_day;
         let stamped = |data: &EntryData| match data.changes_members {
             // A change of members makes no revision, so it needs no time.
             true => data.clone(),

@@ -194,7 +194,8 @@ impl Replica {
         if !std::mem::take(&mut self.is_expiry_due) || !self.leases.is_kept_here() {
             return;
         }
-        let (leases, waiting) = (&applier.machine.leases, self.own.waiting_revocations());
+        let leases = &applier.machine.leases;
+        let waiting = self.own.waiting_revocations();
         for (counter, command) in
             self.expiry.due(self.now_ms, leases, &waiting, counted, &mut self.internal_counters)
         {

@@ -174,7 +174,8 @@ mod tests {
                 is_active: true,
             })
         };
-        let (mut times, mut seen) = (ReplicationTimes::default(), Vec::new());
+        let mut times = ReplicationTimes::default();
+        let mut seen = Vec::new();
         for (member, index, at) in [(2, 6, 900), (3, 6, 950), (2, 7, 1100), (2, 8, 5000)] {
             times.acknowledged(member, index, at);
         }

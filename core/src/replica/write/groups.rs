@@ -50,7 +50,8 @@ impl TryFrom<Committed> for Decoded {
 
     fn try_from(entry: Committed) -> Result<Self, Fault> {
         let position = Applied { index: entry.index, term: entry.term };
-        let (is_empty, bytes) = (entry.payload.is_empty(), memory(&entry));
+        let is_empty = entry.payload.is_empty();
+        let bytes = memory(&entry);
         let proposal = if is_empty { None } else { Some(payload::decode(entry.payload)?) };
         let work = proposal.as_ref().map_or(0, |proposal| proposal.command.work());
         Ok(Self { position, proposal, bytes, work })
@@ -104,7 +105,8 @@ impl Decisions {
         self.events.extend(events);
         if is_spilled {
             // Such an entry is a group by itself.
-            (self.is_spilled, self.footprint) = (true, footprint);
+            self.is_spilled = true;
+            self.footprint = footprint;
         }
         self.mutations.extend(mutations.into_iter().filter(|it| !it.is_of_keys()));
     }
@@ -161,7 +163,8 @@ impl Backlog {
     /// own is a group by itself.
     pub(crate) fn next_group(&mut self, most: usize) -> Result<Vec<Decoded>, Fault> {
         let mut group = Vec::with_capacity(self.len().min(most));
-        let (mut bytes, mut work) = (0, 0);
+        let mut bytes = 0;
+        let mut work = 0;
         while group.len() < Limit::JobEntries.or(most)
             && bytes < GROUP_BYTES
             && work < GROUP_WORK
@@ -246,7 +249,8 @@ pub(crate) fn decide(
     if needs_own_write {
         pending = pending.with_spill(&parts);
     }
-    let (entries, events) = (Vec::with_capacity(left.len()), Vec::with_capacity(left.len()));
+    let entries = Vec::with_capacity(left.len());
+    let events = Vec::with_capacity(left.len());
     let mut decisions = Decisions { entries, events, ..Decisions::default() };
     let mut bytes = 0;
     for Decoded { position, proposal, bytes: entry_bytes, .. } in left.by_ref() {

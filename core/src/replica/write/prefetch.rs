@@ -38,7 +38,8 @@ impl NextGroup {
     /// The entries stay in the backlog.
     pub(crate) fn of(backlog: &mut Backlog) -> Result<Self, Fault> {
         let group = backlog.next_group(GROUP_MAX)?;
-        let (entries, rows) = (group.len(), Arc::new(rows_of(&group)));
+        let entries = group.len();
+        let rows = Arc::new(rows_of(&group));
         backlog.put_back(group.into_iter());
         Ok(Self { entries, rows, changes: None })
     }

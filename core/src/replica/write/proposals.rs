@@ -150,11 +150,13 @@ impl OwnProposals {
     pub(crate) fn given(&mut self, own: impl IntoIterator<Item = Own>, term: u64) {
         debug_assert!(term >= self.term, "I8: a proposal is given to an earlier leader");
         if self.term != term {
-            (self.term, self.issued) = (term, 0);
+            self.term = term;
+            self.issued = 0;
         }
         for mut own in own {
             self.issued += 1;
-            (own.term, own.number) = (term, self.issued);
+            own.term = term;
+            own.number = self.issued;
             self.given.push_back(own);
         }
     }
@@ -275,7 +277,8 @@ impl ForeignProposals {
         }
         let (last_boot, newest) = self.taken.entry(sender).or_default();
         if *last_boot != boot {
-            (*last_boot, *newest) = (boot, 0);
+            *last_boot = boot;
+            *newest = 0;
         }
         for proposal in sent {
             if proposal.term == self.term && proposal.number == *newest + 1 {

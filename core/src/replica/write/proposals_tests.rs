@@ -108,7 +108,8 @@ fn a_former_leader_ends_no_leases() {
 
 #[test]
 fn what_comes_after_a_lost_proposal_waits_until_that_is_sent_again() {
-    let (own, mut leader) = (&mut OwnProposals::default(), ForeignProposals::default());
+    let own = &mut OwnProposals::default();
+    let mut leader = ForeignProposals::default();
     add(own, 1, 0);
     forward(own, 5);
     add(own, 2, 0);
@@ -120,7 +121,8 @@ fn what_comes_after_a_lost_proposal_waits_until_that_is_sent_again() {
 
 #[test]
 fn a_leader_takes_each_proposal_once_and_only_in_its_term() {
-    let (own, mut leader) = (&mut OwnProposals::default(), ForeignProposals::default());
+    let own = &mut OwnProposals::default();
+    let mut leader = ForeignProposals::default();
     add(own, 1, 0);
     let first = forward(own, 5);
     leader.add((2, 7), first.clone(), 5);

@@ -23,7 +23,8 @@ pub struct Replay {
 impl Replay {
     pub fn open(store: &Store) -> Result<Self, Fault> {
         let recovered = store.recover()?;
-        let (machine, applied) = (recovered.machine, recovered.applied);
+        let machine = recovered.machine;
+        let applied = recovered.applied;
         // They stay off: no other member compares them.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());

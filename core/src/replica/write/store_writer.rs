@@ -62,9 +62,11 @@ impl StoreWriter {
         sizes: PartSizes,
         checksums: Checksums,
     ) -> Self {
-        let (batch, births, to_spill) =
-            (Batch::default(), ChunkChanges::default(), Batch::default());
-        let (revisions, records_revisions) = (EntryRevisions::default(), false);
+        let batch = Batch::default();
+        let births = ChunkChanges::default();
+        let to_spill = Batch::default();
+        let revisions = EntryRevisions::default();
+        let records_revisions = false;
         Self {
             store,
             status,

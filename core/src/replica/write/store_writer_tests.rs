@@ -26,7 +26,8 @@ struct Fixture {
 fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog, sizes: PartSizes) -> Replica {
     let config = ReplicaConfig { sizes, ..ReplicaConfig::TEST };
     let store = Store::new(Arc::clone(engine) as _);
-    let (status, leases) = (Arc::new(MemberStatus::new()), Arc::new(LeaseKeeper::default()));
+    let status = Arc::new(MemberStatus::new());
+    let leases = Arc::new(LeaseKeeper::default());
     let mut replica = Replica::open(config, store, Box::new(log.clone()), status, leases).unwrap();
     settle(&mut replica);
     replica
@@ -96,8 +97,11 @@ fn txn(success: Vec<command::Operation>) -> Command {
 }
 
 fn put(key: &str, number: i64, lease: i64) -> command::Operation {
-    let (key, value) = (Bytes::from(format!("{key}{number}")), Bytes::from_static(b"v"));
-    let (prev_kv, ignore_value, ignore_lease) = (false, false, false);
+    let key = Bytes::from(format!("{key}{number}"));
+    let value = Bytes::from_static(b"v");
+    let prev_kv = false;
+    let ignore_value = false;
+    let ignore_lease = false;
     command::Operation::Put(Put { key, value, lease, prev_kv, ignore_value, ignore_lease })
 }
 
@@ -146,7 +150,8 @@ fn a_large_delete_reports_its_progress_and_leaves_a_gap() {
     let checksums = Checksums::new(1000, 0);
     let mut writer = StoreWriter::new(store.clone(), status.clone(), PartSizes::USUAL, checksums);
     let death = |sub| {
-        let (at, key) = (Revision::new(2, sub), Bytes::from(format!("{sub:03}")));
+        let at = Revision::new(2, sub);
+        let key = Bytes::from(format!("{sub:03}"));
         Mutation::LogBirth { at, key, born: false }
     };
     assert_eq!(status.large_change_at(), None);

@@ -106,7 +106,8 @@ impl Fetch<'_> {
             log: None,
             fault: None,
         };
-        let (holder, avoids_damage) = (locks.then(|| Id(rand::random())), command.is_some());
+        let holder = locks.then(|| Id(rand::random()));
+        let avoids_damage = command.is_some();
         let command =
             &|source: &str, it| command.map(|command| command.of(source, it)).unwrap_or_default();
         let restore =
@@ -163,7 +164,9 @@ impl NewStore<'_, '_> {
 
 impl Target for NewStore<'_, '_> {
     fn begin(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
-        (self.bytes, self.file, self.log) = ((0, manifest.bytes()), None, None);
+        self.bytes = (0, manifest.bytes());
+        self.file = None;
+        self.log = None;
         self.attempt(|Self { state, .. }| {
             if manifest.storage_format > FORMAT {
                 return Err(Fault::corrupt(format!(
@@ -331,7 +334,8 @@ fn apply_segment(
         let committed =
             |it: &Entry| Committed { index: it.index, term: it.term, payload: it.data.clone() };
         replay.apply(part.iter().map(committed).collect())?;
-        let (reached, Entry { index, revision, .. }) = (replay.machine().revision, last);
+        let reached = replay.machine().revision;
+        let Entry { index, revision, .. } = last;
         // A member does not know the revision of an entry from before it kept the log.
         if *revision != 0 && *revision != reached {
             return Err(Fault::corrupt(format!(

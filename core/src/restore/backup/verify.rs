@@ -71,8 +71,10 @@ fn verify_all(
     retry: &Retry<'_>,
     scratch: &Temporary,
 ) -> Result<Verified, Fault> {
-    let (mut verified, mut faults) = (Verified::default(), Vec::new());
-    let (mut locked, mut proven) = (Vec::new(), Vec::new());
+    let mut verified = Verified::default();
+    let mut faults = Vec::new();
+    let mut locked = Vec::new();
+    let mut proven = Vec::new();
     for archive in archives {
         match verify_one(archive, identities, retry, &scratch.path.join("state")) {
             Ok(proof) => {

@@ -141,7 +141,8 @@ fn inspect(
     let warning = lacks_writes
         .then(|| "only etcd's database is shown, and its log may contain later writes".to_owned());
     let ids = tail.and_then(|it| it.ids);
-    let (cluster_id, member_id) = (ids.map(|it| it.cluster), ids.map(|it| it.member));
+    let cluster_id = ids.map(|it| it.cluster);
+    let member_id = ids.map(|it| it.member);
     let origin = Origin { cluster_id, member_id, etcd, ..OriginKind::EtcdDirectory.into() };
     Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
 }

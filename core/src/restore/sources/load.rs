@@ -168,7 +168,8 @@ fn load_kind(
                 if purpose == Purpose::Inspection { Mode::ReadOnly(None) } else { Mode::Locked };
             let state = scratch.state();
             let fetched = backup::fetch(&source, until, &command, mode, &state, scratch.progress)?;
-            let (cluster_id, unix_ms) = (Some(fetched.cluster_id), Some(fetched.unix_ms));
+            let cluster_id = Some(fetched.cluster_id);
+            let unix_ms = Some(fetched.unix_ms);
             let origin = Origin { cluster_id, unix_ms, ..OriginKind::Backup.into() };
             Ok(Loaded { store: scratch.open(false)?, origin, warnings: fetched.warnings })
         }
@@ -183,8 +184,8 @@ fn load_kind(
             load_downloaded(&path, reading, scratch)
         }
         Kind::Running(urls) => {
-            let (path, to_follow) =
-                (scratch.path.join(Name::Downloaded), purpose == Purpose::Standby);
+            let path = scratch.path.join(Name::Downloaded);
+            let to_follow = purpose == Purpose::Standby;
             let (cluster_id, bump) = running::download(&urls, &access, to_follow, &path, scratch)?;
             let mut loaded = load_downloaded(&path, reading, scratch)?;
             loaded.origin.cluster_id = Some(cluster_id);

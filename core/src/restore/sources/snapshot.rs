@@ -73,7 +73,8 @@ pub(super) fn write(
     purpose: Purpose,
     scratch: Scratch<'_>,
 ) -> Result<Store, Fault> {
-    let (total, keeps_history) = (contents.change_bytes, purpose != Purpose::LiveKeys);
+    let total = contents.change_bytes;
+    let keeps_history = purpose != Purpose::LiveKeys;
     check_space(scratch.path, total + if keeps_history { contents.event_bytes } else { 0 })?;
     scratch.report(Stage::Importing, 0, total);
     let store = scratch.open(true)?;
@@ -125,7 +126,9 @@ fn unpack(mut decoder: impl Read, name: &str, scratch: Scratch<'_>) -> Result<Fi
     let unwritable = |error| io_fault(&path, "write", &error);
     let mut file = File::create_new(&path).map_err(unwritable)?;
     std::fs::remove_file(&path).map_err(unwritable)?;
-    let (mut part, mut unpacked, mut stated) = (Vec::new(), 0, 0);
+    let mut part = Vec::new();
+    let mut unpacked = 0;
+    let mut stated = 0;
     loop {
         part.clear();
         let read = (&mut decoder).take(PART_BYTES).read_to_end(&mut part);

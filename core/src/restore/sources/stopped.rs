@@ -90,7 +90,8 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
     let mut files = Vec::new();
     for entry in fs::read_dir(from).map_err(|error| unreadable(from, &error))? {
         let entry = entry.map_err(|error| unreadable(from, &error))?;
-        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let copy = to.join(entry.file_name());
         let kind = path.extension().unwrap_or_default();
         if kind == "spare" || kind == "sst" && fs::hard_link(&path, &copy).is_ok() {
             continue;
@@ -98,7 +99,8 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
         let bytes = entry.metadata().map_err(|error| unreadable(&path, &error))?.len();
         files.push((path, copy, bytes));
     }
-    let (mut done, total) = (0, files.iter().map(|(.., bytes)| bytes).sum());
+    let mut done = 0;
+    let total = files.iter().map(|(.., bytes)| bytes).sum();
     check_space(scratch.path, total)?;
     for (path, copy, bytes) in files {
         let mut file = fs::File::open(&path).map_err(|error| unreadable(&path, &error))?;
@@ -117,7 +119,8 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
 /// is committed. Returns the number of those that other members may have replaced.
 fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
     let LogStart { hard_state, terms } = log.load()?;
-    let (mut replay, last) = (Replay::open(store)?, terms.last().index);
+    let mut replay = Replay::open(store)?;
+    let last = terms.last().index;
     if replay.applied().index < terms.base().index {
         return Err(damaged("the raft log does not continue the data of this member"));
     }

@@ -22,7 +22,9 @@ const PAUSE_FACTOR: u32 = 9;
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
     let status = &context.replica.status;
     // The first check comes early: members that restart each night are checked, too.
-    let (mut interval, mut pause, mut ended) = (every / 24, Duration::ZERO, Instant::now());
+    let mut interval = every / 24;
+    let mut pause = Duration::ZERO;
+    let mut ended = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
         // Until a check ends, it keeps the tables that a compaction replaces.
@@ -34,13 +36,15 @@ pub(crate) async fn run(context: Arc<Context>, every: Duration) {
         let began = Instant::now();
         interval = if check(&context).await { every } else { RETRY.min(every) };
         status.update(|state| state.is_check_requested = false);
-        (pause, ended) = (PAUSE_FACTOR * began.elapsed(), Instant::now());
+        pause = PAUSE_FACTOR * began.elapsed();
+        ended = Instant::now();
     }
 }
 
 /// Returns whether the check has a result.
 async fn check(context: &Context) -> bool {
-    let (reader, began) = (context.replica.reader.clone(), Instant::now());
+    let reader = context.replica.reader.clone();
+    let began = Instant::now();
     let damage = match on_thread(move || reader.verify()).await {
         Ok(()) => {
             let bytes = context.replica.quota.physical_bytes();

@@ -130,11 +130,14 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
     let mut calls = JoinSet::new();
     for ListedMember { name, peer_urls } in others {
         for url in peer_urls {
-            let (name, url, me) = (name.clone(), url.clone(), me.clone());
+            let name = name.clone();
+            let url = url.clone();
+            let me = me.clone();
             calls.spawn(async move { (ask(&url, me).await, name, url) });
         }
     }
-    let (mut responses, mut until) = (Responses::default(), None);
+    let mut responses = Responses::default();
+    let mut until = None;
     while responses.by_name.len() < others.len() {
         let next = match until {
             Some(until) => timeout_at(until, calls.join_next()).await.ok().flatten(),

@@ -48,7 +48,8 @@ struct Schedule {
 impl Schedule {
     fn new(every: Duration) -> Self {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        let (every_ms, retry_ms) = (ms(every), ms(RETRY.min(every)));
+        let every_ms = ms(every);
+        let retry_ms = ms(RETRY.min(every));
         let (due_at, unconfirmed) = Default::default();
         Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, unconfirmed }
     }
@@ -95,11 +96,13 @@ impl Schedule {
 
 /// Never returns, unless `every` is 0.
 pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
-    let (context, mut schedule) = (&worker.context, Schedule::new(every));
+    let context = &worker.context;
+    let mut schedule = Schedule::new(every);
     let own = context.identity.member_id;
     while !every.is_zero() {
         sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
-        let (members, now_ms) = (context.replica.status.members(), clock::monotonic_ms());
+        let members = context.replica.status.members();
+        let now_ms = clock::monotonic_ms();
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
         let unconfirmed = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
@@ -146,12 +149,15 @@ async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
 /// compactions and changes of users. All members begin at the same time: a hash of a large store
 /// may take longer than the pause between two compactions.
 async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
-    let (context, began) = (&worker.context, Instant::now());
+    let context = &worker.context;
+    let began = Instant::now();
     let revision = context.replica.status.visible_revision();
-    let (mut calls, mut silent) = (JoinSet::new(), BTreeMap::new());
+    let mut calls = JoinSet::new();
+    let mut silent = BTreeMap::new();
     for member in context.replica.status.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
-        let (id, request) = (member.id, HashRequest { revision, confirmed_origin: 0 });
+        let id = member.id;
+        let request = HashRequest { revision, confirmed_origin: 0 };
         calls.spawn(async move { (id, client.hash(request).await) });
         silent.insert(id, (member.name.clone(), "timeout".to_owned()));
     }

@@ -83,7 +83,8 @@ fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
 /// Creates this member's data from the leader's snapshot. If this fails, or if the process ends,
 /// complete files stay, and the next attempt gets the rest.
 async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Result<(), FetchError> {
-    let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
+    let Opening { settings, directory, status, .. } = opening;
+    let incoming = opening.incoming();
     let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
     Failpoint::JoinAccepted.reach();
     directory.begin().and_then(|()| incoming.stage.create()).map_err(|fault| fault.to_string())?;

@@ -91,7 +91,8 @@ async fn transfer_after_large_change(context: &Context) -> Result<(), RequestErr
     let status = &context.replica.status;
     // Raft gives a transfer up after an election timeout, and ignores another request until then.
     let pause = context.settings().raft.election_timeout / 2;
-    let (began, until) = (clock::monotonic_ms(), Instant::now() + TRANSFER_TIMEOUT);
+    let began = clock::monotonic_ms();
+    let until = Instant::now() + TRANSFER_TIMEOUT;
     let has_progressed_since = |ms: i64| {
         status.large_change_at().is_some_and(|at_ms| at_ms > ms - pause.as_millis() as i64)
     };

@@ -33,7 +33,8 @@ pub(crate) async fn prepare_to_serve(
     directory: &Arc<Directory>,
 ) -> Result<(), Fault> {
     let worker = &running.workers.admin;
-    let (settings, status) = (worker.context.settings().clone(), &worker.context.replica.status);
+    let settings = worker.context.settings().clone();
+    let status = &worker.context.replica.status;
     let mut is_recovered = running.is_recovered.clone();
     // This fails only when the consensus thread has ended, which reports its fault itself.
     if is_recovered.wait_for(|it| *it).await.is_ok() {

@@ -104,7 +104,8 @@ pub(super) fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
 
 /// The URLs of the other members that only the member list contains.
 fn unconfigured_urls(context: &Context) -> Vec<String> {
-    let (settings, members) = (context.settings(), context.replica.status.members());
+    let settings = context.settings();
+    let members = context.replica.status.members();
     let stored = urls_of_others(&members, context.identity.member_id);
     stored.into_iter().filter(|url| may_be_of_original(url, &FormerUrls::All, &settings)).collect()
 }

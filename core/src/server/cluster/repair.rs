@@ -79,7 +79,8 @@ async fn pause(why: String, logged: &mut String) {
 }
 
 async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
-    let (status, settings) = (&context.replica.status, context.settings().clone());
+    let status = &context.replica.status;
+    let settings = context.settings().clone();
     let members = status.members();
     let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
     // The leader has the newest data.
@@ -114,7 +115,8 @@ async fn transfer_leadership(context: &Context) {
 /// Decides what follows from a fault that stops the member. `Ok`: the store is damaged and other
 /// members may be healthy, so the process must restart.
 pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
-    let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
+    let Opening { settings, directory, status, .. } = opening;
+    let incoming = opening.incoming();
     // The last survivor has no other member to ask.
     let is_forcing = settings.member.force_new_cluster > force::used(settings);
     let is_due = fault.is_damaged_store() && !is_forcing;
@@ -141,14 +143,16 @@ pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
 
 /// Tries to fetch a snapshot for a damaged store, before that store is opened.
 pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
-    let (identity, incoming) = (opening.identity()?, opening.incoming());
+    let identity = opening.identity()?;
+    let incoming = opening.incoming();
     let (urls, opens) = inspect(opening, identity.member_id);
     // The log has the rest. Without this member the others may not be able to apply more.
     let applied_min = resync::log_base(opening)?;
     opening.status.set_waiting(
         "the files of this member are damaged; fetching a snapshot from a healthy member",
     );
-    let (until, mut logged) = (Instant::now() + START_TIMEOUT, String::new());
+    let until = Instant::now() + START_TIMEOUT;
+    let mut logged = String::new();
     while !urls.is_empty() && (!opens || Instant::now() < until) {
         let request = resync::request_at_start(&identity, &incoming);
         let request = FilesRequest { from_any_member: true, ..request };

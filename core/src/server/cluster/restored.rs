@@ -74,8 +74,10 @@ pub(crate) fn explain(settings: &Settings, answers: &Siblings) -> String {
 
 /// After a crash in here, the next start does the same again.
 pub(crate) fn name_members(opening: &Opening) -> Result<(), Fault> {
-    let (Opening { settings, directory, .. }, identity) = (opening, opening.identity()?);
-    let (name, peer_urls) = (&settings.member.name, settings.member.advertise_peer_urls.clone());
+    let Opening { settings, directory, .. } = opening;
+    let identity = opening.identity()?;
+    let name = &settings.member.name;
+    let peer_urls = settings.member.advertise_peer_urls.clone();
     let own = Member { id: identity.member_id, name: name.clone(), peer_urls, ..Member::default() };
     // As learners they count for no quorum before they have the data. The leader promotes them.
     let announced = others(settings).into_iter().map(|ListedMember { peer_urls, .. }| Member {

@@ -108,12 +108,14 @@ async fn get(
     let incoming = &Incoming::of(&settings.member.data_dir);
     let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
     Failpoint::SnapshotReceived.reach();
-    let (new, began) = (incoming.clone(), Instant::now());
+    let new = incoming.clone();
+    let began = Instant::now();
     let verified = block_check::on_thread(move || new.verify()).await;
     let verified = verified.and_then(|()| incoming.sender().remove());
     match verified.and_then(|()| origin::write(&incoming.state(), sender.origin)) {
         Ok(()) => {
-            let (bytes, took_ms) = (incoming.received_bytes(), began.elapsed().as_millis());
+            let bytes = incoming.received_bytes();
+            let took_ms = began.elapsed().as_millis();
             tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
             Ok(peek(incoming, settings).await?)
         }
@@ -138,7 +140,8 @@ async fn get(
 /// Runs [`open::peek`] on the snapshot. Removes damaged files, so that the
 /// next attempt does not keep them.
 async fn peek(incoming: &Incoming, settings: &Settings) -> Result<(Applied, Vec<Member>), String> {
-    let (settings, new) = (settings.clone(), incoming.clone());
+    let settings = settings.clone();
+    let new = incoming.clone();
     let opened = spawn_blocking(move || {
         open::peek(&settings, &new.state()).inspect_err(|fault| {
             if fault.is_damaged_store() {
@@ -219,7 +222,8 @@ pub(super) fn request_while_serving(
     incoming: &Incoming,
 ) -> Result<FilesRequest, String> {
     incoming.stage.create().map_err(|fault| fault.to_string())?;
-    let (free, kept) = (incoming.available_bytes(), free_bytes_to_keep(&replica.status));
+    let free = incoming.available_bytes();
+    let kept = free_bytes_to_keep(&replica.status);
     Ok(request(identity.cluster_id, identity.member_id, free, kept))
 }
 
@@ -256,8 +260,10 @@ pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> 
 
 /// Fetches a snapshot from the leader for data that differs, before that data is opened.
 pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
-    let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
-    let (identity, has_diverged) = (opening.identity()?, incoming.stage.has(Name::Diverged));
+    let Opening { settings, directory, status, .. } = opening;
+    let incoming = opening.incoming();
+    let identity = opening.identity()?;
+    let has_diverged = incoming.stage.has(Name::Diverged);
     let (applied_min, members) = match open::peek(settings, &directory.state()) {
         Err(fault) if fault.is_damaged_store() && settings.member.cluster.len() > 1 => {
             (log_base(opening)?, Vec::new())
@@ -318,7 +324,8 @@ pub(super) async fn get_newer(
     request: FilesRequest,
     applied_min: u64,
 ) -> Result<(), String> {
-    let (mut reasons, mut urls) = (Vec::new(), Vec::from_iter(urls));
+    let mut reasons = Vec::new();
+    let mut urls = Vec::from_iter(urls);
     // The member that has sent a part comes first.
     let sender = Incoming::of(&settings.member.data_dir).sender().text();
     urls.sort_by_key(|url| Some(*url) != sender.as_ref());

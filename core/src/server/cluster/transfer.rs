@@ -85,7 +85,8 @@ pub(super) async fn fetch(
     let has = Received::default();
     let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
-    let (mut had, mut until) = (Received::default(), Instant::now() + FILES_KEPT);
+    let mut had = Received::default();
+    let mut until = Instant::now() + FILES_KEPT;
     while !files.take(&url, &mut parts).await.map_err(|why| format!("{url}: {why}"))? {
         if files.has == had {
             if Instant::now() > until {
@@ -93,7 +94,8 @@ pub(super) async fn fetch(
             }
             sleep(RETRY).await;
         } else {
-            (had, until) = (files.has.clone(), Instant::now() + FILES_KEPT);
+            had = files.has.clone();
+            until = Instant::now() + FILES_KEPT;
         }
         let rest = FilesRequest { has: Some(files.has.clone()), ..request.clone() };
         (url, parts) = ask_again(urls, &rest, until).await?;
@@ -188,7 +190,8 @@ impl Files<'_> {
     /// A transfer begins. Keeps the first of its tables if they are here already, and removes all
     /// other files.
     async fn begin(&mut self, url: &str, transfer: u64, listed: Vec<Table>) -> Result<(), String> {
-        let (directory, url) = (self.directory.to_owned(), url.to_owned());
+        let directory = self.directory.to_owned();
+        let url = url.to_owned();
         let kept = spawn_blocking(move || {
             let kept = tables::keep(&directory, listed);
             // If this fails, a next attempt asks the leader.
@@ -199,7 +202,8 @@ impl Files<'_> {
         let kept = kept.map_err(|error| self.fault("compare", &error))?;
         self.has.transfer = transfer;
         if let Some(newest) = kept.last() {
-            (self.has.name, self.has.bytes) = (newest.name.clone(), newest.bytes);
+            self.has.name = newest.name.clone();
+            self.has.bytes = newest.bytes;
             tracing::info!(
                 files = kept.len(),
                 bytes = kept.iter().map(|table| table.bytes).sum::<u64>(),
@@ -230,7 +234,8 @@ impl Files<'_> {
         }
         let file = File::create(self.directory.join(unfinished(&name)));
         self.file = Some(Arc::new(file.map_err(|error| self.fault("write", &error))?));
-        (self.has.name, self.has.bytes) = (name, 0);
+        self.has.name = name;
+        self.has.bytes = 0;
         Ok(())
     }
 
@@ -248,7 +253,8 @@ impl Files<'_> {
         let synced = syncing.await.map_err(|error| error.to_string())?;
         synced.map_err(|error| self.fault("sync", &error))?;
         Failpoint::SnapshotFileReceived.reach();
-        let (from, to) = (self.directory.join(unfinished(&name)), self.directory.join(&name));
+        let from = self.directory.join(unfinished(&name));
+        let to = self.directory.join(&name);
         std::fs::rename(from, to).map_err(|error| self.fault("rename", &error))
     }
 

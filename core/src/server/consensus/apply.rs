@@ -20,7 +20,8 @@ pub(super) struct ApplyThread {
 
 impl ApplyThread {
     pub(super) fn start(context: Arc<Context>) -> Result<Self, Fault> {
-        let ((jobs, given), (result, results)) = (sync_channel(1), sync_channel(1));
+        let (jobs, given) = sync_channel(1);
+        let (result, results) = sync_channel(1);
         spawn("apply".to_owned(), move || {
             for job in given {
                 if result.send(run(job, &context)).is_err() {

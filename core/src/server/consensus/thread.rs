@@ -52,12 +52,15 @@ impl Consensus {
     /// The main loop: gives all queued inputs to the replica, and runs [`Self::iterate`]. The loop
     /// waits for inputs only when the replica has no more work.
     fn run(mut self, mut apply: ApplyThread, prefetch: &PrefetchThread) -> Result<(), Fault> {
-        let (mut inputs, mut events) = (Vec::new(), EventLog::default());
-        let (mut next_tick, mut has_more) = (Instant::now(), false);
+        let mut inputs = Vec::new();
+        let mut events = EventLog::default();
+        let mut next_tick = Instant::now();
+        let mut has_more = false;
         loop {
             let until_tick = next_tick.saturating_duration_since(Instant::now());
             // In this order: if the log is due in between, proposals are taken.
-            let (due_in, takes_proposals) = (self.replica.due_in(), self.replica.takes_proposals());
+            let due_in = self.replica.due_in();
+            let takes_proposals = self.replica.takes_proposals();
             let due_in = if has_more { Some(Duration::ZERO) } else { due_in };
             let timeout = due_in.map_or(until_tick, |due_in| due_in.min(until_tick));
             self.inbox.take(&mut inputs, timeout, takes_proposals);
@@ -130,7 +133,8 @@ impl Consensus {
 
     fn deliver(&mut self, outputs: &mut Outputs) {
         let Context { replica, telemetry, peers, .. } = &*self.context;
-        let (status, Telemetry { metrics, traces, .. }) = (&replica.status, telemetry);
+        let status = &replica.status;
+        let Telemetry { metrics, traces, .. } = telemetry;
         if std::mem::take(&mut outputs.synced) {
             metrics.log_sync.observe(status.last_sync_us() as f64 / 1e6);
         }

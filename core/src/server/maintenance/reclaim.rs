@@ -207,7 +207,8 @@ impl Reclamation {
     /// space. Returns `true` at most every 5 s, and only if entries were applied since the last
     /// time.
     fn is_space_short(&self) -> bool {
-        let (status, now) = (&self.context.replica.status, clock::monotonic_ms());
+        let status = &self.context.replica.status;
+        let now = clock::monotonic_ms();
         let kept = status.logical_bytes();
         let deleted = self.context.replica.quota.physical_bytes() - kept;
         let is_full = self.lacks_space() && deleted > worth_bytes(kept);

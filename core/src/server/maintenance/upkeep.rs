@@ -229,7 +229,8 @@ impl Flushes {
     fn is_replay_long(&mut self) -> bool {
         let before = std::mem::replace(&mut self.keys, self.status.keys());
         self.deleted += before.saturating_sub(self.keys).max(0).cast_unsigned();
-        let (applied, bytes) = (self.status.applied_index(), self.status.applied_bytes());
+        let applied = self.status.applied_index();
+        let bytes = self.status.applied_bytes();
         if self.durable >= self.applied.0 {
             self.flushed_bytes = self.applied.1;
             self.applied = (applied, bytes);

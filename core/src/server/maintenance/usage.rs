@@ -130,7 +130,8 @@ impl Scanner {
         self.begin_if_due(request)?;
         let Some(mut running) = self.running.take() else { return Ok(POLL_INTERVAL) };
         if self.store.at_one_moment(|rows| running.scan.advance(rows))? {
-            let (at, took) = (Instant::now(), running.began.elapsed());
+            let at = Instant::now();
+            let took = running.began.elapsed();
             self.newest = Some(Measured { scanned: running.scan.finish(), at, took });
             self.succeed();
             return Ok(began.elapsed());
@@ -171,7 +172,8 @@ impl Scanner {
     }
 
     fn succeed(&mut self) {
-        (self.ended, self.has_failed) = (Some(Instant::now()), false);
+        self.ended = Some(Instant::now());
+        self.has_failed = false;
         self.publish();
         self.context.usage.end_requests(self.request, None);
     }
@@ -182,7 +184,8 @@ impl Scanner {
         if !self.has_failed {
             tracing::warn!(error = %fault, "cannot measure the usage by prefix");
         }
-        (self.ended, self.has_failed) = (Some(Instant::now()), true);
+        self.ended = Some(Instant::now());
+        self.has_failed = true;
         self.context.usage.end_requests(self.request, Some(fault.to_string()));
     }
 
@@ -223,7 +226,8 @@ impl QuotaScans {
         }
         let lists = Arc::clone(&context.replica.status.quotas.lists());
         for (_, quota) in lists.all().filter(|(_, quota)| quota.sum.used().is_none()) {
-            let (prefix, began) = (quota.name.as_str(), Instant::now());
+            let prefix = quota.name.as_str();
+            let began = Instant::now();
             match scan(context, store, &quota.sum) {
                 Ok(true) => {
                     let took_ms = began.elapsed().as_millis() as u64;
@@ -243,7 +247,8 @@ impl QuotaScans {
 fn scan(context: &Context, store: &Store, sum: &Arc<Sum>) -> Result<bool, Fault> {
     let quotas = &context.replica.status.quotas;
     let is_wanted = || quotas.lists().all().any(|(_, quota)| Arc::ptr_eq(&quota.sum, sum));
-    let (mut pending, mut began) = (Pending::default(), Instant::now());
+    let mut pending = Pending::default();
+    let mut began = Instant::now();
     let mut goes_on = || {
         pending = context.usage.wait(pending, began.elapsed());
         began = Instant::now();

@@ -48,7 +48,9 @@ impl Handshakes {
     /// `stage_max`: connections in each stage.
     pub(crate) fn new(port: Arc<Port>, stage_max: usize) -> Self {
         let stage = || Stage::new(stage_max);
-        let (before_hello, after_hello, before_request) = (stage(), stage(), stage());
+        let before_hello = stage();
+        let after_hello = stage();
+        let before_request = stage();
         Self { port, before_hello, after_hello, before_request, log: LogThrottle::default() }
     }
 
@@ -59,7 +61,8 @@ impl Handshakes {
         socket: Socket,
         allows_plain: bool,
     ) -> Option<(Connection, bool)> {
-        let (address, until) = (socket.address(), Instant::now() + Port::HANDSHAKE_TIMEOUT);
+        let address = socket.address();
+        let until = Instant::now() + Port::HANDSHAKE_TIMEOUT;
         let fail = |error: &io::Error| self.fail(address, error);
         let opening = self.before_hello.pass(until, open(socket, allows_plain, &fail)).await;
         let opening = opening.inspect_err(fail).ok()??;
@@ -90,7 +93,8 @@ impl Handshakes {
     fn fail(&self, address: std::net::SocketAddr, error: &io::Error) {
         self.port.handshake_failures.fetch_add(1, Ordering::Relaxed);
         if let Some(unlogged) = self.log.allow(clock::monotonic_ms()) {
-            let (port, reason) = (self.port.side.name(), tls::reason(error));
+            let port = self.port.side.name();
+            let reason = tls::reason(error);
             tracing::warn!(port, %address, reason, unlogged, "a TLS handshake has failed");
         }
     }

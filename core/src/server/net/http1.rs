@@ -172,7 +172,8 @@ impl Service<Request<Incoming>> for Requests {
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let (place, is_json) = (Arc::clone(&self.0), is_gateway_path(request.uri().path()));
+        let place = Arc::clone(&self.0);
+        let is_json = is_gateway_path(request.uri().path());
         place.outlives_close.store(!is_json, Ordering::Relaxed);
         place.is_handling.store(true, Ordering::Relaxed);
         Box::pin(async move {
@@ -185,7 +186,8 @@ impl Service<Request<Incoming>> for Requests {
                 }
                 None => Poll::Ready(Arc::clone(&place.first)),
             });
-            let (worker, remote) = (worker.await, Arc::clone(&place.remote));
+            let worker = worker.await;
+            let remote = Arc::clone(&place.remote);
             let has_body = !request.body().is_end_stream();
             let mut response =
                 router::serve(worker, remote, request.map(BodySource::Http1)).await?;
@@ -275,7 +277,8 @@ impl Socket {
     }
 
     fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
-        (self.unanswered, self.is_writing) = (0, true);
+        self.unanswered = 0;
+        self.is_writing = true;
         if outcome.is_pending() {
             self.place.remote.memory.note_buffers(2 * BUFFER_BYTES + BLOCKED_BYTES);
         }

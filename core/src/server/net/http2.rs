@@ -91,7 +91,8 @@ where
     let Ok(connection) = timeout(PING_AFTER + PONG_WITHIN, handshake).await else { return Ok(()) };
     let mut connection = connection?;
     let is_gone = client_is_gone(connection.ping_pong(), &traffic);
-    let (mut goes_away, mut shutdown_began) = (pin!(Some(goes_away)), None);
+    let mut goes_away = pin!(Some(goes_away));
+    let mut shutdown_began = None;
     let accepting = poll_fn(|cx| {
         if goes_away.as_mut().as_pin_mut().is_some_and(|it| it.poll(cx).is_ready()) {
             goes_away.set(None);

@@ -139,9 +139,11 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
     };
     let mut ended = Vec::new();
     let mut start = |name: String, worker, targets| {
-        let ((sender, accepted), (mover, moved)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+        let (sender, accepted) = mpsc::channel(QUEUE);
+        let (mover, moved) = mpsc::channel(QUEUE);
         let (end, ending) = oneshot::channel();
-        let (connections, stopping) = (Arc::<AtomicUsize>::default(), stopping.clone());
+        let connections = Arc::<AtomicUsize>::default();
+        let stopping = stopping.clone();
         let thread = Thread { worker, connections: Arc::clone(&connections), stopping, targets };
         spawn_serving(name, context.admission.read_pools.threads, move |runtime| {
             Arc::new(thread).run(runtime, (accepted, moved), end);
@@ -158,7 +160,8 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
     let http = start("http".to_owned(), next_worker(), targets)?.0;
     let unauthenticated = Arc::clone(&context.admission.unauthenticated);
     let threads = ServingThreads { grpc, http, unauthenticated };
-    let (admin, peers) = (next_worker(), next_worker());
+    let admin = next_worker();
+    let peers = next_worker();
     let mailboxes = Mailboxes::new(all, count);
     Ok(Workers { threads, mailboxes, grpc: workers, admin, peers, ended, stop })
 }
@@ -227,14 +230,16 @@ impl Thread {
         while let Some(Accepted { stream, is_http2, serves, counted, memory }) =
             accepted.recv().await
         {
-            let (client, common_name) = (stream.address(), stream.common_name());
+            let client = stream.address();
+            let common_name = stream.common_name();
             tracing::debug!(%client, ?common_name, "a client has connected");
             let context = &self.worker.context;
             let mut remote = Remote::new(&context.admission.rates, client, common_name, memory);
             remote.note_certificate(&context.replica.status.auth());
             remote.is_beyond_limit = counted.iter().all(|open| open.memory.is_none());
             remote.has_tls = stream.has_tls();
-            let (thread, remote) = (Arc::clone(&self), Arc::new(remote.served_only(serves)));
+            let thread = Arc::clone(&self);
+            let remote = Arc::new(remote.served_only(serves));
             if is_http2 {
                 tokio::spawn(thread.serve_http2(stream, remote, counted));
             } else {

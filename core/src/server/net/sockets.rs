@@ -157,7 +157,8 @@ fn bind_addresses(
         all.iter().any(|wide| wide != address && covers(widened(*wide, settings), *address))
     };
     let shares_port = !has_one_scheme && all.iter().any(is_covered);
-    let (mut failed, mut is_served) = (None, false);
+    let mut failed = None;
+    let mut is_served = false;
     for address in url.addresses() {
         let place = Place::Address(address);
         if has_one_scheme && is_covered(&address) || share(bound, &place, url) {

@@ -53,7 +53,8 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
     let resolver = Resolver::builder_tokio().and_then(|it| it.build()).map_err(|error| {
         Fault::unavailable(format!("cannot ask DNS: {error}; check /etc/resolv.conf"))
     })?;
-    let (mut records, mut failures) = (Records::new(), Vec::new());
+    let mut records = Records::new();
+    let mut failures = Vec::new();
     for (scheme, name) in discovery.records() {
         let found = match timeout(TIMEOUT, resolver.srv_lookup(name.as_str())).await {
             Ok(Ok(found)) => found,

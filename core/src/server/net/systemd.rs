@@ -24,7 +24,8 @@ pub(crate) fn stopping() {
 /// Reports the steps of the start, and returns when it is over. A start that hangs gets no more
 /// time.
 pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
-    let (mut told, mut progress) = (String::new(), status.replay());
+    let mut told = String::new();
+    let mut progress = status.replay();
     loop {
         let step = match status.phase() {
             Phase::Starting => "starting",

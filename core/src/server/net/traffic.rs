@@ -139,7 +139,8 @@ impl Frames {
                 continue;
             }
             let [.., high, middle, low, kind, flags, _, _, _, _] = self.head.to_be_bytes();
-            (self.skip, self.head_len) = (u32::from_be_bytes([0, high, middle, low]) as usize, 0);
+            self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
+            self.head_len = 0;
             match kind {
                 HEADERS | CONTINUATION => {
                     add(&traffic.header_block, self.skip);

@@ -120,13 +120,14 @@ const REST_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     let others = (0..ORDINALS).filter(|ordinal| *ordinal != pod.ordinal);
     let ask = |at| {
-        let (name, url) = (pod.name_of(at), pod.url_of(at));
+        let name = pod.name_of(at);
+        let url = pod.url_of(at);
         async move { (at, sibling(&name, &url, handshake(&url, Introduction::default()).await)) }
     };
     let mut calls: JoinSet<_> = others.clone().map(ask).collect();
     let silent = |at| (at, Sibling::Unreachable("no response in time".to_owned()));
-    let (mut siblings, mut until) =
-        (others.map(silent).collect::<Siblings>(), Instant::now() + limit);
+    let mut siblings = others.map(silent).collect::<Siblings>();
+    let mut until = Instant::now() + limit;
     while let Ok(Some(Ok((at, sibling)))) = timeout_at(until, calls.join_next()).await {
         if matches!(sibling, Sibling::Member { .. }) {
             until = until.min(Instant::now() + REST_TIMEOUT);

@@ -19,7 +19,8 @@ const SIDECAR_SILENT_MS: i64 = 3000;
 
 /// Returns when this member is removed, is to stay a member, or has waited in vain.
 pub(crate) async fn settle(context: &Context) {
-    let (settings, status) = (context.settings().clone(), &context.replica.status);
+    let settings = context.settings().clone();
+    let status = &context.replica.status;
     let Some(pod) = settings.pod.as_ref().filter(|pod| pod.manage_members) else { return };
     status.scale.update(|scale| scale.may_leave = true);
     let began = Instant::now();
@@ -30,7 +31,8 @@ pub(crate) async fn settle(context: &Context) {
             drop(Aside::of(&settings.member.data_dir).request(Rejoin::Left));
             return;
         }
-        let (scale, members) = (status.scale.get(), status.members());
+        let scale = status.scale.get();
+        let members = status.members();
         let is_alone = members.iter().all(|member| member.id == context.identity.member_id);
         if is_alone || scale.may_stop {
             break;

@@ -35,15 +35,20 @@ const REQUEST_LASTS: Duration = Duration::from_secs(30);
 
 /// Returns when the process is to restart, and to become the only member.
 pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
-    let (data_dir, status) = (&context.settings().member.data_dir.clone(), &context.replica.status);
+    let data_dir = &context.settings().member.data_dir.clone();
+    let status = &context.replica.status;
     let record = Record::of(data_dir, Name::Recovered);
-    let (mut used, mut leaderless_since, mut has_warned) = (record.number(), Instant::now(), false);
+    let mut used = record.number();
+    let mut leaderless_since = Instant::now();
+    let mut has_warned = false;
     loop {
         sleep(POLL_INTERVAL).await;
-        let (settings, has_leader) = (context.settings().clone(), status.leader() != 0);
+        let settings = context.settings().clone();
+        let has_leader = status.leader() != 0;
         let Some(pod) = &settings.pod else { return pending().await };
         if has_leader {
-            (leaderless_since, has_warned) = (Instant::now(), false);
+            leaderless_since = Instant::now();
+            has_warned = false;
         }
         let Some((_, number)) = pod.recover_from.filter(|it| it.0 == pod.ordinal) else { continue };
         let is_lost = leaderless_since.elapsed() > LEADERLESS * settings.raft.election_timeout;

@@ -65,7 +65,8 @@ pub(crate) fn set_aside(opening: &Opening, reason: Option<Rejoin>) -> Result<(),
     if reason == Some(Rejoin::Promoted) {
         return Ok(());
     }
-    let (path, reason) = (aside.path().display(), reason.map_or("unknown", Rejoin::name));
+    let path = aside.path().display();
+    let reason = reason.map_or("unknown", Rejoin::name);
     tracing::warn!(reason, %path, "this pod has set its data aside, and joins as a new member");
     Ok(())
 }
@@ -77,7 +78,8 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
     status.set_waiting("the data of this pod is damaged, and it waits for a quorum of the others");
     let own = directory::cluster_id(&settings.member.data_dir);
     let proof = 3 * settings.raft.election_timeout;
-    let (until, mut leads_since) = (Instant::now() + QUORUM_TIMEOUT + proof, None);
+    let until = Instant::now() + QUORUM_TIMEOUT + proof;
+    let mut leads_since = None;
     let has_quorum = loop {
         let asked_at = Instant::now();
         let siblings = survey(pod, SURVEY_TIMEOUT).await;

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_change_of_users_may_be_missing_for_five_minutes_and_enabled_auth_not_at_all() {
-        let (mut rights, began) = (Rights::default(), Instant::now());
+        let mut rights = Rights::default();
+        let began = Instant::now();
         for (own, of_source, at_s, are_usable) in [
             ((false, 3), (true, 3), 0, false),
             ((true, 3), (true, 4), 10, true),

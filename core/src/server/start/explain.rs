@@ -24,13 +24,15 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
         let why = settings.reworded(&fault.to_string());
         format!("exit with code {}: {}", fault.kind.exit_code(), harmless(&why))
     };
-    let (member, disk) = (&settings.member, facts::disk(settings));
+    let member = &settings.member;
+    let disk = facts::disk(settings);
     if let Ok(Some(found)) = foreign(&member.data_dir) {
         return vec![exit(Fault::corrupt(found.to_string()))];
     }
     let asks_dns = member.discovery.is_some() && matches!(disk.data, Data::None | Data::Unfinished);
     let wishes = facts::wishes(settings, member.cluster.len() > 1 || asks_dns);
-    let (mut facts, mut lines) = (Facts { disk, wishes, known: Known::default() }, Vec::new());
+    let mut facts = Facts { disk, wishes, known: Known::default() };
+    let mut lines = Vec::new();
     loop {
         let step = start::next(&facts);
         lines.push(match step {

@@ -13,7 +13,8 @@ use crate::store::snapshot::was_standby;
 
 pub(super) fn disk(settings: &Settings) -> Disk {
     let path = &settings.member.data_dir;
-    let (has, incoming) = (|name: Name| path.join(name).exists(), Stage::of(path, Name::Incoming));
+    let has = |name: Name| path.join(name).exists();
+    let incoming = Stage::of(path, Name::Incoming);
     let (data, incarnation) = data(settings).unwrap_or((Data::Unusable, Incarnation::default()));
     Disk {
         data,
@@ -40,7 +41,8 @@ pub(super) fn disk(settings: &Settings) -> Disk {
 
 fn to_promote(settings: &Settings) -> ToPromote {
     let Some(id) = settings.follow.promote else { return ToPromote::Nowhere };
-    let (path, aside) = (&settings.member.data_dir, Aside::of(&settings.member.data_dir));
+    let path = &settings.member.data_dir;
+    let aside = Aside::of(&settings.member.data_dir);
     let is_promoted = aside.kept().is_some_and(|(reason, _at)| reason == Some(Rejoin::Promoted));
     // A standby may have taken over unnoticed. Then the other pods may have newer writes.
     let is_standby = || was_standby(&path.join(Name::State)).unwrap_or(false);
@@ -68,7 +70,8 @@ pub(super) fn data(settings: &Settings) -> Result<(Data, Incarnation), Fault> {
 }
 
 pub(super) fn wishes(settings: &Settings, lists_others: bool) -> Wishes {
-    let (pod, promotes) = (settings.pod.as_ref(), settings.follow.promote.is_some());
+    let pod = settings.pod.as_ref();
+    let promotes = settings.follow.promote.is_some();
     Wishes {
         force: settings.member.force_new_cluster,
         force_needs_data: forces_without_data(settings),

@@ -40,7 +40,8 @@ impl Attempts {
         opening: &Opening,
         step: &StartStep,
     ) -> Result<Option<String>, Fault> {
-        let (status, began) = (&opening.status, Instant::now());
+        let status = &opening.status;
+        let began = Instant::now();
         if let Some((_, why)) = self.failure.as_ref().filter(|it| it.0.elapsed() < self.pause) {
             return Ok(Some(why.clone()));
         }
@@ -87,7 +88,8 @@ impl Attempts {
 fn restore_from(opening: &Opening) -> Result<Restored, String> {
     opening.status.set_waiting("no pod has data, and this one records the restore token");
     let restore = token::claim(&opening.settings, &opening.directory)?;
-    let (from, until) = (restore.from.clone(), restore.to);
+    let from = restore.from.clone();
+    let until = restore.to;
     tracing::info!(from, to = until.to_string(), "no pod has data, so this one restores it");
     let identity_file = opening.settings.backup.identity_file.clone();
     let source = RestoreSource { until, identity_file, ..source(opening, from) };

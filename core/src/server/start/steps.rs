@@ -110,7 +110,8 @@ impl Start {
                 let (incarnation, me) = self.introduce()?;
                 let (listed, responses) =
                     bootstrap::ask_listed(&self.first_members, &incarnation, &me).await;
-                (self.known.listed, self.responses) = (Some(listed), responses);
+                self.known.listed = Some(listed);
+                self.responses = responses;
             }
             StartStep::Agree(list) => self.responses.agree(directory, list)?,
             StartStep::Join(pods) => self.join(pods).await,
@@ -128,7 +129,8 @@ impl Start {
             StartStep::Replace => resync::replace_different(opening).await?,
             StartStep::Repair => repair::before_opening(opening).await?,
             _ => {
-                let (local, facts) = (step.clone(), facts.clone());
+                let local = step.clone();
+                let facts = facts.clone();
                 let done = opening.blocking(move |it| perform_locally(it, &local, &facts)).await;
                 self.keeps_damage |= done.is_err() && matches!(step, StartStep::SetAside(_));
                 done?;
@@ -234,7 +236,8 @@ impl Start {
 
 /// Performs the steps that need only the disk. Blocks.
 fn perform_locally(opening: &Opening, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
-    let (Opening { settings, directory, status, .. }, incoming) = (opening, opening.incoming());
+    let Opening { settings, directory, status, .. } = opening;
+    let incoming = opening.incoming();
     match step {
         StartStep::KeepDamaged => {
             tracing::error!("the other pods have no quorum, so this one keeps its damaged data");

@@ -100,7 +100,8 @@ mod tests {
         let present = ["IDENTITY", "VOLUME", "state", "log"];
         for moved in 0..=present.len() {
             let dir = tempfile::tempdir().unwrap();
-            let (aside, part) = (Aside::of(dir.path()), dir.path().join("set-aside.part"));
+            let aside = Aside::of(dir.path());
+            let part = dir.path().join("set-aside.part");
             fs::create_dir(&part).unwrap();
             aside.request(Rejoin::Damaged).unwrap();
             for (at, name) in present.iter().enumerate() {

@@ -203,7 +203,8 @@ impl Directory {
 /// data. Other data without an identity is refused, because it may belong to any member.
 pub fn identity(directory: &Path) -> Result<Option<Identity>, Fault> {
     let Some(identity) = identity_of_any_format(directory)? else { return Ok(None) };
-    let (path, format) = (directory.join(Name::Identity), identity.format);
+    let path = directory.join(Name::Identity);
+    let format = identity.format;
     let name = path.display();
     let mismatch = format!(
         "{name}: the data has format {format}, and this version reads {FORMAT} and \

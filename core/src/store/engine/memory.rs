@@ -188,7 +188,8 @@ impl Engine for MemoryEngine {
         let rows = Arc::clone(self.state.lock().flushed.rows(column));
         let keys: Vec<_> = rows.keys().map(|key| Bytes::copy_from_slice(key)).collect();
         let file = |keys: &[Bytes]| {
-            let (first, last) = (keys.first()?.clone(), keys.last()?.clone());
+            let first = keys.first()?.clone();
+            let last = keys.last()?.clone();
             let bytes = keys.iter().filter_map(|key| rows.get(&key[..])).map(Bytes::len);
             let bytes = bytes.sum::<usize>() as u64;
             Some(TableFile { first, last, rows: keys.len() as u64, bytes })
@@ -280,7 +281,8 @@ impl MemoryCursor {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Self, Fault> {
-        let (rows, damage) = (Arc::clone(columns.rows(column)), Arc::clone(&columns.1));
+        let rows = Arc::clone(columns.rows(column));
+        let damage = Arc::clone(&columns.1);
         let bounds = (from.to_vec(), to.map(<[u8]>::to_vec));
         let mut cursor =
             Self { rows, column, damage, order, from: bounds.0, to: bounds.1, current: None };
@@ -328,7 +330,8 @@ mod tests {
 
     #[test]
     fn a_damaged_row_is_noticed_only_by_its_readers_and_by_a_verification() {
-        let (engine, mut batch) = (MemoryEngine::default(), Batch::default());
+        let engine = MemoryEngine::default();
+        let mut batch = Batch::default();
         for key in [b"a", b"b"] {
             batch.put(Column::Values, &[key], &[b"row"]);
         }

@@ -73,7 +73,8 @@ impl RocksEngine {
     pub fn open_within(path: &Path, is_new: bool, budget: Budget) -> Result<Self, Fault> {
         // The directory itself may not exist yet.
         let volume = path.parent().map_or(0, volume_bytes);
-        let (removals, memory) = (Removals::default(), Memory::new(budget, volume));
+        let removals = Removals::default();
+        let memory = Memory::new(budget, volume);
         let columns = Column::ALL.iter();
         let columns = columns.map(|it| Ok((it.name(), of_column(*it, &memory, &removals)?)));
         let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
@@ -102,7 +103,8 @@ impl RocksEngine {
 
     fn family(&self, column: Column) -> Result<&ColumnFamily, Fault> {
         self.db.cf_handle(column.name()).ok_or_else(|| {
-            let (path, name) = (self.db.path().display(), column.name());
+            let path = self.db.path().display();
+            let name = column.name();
             damaged(format!("{path}: the column {name} is missing")).of_rows()
         })
     }
@@ -309,7 +311,9 @@ impl Engine for RocksEngine {
             let rows = self.file_rows.of(&self.db, self.family(column)?, &file);
             let rows = rows.map_err(|error| self.fault(&error))?;
             if let (Some(first), Some(last)) = (file.start_key, file.end_key) {
-                let (first, last, bytes) = (first.into(), last.into(), file.size as u64);
+                let first = first.into();
+                let last = last.into();
+                let bytes = file.size as u64;
                 found.push(TableFile { first, last, rows, bytes });
             }
         }

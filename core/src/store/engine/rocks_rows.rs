@@ -38,14 +38,16 @@ fn estimate(db: &DB, family: &ColumnFamily, file: &LiveFile) -> Result<u64, Erro
     options.set_iterate_upper_bound([&last[..], &[0]].concat());
     let mut cursor = db.raw_iterator_cf_opt(family, options);
     cursor.seek(first);
-    let (mut rows, mut bytes) = (0, 0);
+    let mut rows = 0;
+    let mut bytes = 0;
     while let Some((key, row)) = cursor.item() {
         if bytes >= SAMPLE_BYTES {
             let sizes = db.get_approximate_sizes_cf(family, &[Range::new(first, key)]);
             let sampled: u64 = sizes.iter().sum();
             return Ok((rows * file.size as u64).checked_div(sampled).unwrap_or(0).max(rows));
         }
-        (rows, bytes) = (rows + 1, bytes + key.len() + row.len());
+        rows += 1;
+        bytes = bytes + key.len() + row.len();
         cursor.next();
     }
     cursor.status().map(|()| rows)

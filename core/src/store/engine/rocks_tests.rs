@@ -224,7 +224,8 @@ fn rows_come_from_the_end_within_their_bounds() {
         }
     }
     let descending = |from: &str, to: Option<&str>| {
-        let (from, to) = (from.as_bytes(), to.map(str::as_bytes));
+        let from = from.as_bytes();
+        let to = to.map(str::as_bytes);
         let snapshot = engine.snapshot();
         let mut cursor = snapshot.cursor_in(Order::Descending, Column::Latest, from, to).unwrap();
         let mut keys = String::new();
@@ -245,7 +246,8 @@ fn rows_come_from_the_end_within_their_bounds() {
 
 /// Writes `count` rows of 4 KiB that do not compress to a file of `latest`, and reads them.
 fn write_and_read(engine: &RocksEngine, count: u32) {
-    let (mut batch, mut row) = (Batch::default(), [0; 4096]);
+    let mut batch = Batch::default();
+    let mut row = [0; 4096];
     StdRng::seed_from_u64(1).fill(&mut row[..]);
     (0..count).for_each(|key| batch.put(Column::Latest, &[&key.to_be_bytes()], &[&row]));
     engine.write(&batch).unwrap();
@@ -280,7 +282,8 @@ fn blocks_of_replaced_files_leave_the_cache() {
 fn values_stay_in_the_cache_after_single_reads_but_not_after_a_list() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
-    let (mut batch, keys) = (Batch::default(), [[1], [2], [3]]);
+    let mut batch = Batch::default();
+    let keys = [[1], [2], [3]];
     keys.iter().for_each(|key| batch.put(Column::Values, &[key], &[&vec![7; 1 << 20]]));
     engine.write(&batch).unwrap();
     engine.flush().unwrap();

@@ -24,7 +24,8 @@ const SHARING_BYTES_PER_SECOND: i64 = 64 << 20;
 /// Verifies a database that is in use, by a checkpoint: the open database would take the index of a
 /// table from its cache, and would not read its manifest again.
 pub(super) fn read_open(db: &DB) -> Result<(), String> {
-    let (path, name) = (db.path(), format!("verify-{:x}", rand::random::<u64>()));
+    let path = db.path();
+    let name = format!("verify-{:x}", rand::random::<u64>());
     let links = path.with_file_name(Name::Checkpoints.as_str()).join(name);
     let verified = if link_files(db, &links) {
         let [links, path] = [links.as_path(), path].map(Path::to_string_lossy);

@@ -25,7 +25,8 @@ pub(super) fn born_from(
     }
     let from = encode_position(from);
     let to = encode_position(Revision::start_of(until + 1));
-    let (mut born, mut rows_left) = (0, rows_max);
+    let mut born = 0;
+    let mut rows_left = rows_max;
     let mut cursor = reads.cursor(Column::Births, &from, Some(&to))?;
     while let Some((at, row)) = cursor.row() {
         if rows_left == 0 {
@@ -65,7 +66,8 @@ pub(in crate::store) fn deletes(reads: &dyn Reads, revisions: Range<i64>) -> Res
         return Ok(0);
     }
     let [from, to] = [revisions.start, revisions.end].map(Revision::start_of).map(encode_position);
-    let (mut cursor, mut count) = (reads.scan(Column::Births, &from, Some(&to))?, 0);
+    let mut cursor = reads.scan(Column::Births, &from, Some(&to))?;
+    let mut count = 0;
     while let Some((_, row)) = cursor.row() {
         count += u64::from(row.first() == Some(&0));
         cursor.advance()?;

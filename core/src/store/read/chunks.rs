@@ -232,7 +232,9 @@ mod tests {
                     let empty = model.values().filter(|keys| **keys == 0).count();
                     prop_assert!(empty <= EMPTY_CHUNKS_MAX);
                 }
-                let (first, mut at, mut sum) = (place(&chunks, 0), place(&chunks, 0), 0);
+                let first = place(&chunks, 0);
+                let mut at = place(&chunks, 0);
+                let mut sum = 0;
                 let all: i64 = model.values().sum();
                 for (start, keys) in &model {
                     prop_assert_eq!(chunks.get(at), Some(&chunk(*start, *keys)));
@@ -242,7 +244,8 @@ mod tests {
                         prop_assert_eq!(chunks.keys_between(first, at), sum);
                         prop_assert_eq!(chunks.keys_between(at, chunks.end()), all - sum);
                     }
-                    (at, sum) = (chunks.next(at), sum + keys);
+                    at = chunks.next(at);
+                    sum += keys;
                 }
                 prop_assert_eq!(at, chunks.end());
             }

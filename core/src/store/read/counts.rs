@@ -151,7 +151,8 @@ impl Counts {
                 let removed = |start: &[u8]| batch.delete(Column::Counts, &[start]);
                 self.counted.write().chunks.merge_empty(removed);
             }
-            let (chunks, change) = (&self.counted.read().chunks, if *born { 1 } else { -1 });
+            let chunks = &self.counted.read().chunks;
+            let change = if *born { 1 } else { -1 };
             // The keys of a range delete ascend, so most are in the last chunk that has changed.
             match changes.changes.last_entry().filter(|last| chunks.has(*last.key(), key)) {
                 Some(last) => *last.into_mut() += change,
@@ -232,17 +233,22 @@ impl Counts {
 /// Writes the column of a store that has no chunks yet. Returns the number of keys.
 pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
     const BATCH_BYTES: usize = 1 << 20;
-    let (mut batch, mut start, mut keys, mut total) = (Batch::default(), Vec::new(), 0, 0);
+    let mut batch = Batch::default();
+    let mut start = Vec::new();
+    let mut keys = 0;
+    let mut total = 0;
     let mut cursor = engine.newest().scan(Column::Latest, &[], None)?;
     while let Some((key, _row)) = cursor.row() {
         if keys == CHUNK_KEYS {
             batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
-            (start, keys) = (key.to_vec(), 0);
+            start = key.to_vec();
+            keys = 0;
             if batch.encoded_bytes() > BATCH_BYTES {
                 engine.write(&std::mem::take(&mut batch))?;
             }
         }
-        (keys, total) = (keys + 1, total + 1);
+        keys += 1;
+        total += 1;
         cursor.advance()?;
     }
     batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
@@ -282,7 +288,8 @@ impl Counted {
         if from >= last {
             return None;
         }
-        let (start, until) = (chunks.start(from)?, chunks.start(last));
+        let start = chunks.start(from)?;
+        let until = chunks.start(last);
         let mut ends = Vec::new();
         if !starts_whole {
             ends.push(KeyRange::between(range.start().clone(), Some(start.clone())));
@@ -322,7 +329,8 @@ mod tests {
 
     #[test]
     fn a_split_writes_only_the_rows_of_its_own_chunks() {
-        let (engine, mut batch) = (MemoryEngine::default(), Batch::default());
+        let engine = MemoryEngine::default();
+        let mut batch = Batch::default();
         let at = Revision::start_of(2);
         for key in 0..384_u16 {
             let version = Version::encode(2, at, 1, b"", 0);
@@ -333,7 +341,8 @@ mod tests {
             batch.put(Column::Counts, &[&[start]], &[&encode_number(CHUNK_KEYS)]);
         }
         engine.write(&batch).unwrap();
-        let (counts, mut batch) = (Counts::default(), Batch::default());
+        let counts = Counts::default();
+        let mut batch = Batch::default();
         counts.load(engine.newest()).unwrap();
         let birth = Mutation::LogBirth { at, key: "a".into(), born: true };
         counts.track(&mut ChunkChanges::default(), &birth, engine.newest(), &mut batch).unwrap();

@@ -50,8 +50,10 @@ enum Location {
 
 impl<'f> Fetcher<'f> {
     pub(crate) fn new(reads: &'f dyn Reads, detail: Detail, visit: Visit<'f>) -> Self {
-        let (waiting, fault) = (Vec::new(), None);
-        let (rows, whole) = (ROWS_MIN, BytesMut::new());
+        let waiting = Vec::new();
+        let fault = None;
+        let rows = ROWS_MIN;
+        let whole = BytesMut::new();
         Self { reads, detail, visit, waiting, waiting_bytes: 0, rows, whole, fault }
     }
 

@@ -75,7 +75,8 @@ impl<'r> Entries<'r> {
     }
 
     fn hash_within(&mut self, room: Room<'_>) -> Result<KvHash, Fault> {
-        let (revision, compacted) = (self.revision, self.compacted);
+        let revision = self.revision;
+        let compacted = self.compacted;
         let end = Revision::start_of(revision + 1);
         let mut hash = crc32c::crc32c(b"key");
         // The hash has all rows before this position.
@@ -84,7 +85,8 @@ impl<'r> Entries<'r> {
         let mut keeps_old = false;
         let bump = source_bump(self.reads)?.map(bump_checksum);
         while from < end {
-            let (mut runs, mut bytes) = (Runs::new(room, end), BytesMut::new());
+            let mut runs = Runs::new(room, end);
+            let mut bytes = BytesMut::new();
             let mut is_any_live = bump.is_some();
             bump.into_iter().filter(|it| from <= it.at).for_each(|it| runs.add(it));
             self.visit(&mut |entry| {
@@ -146,7 +148,8 @@ fn first_event(compacted: i64) -> [u8; codec::POSITION_LEN] {
 /// The row that `etcdutl snapshot restore --bump-revision` has left in a standby's source. It has
 /// no value, and etcd hashes it as a live key for ever.
 fn bump_checksum(revision: i64) -> RowChecksum {
-    let (at, mut bytes) = (Revision::start_of(revision), BytesMut::new());
+    let at = Revision::start_of(revision);
+    let mut bytes = BytesMut::new();
     put_position(&mut bytes, at);
     RowChecksum { at, crc: crc32c::crc32c(&bytes), len: bytes.len() as u32 }
 }
@@ -161,7 +164,8 @@ fn put_position(bytes: &mut BytesMut, at: Revision) {
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,
 /// because its row has the checksum of the value. `bytes` is a buffer that all calls share.
 fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
-    let (row, at) = (&entry.row, entry.row.modified);
+    let row = &entry.row;
+    let at = entry.row.modified;
     bytes.clear();
     put_position(bytes, at);
     if entry.is_tombstone {
@@ -226,7 +230,8 @@ fn combined(a: u32, b: u32, b_len: u32) -> u32 {
 /// The product of two polynomials. It has no branches: the bits are random, so that the processor
 /// would mispredict half of them.
 const fn product(mut a: u32, b: u32) -> u32 {
-    let (mut sum, mut bit) = (0, u32::BITS);
+    let mut sum = 0;
+    let mut bit = u32::BITS;
     while bit > 0 {
         bit -= 1;
         sum ^= a & (b >> bit & 1).wrapping_neg();
@@ -263,7 +268,9 @@ mod tests {
             let ended = Some(Version::encode(first.main, first, 1, b"old", 0));
             let version = Version::encode(first.main, at, 2, key.as_ref(), 0);
             batch.add(&Mutation::SetLive { key: key.clone(), version });
-            let (is_delete, dead_rows, dead_bytes) = (false, 0, 0);
+            let is_delete = false;
+            let dead_rows = 0;
+            let dead_bytes = 0;
             let event = LoggedEvent { at, key, is_delete, dead_rows, dead_bytes, ended };
             batch.add(&Mutation::LogEvent(event));
         }
@@ -294,7 +301,8 @@ mod tests {
 
     #[test]
     fn any_memory_gives_the_same_hash_and_with_disk_space_the_rows_are_read_once() {
-        let (engine, directory) = (MemoryEngine::default(), tempfile::tempdir().unwrap());
+        let engine = MemoryEngine::default();
+        let directory = tempfile::tempdir().unwrap();
         fill(&engine);
         let hash = |revision, checksums, kept_free| {
             let reads = Passes(engine.newest(), Cell::new(0));

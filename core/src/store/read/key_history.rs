@@ -19,9 +19,11 @@ pub enum KeyChange {
 /// The newest `most` changes of `key`, newest first.
 pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyChange>, Fault> {
     let mut changes = Vec::from_iter(rows.live(key)?.map(KeyChange::Put));
-    let (state, escaped) = (rows.state()?, codec::escape_key(key));
+    let state = rows.state()?;
+    let escaped = codec::escape_key(key);
     let at = |revision| [&escaped[..], &encode_position(Revision::start_of(revision))].concat();
-    let (from, to) = (at(state.compacted + 1), at(state.revision + 1));
+    let from = at(state.compacted + 1);
+    let to = at(state.revision + 1);
     let mut cursor =
         rows.reads().cursor_in(Order::Descending, Column::History, &from, Some(&to))?;
     while let Some((name, _)) = cursor.row().filter(|_| changes.len() < most) {

@@ -276,7 +276,8 @@ impl View for Rows<'_> {
     ) -> Result<(Vec<Bytes>, bool), Fault> {
         let start = codec::lease_key(lease, from);
         let lease = codec::encode_number(lease);
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         // Without an end, RocksDB would step over the deleted keys of all later leases.
         let end = u64::from_be_bytes(lease).checked_add(1).map(u64::to_be_bytes);
         let range = KeyRange::between(start.into(), end.map(|end| Bytes::copy_from_slice(&end)));

@@ -95,7 +95,8 @@ fn rows_that_a_long_change_writes_early_are_not_seen() {
     let before = seen(&engine);
     assert_eq!(before.0, [(key.clone(), Revision::new(3, 0))]);
     let mut early = Batch::default();
-    let (at, ended) = (Revision::new(6, 0), Some(version));
+    let at = Revision::new(6, 0);
+    let ended = Some(version);
     early.add(&Mutation::LogEvent(LoggedEvent {
         at,
         key,
@@ -216,7 +217,8 @@ fn the_last_keys_are_read_from_the_end() {
 
 /// Keys that were each written at every revision from 2 to `newest`.
 fn overwritten(keys: i64, newest: i64) -> MemoryEngine {
-    let (engine, mut batch) = (MemoryEngine::default(), Batch::default());
+    let engine = MemoryEngine::default();
+    let mut batch = Batch::default();
     for number in 0..keys {
         let key = Bytes::from(format!("{number:03}"));
         let version = |main| Version::encode(2, Revision::new(main, number), main - 1, b"x", 0);
@@ -261,7 +263,9 @@ fn a_read_at_an_older_revision_does_not_pass_each_version_of_a_key() {
         for revision in [2, 150, 283, 284, 285, 299, 300] {
             let reads =
                 Counting { reads: engine.newest(), rows: Cell::new(0), values: Cell::new(0) };
-            let (all, at, mut seen) = (KeyRange::all(), At::after(revision), Vec::new());
+            let all = KeyRange::all();
+            let at = At::after(revision);
+            let mut seen = Vec::new();
             let visit = &mut |row: RowRef<'_>| {
                 seen.push(row.modified.main);
                 ControlFlow::Continue(())

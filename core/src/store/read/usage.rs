@@ -51,7 +51,8 @@ pub struct Scanned {
 
 impl UsageScan {
     pub fn new(rows: &Rows<'_>, query: Query) -> Result<Self, Fault> {
-        let (first, next) = (rows.state()?, Next::Event(Revision::default()));
+        let first = rows.state()?;
+        let next = Next::Event(Revision::default());
         Ok(Self { census: Census::new(query), first, last: first, next })
     }
 
@@ -124,7 +125,8 @@ impl UsageScan {
     }
 
     pub fn finish(self) -> Scanned {
-        let (first, last) = (self.first.totals, self.last.totals);
+        let first = self.first.totals;
+        let last = self.last.totals;
         let ended = (last.dead.rows - first.dead.rows, last.dead.bytes - first.dead.bytes);
         let written = (
             last.live_rows - first.live_rows + ended.0,
@@ -150,7 +152,8 @@ pub fn scan_prefix(
 ) -> Result<Option<Amount>, Fault> {
     let range = KeyRange::with_prefix(prefix.clone());
     let mut cursor = reads.scan(Column::Latest, prefix, range.end().map(Bytes::as_ref))?;
-    let (mut sum, mut read) = (Amount::ZERO, 0);
+    let mut sum = Amount::ZERO;
+    let mut read = 0;
     while let Some((key, row)) = cursor.row() {
         sum += Amount::of_row(codec::row_of_latest(key, row)?);
         read += key.len() + row.len() + ROW_BYTES;

@@ -32,7 +32,8 @@ pub fn token(reads: &dyn Reads, hash: &TokenHash) -> Result<Option<Token>, Fault
 
 /// The number of changes of users and roles, and a checksum of their rows. Both are 0 without rows.
 pub fn digest(reads: &dyn Reads) -> Result<(u64, u32), Fault> {
-    let (mut changes, mut sum) = (0, 0);
+    let mut changes = 0;
+    let mut sum = 0;
     for row in read_all(reads, TABLES)? {
         row.feed(&mut |field| sum = crc32c::crc32c_append(sum, field));
         if let Row::Switch(switch) = row {
@@ -43,7 +44,8 @@ pub fn digest(reads: &dyn Reads) -> Result<(u64, u32), Fault> {
 }
 
 fn read_all(reads: &dyn Reads, [from, to]: [&[u8]; 2]) -> Result<Vec<Row>, Fault> {
-    let (mut rows, mut cursor) = (Vec::new(), reads.cursor(Column::Meta, from, Some(to))?);
+    let mut rows = Vec::new();
+    let mut cursor = reads.cursor(Column::Meta, from, Some(to))?;
     while let Some((key, value)) = cursor.row() {
         // The error names no user: names are the text of clients.
         rows.push(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, from))?);

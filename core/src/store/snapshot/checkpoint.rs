@@ -110,7 +110,8 @@ mod tests {
         let first = checkpoint(&leader, "a", dir.path(), 1);
         let second = checkpoint(&leader, "b", dir.path(), 2);
         let foreign = checkpoint(&other, "a", dir.path(), 3);
-        let (earlier, listed) = (first.tables().unwrap(), second.tables().unwrap());
+        let earlier = first.tables().unwrap();
+        let listed = second.tables().unwrap();
         assert_eq!(earlier[0].name, foreign.tables().unwrap()[0].name, "the same rows and name");
         assert!(listed.len() > earlier.len());
         assert_eq!(tables::keep(first.path(), listed.clone()).unwrap(), earlier);

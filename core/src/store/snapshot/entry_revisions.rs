@@ -66,7 +66,8 @@ impl EntryRevisions {
 
 /// The revision after each of these entries; `None` where it was not recorded.
 pub fn read(reads: &dyn Reads, indexes: RangeInclusive<u64>) -> Result<Vec<Option<i64>>, Fault> {
-    let (mut revisions, mut row) = (Vec::new(), None);
+    let mut revisions = Vec::new();
+    let mut row = None;
     for index in indexes {
         if revisions.is_empty() || index.is_multiple_of(ROW_ENTRIES) {
             row = Row::read(reads, index)?;
@@ -84,7 +85,8 @@ pub fn clear(batch: &mut Batch) {
 
 /// The ring has 65,536 rows. That is 16 million entries, more than 1 GiB of log holds.
 fn key(index: u64) -> Vec<u8> {
-    let ([prefix, _], [.., high, low]) = (KEYS, (index / ROW_ENTRIES).to_be_bytes());
+    let [prefix, _] = KEYS;
+    let [.., high, low] = (index / ROW_ENTRIES).to_be_bytes();
     [prefix, &[high, low]].concat()
 }
 
@@ -128,7 +130,8 @@ mod tests {
 
     fn apply(engine: &MemoryEngine, indexes: RangeInclusive<u64>) {
         let resumed = EntryRevisions::resume(engine.newest(), indexes.start() - 1).unwrap();
-        let (mut revisions, mut batch) = (resumed.unwrap_or_default(), Batch::default());
+        let mut revisions = resumed.unwrap_or_default();
+        let mut batch = Batch::default();
         for index in indexes {
             revisions.note(index, (revision(index - 1), revision(index)), &mut batch);
         }
@@ -146,7 +149,8 @@ mod tests {
 
     #[test]
     fn a_row_that_is_used_again_says_nothing_of_the_old_entries() {
-        let (engine, later) = (MemoryEngine::default(), 5 + (ROW_ENTRIES << 16));
+        let engine = MemoryEngine::default();
+        let later = 5 + (ROW_ENTRIES << 16);
         apply(&engine, 5..=5);
         apply(&engine, later..=later);
         assert_eq!(read(engine.newest(), 5..=5).unwrap(), [None]);

@@ -139,7 +139,8 @@ mod tests {
 
     /// A data directory whose state is the file `old`, and whose snapshot is the file `new`.
     fn with_snapshot(path: &Path, markers: &[Name]) -> (Directory, Incoming) {
-        let (directory, incoming) = (Directory::take(path).unwrap(), Incoming::of(path));
+        let directory = Directory::take(path).unwrap();
+        let incoming = Incoming::of(path);
         for (state, name) in [(directory.state(), "old"), (incoming.state(), "new")] {
             fs::create_dir_all(&state).unwrap();
             fs::write(state.join(name), "").unwrap();

@@ -36,7 +36,8 @@ pub fn undo_unfinished_change(store: &Store) -> Result<u64, Fault> {
     let mut cursor = reads.cursor_in(Order::Descending, Column::Events, &from, None)?;
     let mut count = 0;
     while cursor.row().is_some() {
-        let (mut batch, mut put_keys) = (Batch::default(), BTreeSet::new());
+        let mut batch = Batch::default();
+        let mut put_keys = BTreeSet::new();
         while let Some((at, row)) = cursor.row().filter(|_| batch.encoded_bytes() < BATCH_BYTES) {
             let event = codec::decode_event(at, row);
             let event = event.ok_or_else(|| codec::damaged_row(Column::Events, at))?;

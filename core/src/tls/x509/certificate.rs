@@ -57,7 +57,8 @@ impl Certificate {
             Ok(extensions) => (extensions, None),
             Err(defect) => (Extensions::default(), Some(defect)),
         };
-        let (subject, issuer) = (it.subject().as_raw().to_vec(), it.issuer().as_raw().to_vec());
+        let subject = it.subject().as_raw().to_vec();
+        let issuer = it.issuer().as_raw().to_vec();
         extensions.policies.is_self_issued = subject == issuer;
         let common_name = names::common_name(it.subject());
         if common_name.is_none() {
@@ -116,7 +117,9 @@ impl Certificate {
             return Ok(());
         };
         let time = OffsetDateTime::from_unix_timestamp(time).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let (date, hour, minute) = (time.date(), time.hour(), time.minute());
+        let date = time.date();
+        let hour = time.hour();
+        let minute = time.minute();
         Err(Refusal::new(kind, format!("{self} {what} on {date} at {hour:02}:{minute:02} UTC")))
     }
 

@@ -33,7 +33,8 @@ impl Constraints {
 
     /// Describes the first of these names that the constraints do not allow.
     pub(super) fn violation(&self, names: &GeneralNames) -> Option<String> {
-        let (permitted, excluded) = (&self.permitted, &self.excluded);
+        let permitted = &self.permitted;
+        let excluded = &self.excluded;
         let allows_host = |host: &String| {
             is_domain(host) && allows_domain(&permitted.hosts, &excluded.hosts, host)
         };
@@ -120,7 +121,8 @@ fn mailbox(text: &str) -> Option<(String, String)> {
         Some(_) => !"\"\0\t\r\n".contains(letter),
         None => letter.is_ascii_graphic() && !"\"(),:;<>@[]".contains(letter),
     };
-    let (mut letters, mut local) = (in_quotes.unwrap_or(written).chars(), String::new());
+    let mut letters = in_quotes.unwrap_or(written).chars();
+    let mut local = String::new();
     while let Some(letter) = letters.next() {
         local.push(match letter {
             '\\' => letters.next()?,

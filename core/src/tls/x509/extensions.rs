@@ -36,7 +36,8 @@ pub(super) struct Extensions {
 impl Extensions {
     /// The error continues "the certificate …".
     pub(super) fn read(all: &[X509Extension<'_>]) -> Result<Self, String> {
-        let (mut extensions, mut seen) = (Self::default(), HashSet::new());
+        let mut extensions = Self::default();
+        let mut seen = HashSet::new();
         for extension in all {
             let name = || name_of(&extension.oid);
             if !seen.insert(extension.oid.as_bytes()) {
@@ -76,7 +77,8 @@ impl Extensions {
                 return Some(!read.permitted.has_others && !read.excluded.has_others);
             }
             (_, ParsedExtension::BasicConstraints(it)) => {
-                (self.is_ca, self.path_length) = (Some(it.ca), it.path_len_constraint);
+                self.is_ca = Some(it.ca);
+                self.path_length = it.path_len_constraint;
             }
             (_, ParsedExtension::KeyUsage(it)) => {
                 self.forbids_issuing = it.flags != 0 && !it.key_cert_sign();

@@ -23,9 +23,10 @@ pub(crate) fn ancestors<'c>(
     leaf: &Certificate,
     others: impl IntoIterator<Item = &'c Certificate>,
 ) -> Vec<&'c Certificate> {
-    let (mut rest, mut found): (Vec<_>, Vec<&Certificate>) =
-        (others.into_iter().collect(), Vec::new());
-    let (mut wanted, mut next) = (Some(leaf.issuer.as_slice()), 0);
+    let mut rest: Vec<_> = others.into_iter().collect();
+    let mut found: Vec<&Certificate> = Vec::new();
+    let mut wanted = Some(leaf.issuer.as_slice());
+    let mut next = 0;
     while let Some(name) = wanted {
         found.extend(rest.extract_if(.., |it| it.subject == name));
         wanted = found.get(next).copied().map(|it| it.issuer.as_slice());
@@ -55,7 +56,8 @@ pub(super) fn verify(
     let anchors = trusted.iter().filter(|it| issuers.contains(&it.subject));
     let mut paths: Vec<Vec<&Certificate>> =
         anchors.filter(|it| search.may_issue(it, true)).map(|it| vec![*it]).collect();
-    let (has_anchor, mut of_path) = (!paths.is_empty(), None);
+    let has_anchor = !paths.is_empty();
+    let mut of_path = None;
     while !paths.is_empty() {
         for path in &paths {
             if search.continues(path, leaf)? {

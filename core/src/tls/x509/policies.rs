@@ -26,7 +26,9 @@ type Level<'a> = BTreeMap<&'a [u8], Vec<&'a [u8]>>;
 /// `intermediates` begins below the trusted CA, whose own policy extensions do not count.
 pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
     let mut level = Level::from([(ANY, vec![ANY])]);
-    let (mut explicit, mut mapping, mut any) = (u32::MAX, u32::MAX, u32::MAX);
+    let mut explicit = u32::MAX;
+    let mut mapping = u32::MAX;
+    let mut any = u32::MAX;
     // Go reads no mappings once a certificate has had no policies.
     let mut has_tree = true;
     for ca in intermediates {

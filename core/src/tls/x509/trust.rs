@@ -47,7 +47,8 @@ impl Trust {
         if !rest.trim_ascii().is_empty() {
             return Err(CertificateError::BadEncoding);
         }
-        let (message, signature) = (list.tbs_cert_list.as_ref(), &list.signature_value.data);
+        let message = list.tbs_cert_list.as_ref();
+        let signature = &list.signature_value.data;
         let has_signed = |it: &Certificate| it.key.has_signed(ALGORITHMS.all, message, signature);
         let signers = (0..).zip(&self.trusted).filter(|(_, it)| has_signed(it)).map(|(at, _)| at);
         let serials = list.iter_revoked_certificates().map(|it| it.serial().to_bytes_be());
@@ -107,7 +108,8 @@ impl Trust {
     }
 
     fn check_allowed(&self, leaf: &Certificate) -> Result<(), Refusal> {
-        let (names, hosts) = (&self.allowed_cn, &self.allowed_hostname);
+        let names = &self.allowed_cn;
+        let hosts = &self.allowed_hostname;
         let what = if !names.is_empty() && !names.contains(&leaf.names.common_name) {
             "has none of the allowed CommonNames"
         } else if !hosts.is_empty() && !hosts.iter().any(|host| leaf.names.cover(host)) {

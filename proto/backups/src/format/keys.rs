@@ -14,7 +14,8 @@ const PRIVATE: &str = "age-secret-key-";
 
 /// Hides each private key in a message, which may repeat an argument that was meant to be a path.
 pub fn without_private_keys(text: &str) -> String {
-    let (mut shown, mut rest) = (String::new(), text);
+    let mut shown = String::new();
+    let mut rest = text;
     while let Some((before, key)) =
         rest.to_ascii_lowercase().find(PRIVATE).map(|at| rest.split_at(at))
     {
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn only_the_private_key_decrypts() {
-        let ((recipients, identities), (_, other)) = (generate(), generate());
+        let (recipients, identities) = generate();
+        let (_, other) = generate();
         let mut encrypted = recipients.encrypt(b"a value".to_vec()).unwrap();
         assert_eq!(identities.decrypt("it", &encrypted).unwrap(), b"a value");
         for wrong in [other, Identities::default()] {

@@ -269,11 +269,13 @@ impl Catalog {
         let mut spans: Vec<Span> = Vec::new();
         let mut witness = None;
         for stretch in self.stretches() {
-            let (span, before) = (stretch.span(), std::mem::replace(&mut witness, stretch.witness));
+            let span = stretch.span();
+            let before = std::mem::replace(&mut witness, stretch.witness);
             match spans.last_mut() {
                 // No key has changed in the gap.
                 Some(last) if before == Some(stretch.first) => {
-                    (last.last_ms, last.last_revision) = (span.last_ms, span.last_revision);
+                    last.last_ms = span.last_ms;
+                    last.last_revision = span.last_revision;
                     last.has_uncertain_times |= span.has_uncertain_times;
                 }
                 _ => spans.push(span),

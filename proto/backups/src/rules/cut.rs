@@ -147,7 +147,8 @@ fn went_back(choices: Vec<Choice>) -> Cut {
 
 /// The links at which the labels pass the time. The number of links stands for the end.
 fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
-    let (mut places, mut is_before) = (Vec::new(), true);
+    let mut places = Vec::new();
+    let mut is_before = true;
     for (at, Link { segment, .. }) in links.iter().enumerate() {
         if is_before && segment.until_ms > unix_ms {
             places.push(at);
@@ -229,7 +230,8 @@ impl<'a> Search<'a> {
     }
 
     fn anywhere(&self, cause: Uncertainty) -> Cut {
-        let (first, last) = (self.stretch.first.revision, self.stretch.span().last_revision);
+        let first = self.stretch.first.revision;
+        let last = self.stretch.span().last_revision;
         Cut::Uncertain { cause, choices: vec![(first, Basis::AtLeast), (last, Basis::AtMost)] }
     }
 
@@ -261,13 +263,17 @@ impl<'a> Search<'a> {
     /// are too early while a clock is behind, so it may be far back. Without `next`, one of these
     /// writes must show that the time has passed.
     fn before(&self, at: usize, mut writes: Vec<Write>, next: Option<Next>) -> Result<Option<Cut>> {
-        let (mut uncertain, mut has_moved, mut next) = (None, false, next);
+        let mut uncertain = None;
+        let mut has_moved = false;
+        let mut next = next;
         let mut earlier = (0..=at).rev().take(SEGMENTS_MAX);
         loop {
             while let Some(write) = writes.pop() {
                 if write.is_after(self.unix_ms) {
                     let Label { index, earliest_ms, .. } = write.label();
-                    (uncertain, has_moved, next) = (None, true, Some((index, earliest_ms)));
+                    uncertain = None;
+                    has_moved = true;
+                    next = Some((index, earliest_ms));
                 } else if write.latest_ms > self.unix_ms {
                     uncertain.get_or_insert(write);
                 } else if let Some(last) = uncertain {
@@ -342,7 +348,8 @@ impl<'a> Search<'a> {
     /// binary search, because a large skew leaves thousands of segments uncertain.
     fn by_clock(&self, (first, last): (u64, u64), clock: fn(Reading) -> i64) -> Result<i64> {
         let link_of = |index| self.stretch.links.partition_point(|it| it.last < index);
-        let (mut low, mut high) = (link_of(first), link_of(last) + 1);
+        let mut low = link_of(first);
+        let mut high = link_of(last) + 1;
         let mut revision = self.stretch.first.revision;
         while low < high {
             let middle = low + (high - low) / 2;
@@ -390,7 +397,8 @@ impl<'a> Search<'a> {
         let mut known =
             earlier.map(|it| it.segment.revision).fold(self.stretch.first.revision, i64::max);
         let write = |entry: &Entry| {
-            let (position, time) = (entry.position(), entry.time());
+            let position = entry.position();
+            let time = entry.time();
             known = known.max(entry.revision);
             Write {
                 position,

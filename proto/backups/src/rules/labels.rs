@@ -48,7 +48,8 @@ impl Labels {
         latest_ms: &dyn Fn(&BackupName) -> i64,
     ) -> Self {
         let Stretch { first, ref links, .. } = *stretch;
-        let (index, revision) = (first.index, first.revision);
+        let index = first.index;
+        let revision = first.revision;
         let earliest_ms = if start_ms > now_ms { start_ms } else { start_ms - CHECKPOINT_MS };
         let start = Label { index, revision, earliest_ms, latest_ms: i64::MAX };
         let label = |Link { segment, written_ms, .. }, earliest_ms: i64| Label {
@@ -117,7 +118,8 @@ impl Labels {
 
     /// The last label that is not after `unix_ms`, although a write before it is.
     pub(super) fn returned_to(&self, unix_ms: i64) -> Option<Label> {
-        let (mut highest_ms, mut found) = (0, None);
+        let mut highest_ms = 0;
+        let mut found = None;
         for same in self.stored.chunk_by(|a, b| a.index == b.index) {
             highest_ms = same.first().map_or(0, |it| it.earliest_ms).max(highest_ms);
             let has_returned = |it: &&Label| {

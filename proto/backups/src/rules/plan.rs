@@ -150,7 +150,9 @@ fn to_time(
     contents: &dyn Contents,
     command: Command<'_>,
 ) -> Result<Option<Plan>> {
-    let (mut found, mut meanings, mut uncertainty) = (Vec::new(), Vec::new(), None);
+    let mut found = Vec::new();
+    let mut meanings = Vec::new();
+    let mut uncertainty = None;
     for (stretch, cut) in all_cuts(catalog, stretches, unix_ms, contents)? {
         let timeline = stretch.first.timeline;
         match cut {

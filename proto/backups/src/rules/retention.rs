@@ -122,14 +122,16 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
 /// from a clock that was set forward.
 fn start_of_log(backups: &[BackupName], keep: &Retention, now_ms: i64) -> i64 {
     let pause_ms = milliseconds(keep.interval).max(DAY_MS).saturating_mul(2);
-    let (mut start_ms, mut left_ms) = (now_ms, milliseconds(keep.log));
+    let mut start_ms = now_ms;
+    let mut left_ms = milliseconds(keep.log);
     for backup in backups.iter().rev() {
         let gap_ms = start_ms.saturating_sub(backup.unix_ms).max(0);
         let counted_ms = if gap_ms > pause_ms { 0 } else { gap_ms };
         if counted_ms >= left_ms {
             break;
         }
-        (start_ms, left_ms) = (start_ms - gap_ms, left_ms - counted_ms);
+        start_ms -= gap_ms;
+        left_ms -= counted_ms;
     }
     start_ms.saturating_sub(left_ms)
 }

@@ -30,7 +30,8 @@ fn at(index: u64) -> i64 {
 }
 
 fn backup(timeline: u64, index: u64) -> BackupName {
-    let (timeline, revision) = (Id(timeline), index as i64);
+    let timeline = Id(timeline);
+    let revision = index as i64;
     BackupName { timeline, index, unix_ms: at(index), revision, ..BackupName::default() }
 }
 

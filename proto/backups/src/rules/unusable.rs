@@ -60,7 +60,8 @@ impl Unusable {
     /// Whether `plan`, which was made without these objects, leads to the moment that was asked
     /// for. `first` is the first plan that could be made.
     pub(crate) fn allows(&self, until: Until, first: &Plan, plan: &Plan) -> bool {
-        let (wanted, got) = (first.end, plan.end);
+        let wanted = first.end;
+        let got = plan.end;
         let is_same_history =
             wanted.timeline == got.timeline || first.warning.is_none() && plan.warning.is_none();
         let is_same_moment = match until {

@@ -171,7 +171,8 @@ impl Archive {
         known: Option<Heartbeat>,
     ) -> Result<Option<Heartbeat>> {
         let known = known.filter(|known| known.timeline == timeline);
-        let (directory, after) = (format!("{HEARTBEATS}/{timeline}"), known.map(|it| it.path()));
+        let directory = format!("{HEARTBEATS}/{timeline}");
+        let after = known.map(|it| it.path());
         let mut last = known;
         self.objects.visit(&directory, after.as_deref(), |object| {
             last = last.max(Heartbeat::parse(&object.name));

@@ -59,7 +59,8 @@ impl Lock {
     }
 
     fn after_retention(archive: &Archive, holder: Id, kind: &'static str) -> Result<Option<Self>> {
-        let (clocks, started) = (archive.clocks(), archive.clocks().monotonic());
+        let clocks = archive.clocks();
+        let started = archive.clocks().monotonic();
         loop {
             match Self::take(archive, holder, kind, &[PRUNE])? {
                 None if clocks.elapsed(started) < WAIT => clocks.sleep(WAIT / 20),
@@ -74,9 +75,11 @@ impl Lock {
         kind: &'static str,
         excluded: &[&str],
     ) -> Result<Option<Self>> {
-        let (name, renewed) = (new_name(archive, holder, kind), archive.clocks().monotonic());
+        let name = new_name(archive, holder, kind);
+        let renewed = archive.clocks().monotonic();
         write(archive, &name)?;
-        let (archive, expired) = (archive.clone(), Vec::new());
+        let archive = archive.clone();
+        let expired = Vec::new();
         let mut lock = Self { archive, holder, kind, name, renewed, taken_ms: 0, expired };
         let locks = lock.archive.objects.list(LOCKS, None, Some)?;
         let Some(now_ms) = locks.iter().find(|it| it.name == lock.name).map(|it| it.modified_ms)
@@ -96,7 +99,8 @@ impl Lock {
 
     /// Call it before each step that relies on the lock.
     pub(super) fn renew(&mut self) -> Result<()> {
-        let (clocks, now) = (self.archive.clocks(), self.archive.clocks().monotonic());
+        let clocks = self.archive.clocks();
+        let now = self.archive.clocks().monotonic();
         if clocks.elapsed(self.renewed) > RENEW_AFTER {
             if write(&self.archive, &self.name).is_err() {
                 let name = new_name(&self.archive, self.holder, self.kind);
@@ -154,7 +158,8 @@ impl ReadLock {
 }
 
 fn new_name(archive: &Archive, holder: Id, kind: &str) -> String {
-    let (unix_ms, serial) = (archive.clocks().now().unix_ms, archive.objects.serial());
+    let unix_ms = archive.clocks().now().unix_ms;
+    let serial = archive.objects.serial();
     format!("{LOCKS}/{holder}-{unix_ms}-{serial}{kind}")
 }
 

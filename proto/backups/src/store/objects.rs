@@ -203,7 +203,8 @@ impl Objects {
     /// A directory sends no `Date`. Its file system, which may be another host's, dates a touch.
     pub(super) fn read_clock(&self) {
         let Some(root) = &self.root else { return };
-        let (sent, now) = (self.clocks().monotonic(), Timespec { tv_sec: 0, tv_nsec: UTIME_NOW });
+        let sent = self.clocks().monotonic();
+        let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         let times = Timestamps { last_access: now, last_modification: now };
         let touched = rustix::fs::utimensat(CWD, root, &times, AtFlags::empty()).ok();
         if let Some(about) = touched.and_then(|()| root.metadata().ok()) {
@@ -336,11 +337,13 @@ impl Objects {
     }
 
     fn write(&self, name: &str, parts: Vec<Bytes>, may_exist: bool) -> Pending<()> {
-        let (this, name) = (self.clone(), name.to_owned());
+        let this = self.clone();
+        let name = name.to_owned();
         let checked = self.check_root();
         self.spawn(async move {
             checked?;
-            let (path, payload) = (this.path(&name), PutPayload::from_iter(parts));
+            let path = this.path(&name);
+            let payload = PutPayload::from_iter(parts);
             let bytes = payload.content_length() as u64;
             let Err(error) = this.client.put(&path, payload.clone()).await else { return Ok(()) };
             match redact::status(&error) {
@@ -369,7 +372,8 @@ impl Objects {
 
     /// A larger object than `bytes_max` is not read.
     pub(super) fn get(&self, name: &str, bytes_max: u64) -> Pending<Bytes> {
-        let (this, name) = (self.clone(), name.to_owned());
+        let this = self.clone();
+        let name = name.to_owned();
         self.spawn(async move {
             let failed = |error| this.failed("read", &name, &error);
             let object = this.client.store.get(&this.path(&name)).await.map_err(failed)?;
@@ -381,7 +385,8 @@ impl Objects {
     }
 
     pub(super) fn get_range(&self, name: &str, range: Range<u64>) -> Pending<Bytes> {
-        let (this, name) = (self.clone(), name.to_owned());
+        let this = self.clone();
+        let name = name.to_owned();
         self.spawn(async move {
             let bytes = this.client.store.get_range(&this.path(&name), range).await;
             bytes.map_err(|error| this.failed("read", &name, &error))

@@ -71,7 +71,8 @@ impl Repository {
         limit: Duration,
         ask: impl FnOnce(&Self) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (this, (sender, answer)) = (self.clone(), mpsc::sync_channel(1));
+        let this = self.clone();
+        let (sender, answer) = mpsc::sync_channel(1);
         let thread = thread::Builder::new().name("object-store-ask".into());
         let started = thread.spawn(move || drop(sender.send(ask(&this))));
         started.ok().and_then(|_| answer.recv_timeout(limit).ok()).unwrap_or_else(|| {

@@ -49,14 +49,15 @@ impl HostClock for Stopped {
 
 /// The same objects for a host whose clock shows this time.
 fn at_time(store: &Arc<InMemory>, unix_ms: i64) -> Repository {
-    let (location, clocks) =
-        (Location::parse("s3://bucket/prefix").unwrap(), Clocks::new(Stopped(unix_ms)));
+    let location = Location::parse("s3://bucket/prefix").unwrap();
+    let clocks = Clocks::new(Stopped(unix_ms));
     Repository::in_memory(location, Arc::clone(store) as _, Arc::new(clocks))
 }
 
 /// Entry `n` is made in hour `n`.
 fn entry(index: u64, history: &str) -> Entry {
-    let (revision, data) = (index as i64, format!("{history}{index}").into());
+    let revision = index as i64;
+    let data = format!("{history}{index}").into();
     Entry { index, term: 1, unix_ms: revision * HOUR, revision, data }
 }
 
@@ -161,9 +162,11 @@ fn after_a_week_of_backups_each_one_restores_and_no_piece_is_left_over() {
         log: Duration::from_secs(48 * 3600),
         ..ONLY_NEWEST
     };
-    let (store, plain) = (Arc::default(), Recipients::default());
+    let store = Arc::default();
+    let plain = Recipients::default();
     let repository = at_time(&store, 0);
-    let (archive, other) = (repository.archive(0xa), repository.archive(0xab));
+    let archive = repository.archive(0xa);
+    let other = repository.archive(0xab);
     back_up(&other, &plain, 1, &["other"]);
     for hour in 1..=168 {
         store_log(&archive, hour, hour, "a");
@@ -190,7 +193,8 @@ fn after_a_week_of_backups_each_one_restores_and_no_piece_is_left_over() {
 
 #[test]
 fn a_large_file_is_stored_in_pieces_and_only_once() {
-    let (archive, plain) = (repository().archive(1), Recipients::default());
+    let archive = repository().archive(1);
+    let plain = Recipients::default();
     let bytes = vec![7; PIECE_BYTES as usize + 5];
     let mut upload = Upload::begin(&archive, &plain, Id(1)).unwrap();
     upload.add("1.sst", PIECE_BYTES + 5, "end", &mut bytes.as_slice()).unwrap();
@@ -209,7 +213,9 @@ fn a_large_file_is_stored_in_pieces_and_only_once() {
 
 #[test]
 fn after_a_change_of_recipients_a_backup_needs_only_the_new_key() {
-    let (archive, (old, _), (new, identities)) = (repository().archive(1), generate(), generate());
+    let archive = repository().archive(1);
+    let (old, _) = generate();
+    let (new, identities) = generate();
     back_up(&archive, &old, 1, &["same", "old"]);
     back_up(&archive, &new, 2, &["same"]);
     assert_eq!(restore(&archive, &identities, Until::Newest), Ok(Vec::new()));
@@ -242,7 +248,8 @@ fn a_log_of_another_history_is_not_applied() {
 
 #[test]
 fn retention_and_an_upload_of_another_member_exclude_each_other() {
-    let (archive, plain) = (repository().archive(1), Recipients::default());
+    let archive = repository().archive(1);
+    let plain = Recipients::default();
     back_up(&archive, &plain, 1, &["old"]);
     back_up(&archive, &plain, 2, &["new"]);
     let mut upload = Upload::begin(&archive, &plain, Id(2)).unwrap();
@@ -284,7 +291,8 @@ fn an_upload_waits_for_retention() {
 
 #[test]
 fn a_manifest_that_cannot_be_read_stops_retention() {
-    let (archive, plain) = (repository().archive(1), Recipients::default());
+    let archive = repository().archive(1);
+    let plain = Recipients::default();
     back_up(&archive, &plain, 1, &["old"]);
     let newest = back_up(&archive, &plain, 2, &["new"]).name.path();
     archive.objects.put(&newest, vec!["{}".into()]).wait().unwrap();
@@ -296,7 +304,8 @@ fn a_manifest_that_cannot_be_read_stops_retention() {
 
 #[test]
 fn of_several_clusters_one_must_be_named() {
-    let (repository, plain) = (repository(), Recipients::default());
+    let repository = repository();
+    let plain = Recipients::default();
     repository.put_used_token("once", &UsedToken::default()).unwrap();
     assert_eq!(repository.only_archive().unwrap_err().kind, ErrorKind::NoBackup);
     back_up(&repository.archive(0xa), &plain, 2, &[]);
@@ -317,8 +326,8 @@ fn of_several_clusters_one_must_be_named() {
 
 #[test]
 fn a_clock_that_is_ahead_expires_no_log() {
-    let (archive, plain) =
-        (at_time(&Arc::default(), now_ms() + 30 * HOUR).archive(1), Recipients::default());
+    let archive = at_time(&Arc::default(), now_ms() + 30 * HOUR).archive(1);
+    let plain = Recipients::default();
     let hour = (now_ms() / HOUR) as u64 - 5;
     back_up(&archive, &plain, hour, &[]);
     for index in hour + 1..hour + 4 {
@@ -371,7 +380,8 @@ fn a_time_among_writes_without_a_time_is_refused() {
     let archive = repository().archive(1);
     let follows = back_up(&archive, &Recipients::default(), 1, &[]).position();
     let mut entries: Vec<_> = (2..=6).map(|index| entry(index, "a")).collect();
-    (entries[1].unix_ms, entries[2].unix_ms) = (0, 0);
+    entries[1].unix_ms = 0;
+    entries[2].unix_ms = 0;
     let segment = Segment { timeline: Id(1), follows, entries, ..Segment::default() };
     archive.put_segment(segment, &Recipients::default()).unwrap();
     let restore = |hour| restore(&archive, &Identities::default(), Until::Time(hour * HOUR));
@@ -383,7 +393,8 @@ fn a_time_among_writes_without_a_time_is_refused() {
 /// Entries 2 to 4 have their times, and the clock of the later ones is a month behind.
 fn with_a_clock_behind(segments: &[RangeInclusive<u64>]) -> Archive {
     const MONTH: i64 = 720 * HOUR;
-    let (archive, base) = (repository().archive(1), 1000);
+    let archive = repository().archive(1);
+    let base = 1000;
     let mut follows = back_up(&archive, &Recipients::default(), base + 1, &[]).position();
     let write = |number: u64| {
         let true_ms = (base + number) as i64 * HOUR;
@@ -438,7 +449,8 @@ fn only_a_segment_of_the_same_history_replaces_a_damaged_one() {
     for (history, last) in [("a", 6), ("a", 7), ("copy", 6), ("copy", 7)] {
         let archive = with_a_damaged_segment(6);
         let entries = (4..=last).map(|index| entry(index, history)).collect();
-        let (follows, member) = (entry(3, "a").position(), Id(2));
+        let follows = entry(3, "a").position();
+        let member = Id(2);
         let other = Segment { timeline: Id(1), member, follows, entries, ..Segment::default() };
         archive.put_segment(other, &Recipients::default()).unwrap();
         for until in [Until::Revision(5), Until::Time(5 * HOUR)] {
@@ -496,7 +508,8 @@ impl Target for Overtaken<'_> {
 #[test]
 fn a_restore_tries_each_plan_that_it_makes_before_it_blames_retention() {
     let run = |times| {
-        let (archive, identities) = (&repository().archive(1), &Identities::default());
+        let archive = &repository().archive(1);
+        let identities = &Identities::default();
         back_up(archive, &Recipients::default(), 1, &["first"]);
         restore_into(&mut Overtaken(archive, times), archive, identities, Until::Newest)
     };

@@ -88,7 +88,8 @@ impl ServerCertVerifier for PinningVerifier {
         verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
         let (_, parsed) =
             x509_parser::parse_x509_certificate(own).map_err(|_| CertificateError::BadEncoding)?;
-        let (validity, now) = (parsed.validity(), now.as_secs().cast_signed());
+        let validity = parsed.validity();
+        let now = now.as_secs().cast_signed();
         if now < validity.not_before.timestamp() {
             Err(CertificateError::NotValidYet.into())
         } else if now > validity.not_after.timestamp() {

@@ -95,7 +95,8 @@ impl Upload {
         from: &mut dyn Read,
     ) -> Result<()> {
         let mut pieces = Vec::new();
-        let (mut rest, size) = (bytes, self.archive.body_bytes_max());
+        let mut rest = bytes;
+        let size = self.archive.body_bytes_max();
         while rest > 0 {
             let length = rest.min(size);
             let mut piece = vec![0; length as usize];
@@ -104,7 +105,8 @@ impl Upload {
             rest -= length;
         }
         let piece_bytes = Some(size).filter(|size| *size < bytes.min(PIECE_BYTES));
-        let (name, end_hash) = (name.to_owned(), end_hash.to_owned());
+        let name = name.to_owned();
+        let end_hash = end_hash.to_owned();
         self.files.push(StoredFile { name, bytes, end_hash, pieces, piece_bytes });
         Ok(())
     }

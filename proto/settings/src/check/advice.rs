@@ -133,7 +133,8 @@ fn token_of_etcd(fields: &Fields, settings: &Settings) -> Option<Warning> {
 fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let count = settings.member.cluster.len();
     count.is_multiple_of(2).then(|| {
-        let (survived, fewer) = (count / 2 - 1, count - 1);
+        let survived = count / 2 - 1;
+        let fewer = count - 1;
         let reason =
             format!("at most {survived} of {count} members may be down at once, as with {fewer}");
         fields.initial_cluster.finding(reason, "list one member more, or one less")
@@ -243,8 +244,8 @@ fn large_transactions(fields: &Fields, settings: &Settings) -> Option<Warning> {
 }
 
 fn short_progress_interval(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let (field, interval) =
-        (&fields.watch_progress_notify_interval, settings.watch.progress_notify_interval);
+    let field = &fields.watch_progress_notify_interval;
+    let interval = settings.watch.progress_notify_interval;
     let given = parse::duration(field.text()).ok()?;
     (!given.is_zero() && given < interval).then(|| {
         let reason = format!("too short: the interval is {}", shown(interval));
@@ -274,8 +275,8 @@ fn without_unit(field: &Field, least: u64, example: &str) -> Option<Warning> {
 }
 
 fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let (capacity, quota) =
-        (settings.store.disk_capacity_bytes, settings.store.quota_backend_bytes);
+    let capacity = settings.store.disk_capacity_bytes;
+    let quota = settings.store.quota_backend_bytes;
     let usable =
         (capacity - keep_free_bytes(capacity)).saturating_sub(settings.store.ballast_bytes);
     let is_behind = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;

@@ -85,7 +85,8 @@ pub(super) fn errors(settings: &Settings) -> &[ConfigError] {
 /// that does not resolve is tried again until `patience` is over.
 pub fn other_address(settings: &Settings, patience: Duration) -> Option<ConfigError> {
     let member = &settings.member;
-    let (listed, advertised) = (member.listed_peer_urls(), member.advertise_peer_urls.as_slice());
+    let listed = member.listed_peer_urls();
+    let advertised = member.advertise_peer_urls.as_slice();
     let is_checked = match contents(settings) {
         Contents::Empty => member.initial_cluster_state == ClusterState::New,
         Contents::Restored => member.cluster.len() > 1,
@@ -120,7 +121,8 @@ fn are_same(listed: &[String], advertised: &[String], until: Instant) -> Result<
         {
             let mut is_found = false;
             for other in others.iter().filter(|other| may_be_same(url, other)) {
-                let (ours, theirs) = (addresses(url, until)?, addresses(other, until)?);
+                let ours = addresses(url, until)?;
+                let theirs = addresses(other, until)?;
                 is_found |= ours.iter().any(|address| theirs.contains(address));
             }
             if !is_found {
@@ -140,7 +142,8 @@ fn may_be_same(one: &str, other: &str) -> bool {
 
 /// A look-up cannot be cancelled, so it runs on a thread that may outlive this call.
 fn addresses(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
-    let (authority, (sender, found)) = (urls::authority(url).to_owned(), channel());
+    let authority = urls::authority(url).to_owned();
+    let (sender, found) = channel();
     let look_up = move || drop(sender.send(authority.to_socket_addrs().map(Iterator::collect)));
     let unresolved = |why: &dyn std::fmt::Display| format!("{url} does not resolve ({why})");
     let thread = std::thread::Builder::new().name("lookup".to_owned());

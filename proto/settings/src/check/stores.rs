@@ -61,7 +61,8 @@ fn elsewhere(settings: &Settings, found: &Path, meant: &Path) -> ConfigError {
         true => "which core uses without etcd's settings",
         false => "which core uses with etcd's settings",
     };
-    let (found, meant) = (shown(found), shown(meant));
+    let found = shown(found);
+    let meant = shown(meant);
     let reason =
         format!("core would create an empty store in {meant}, and there is one in {found}, {why}");
     let remedy = format!(

@@ -58,7 +58,8 @@ fn of_value(settings: &Settings, name: &str) -> Option<Finding> {
 }
 
 fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
-    let (text, is_path) = (value.text(), value.variable.name == DATA_DIR);
+    let text = value.text();
+    let is_path = value.variable.name == DATA_DIR;
     // `docker run --env-file` and systemd pass on what the settings file would drop or refuse.
     let has_syntax = text.starts_with(['"', '\''])
         || syntax::has_expansion(text)

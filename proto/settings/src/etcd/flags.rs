@@ -85,7 +85,8 @@ fn split(
     words: Vec<OsString>,
     is_setting: impl Fn(&str) -> bool,
 ) -> (Vec<OsString>, Vec<OsString>) {
-    let (mut flags, mut others) = (Vec::new(), Vec::new());
+    let mut flags = Vec::new();
+    let mut others = Vec::new();
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
         match Word::parse(&word).filter(|it| is_setting(&it.name)) {

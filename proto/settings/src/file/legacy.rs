@@ -15,7 +15,8 @@ pub(crate) fn data_dir(content: &str) -> Option<String> {
             continue;
         }
         let (name, text) = line.split_once('=')?;
-        let (name, text) = (name.trim_end(), text.trim_start());
+        let name = name.trim_end();
+        let text = text.trim_start();
         if name.is_empty() || name.contains(char::is_whitespace) {
             return None;
         }
@@ -39,7 +40,8 @@ pub(crate) fn may_mean(misread: &str, working: &Path, meant: &Path) -> bool {
     let names = |path: &Path| -> Vec<String> {
         path.components().map(|it| it.as_os_str().to_string_lossy().into_owned()).collect()
     };
-    let (mut given, meant) = (names(Path::new(&text)), names(meant));
+    let mut given = names(Path::new(&text));
+    let meant = names(meant);
     if let Some(first) = given.first_mut().filter(|name| name.starts_with(['~', '%'])) {
         // A home directory, or a specifier of systemd. Later in a path these are usual letters.
         *first = "$HOME".to_owned();

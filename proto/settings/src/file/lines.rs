@@ -104,7 +104,8 @@ impl Reader<'_> {
         }
         if !name.starts_with(PREFIX) && !name.starts_with(ETCD_PREFIX) {
             if is_foreign(name) {
-                (self.foreign, self.open_list) = (self.foreign.or(Some(number)), None);
+                self.foreign = self.foreign.or(Some(number));
+                self.open_list = None;
                 return;
             }
             let reason = format!("is not understood: its name does not begin with {PREFIX}");

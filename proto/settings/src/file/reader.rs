@@ -54,7 +54,8 @@ fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 
 /// An empty pipe is refused: its writer has failed, and the defaults could name another store.
 fn read_pipe(path: &Path) -> Result<Vec<u8>, String> {
-    let (path, (sender, read)) = (path.to_owned(), channel());
+    let path = path.to_owned();
+    let (sender, read) = channel();
     let thread = std::thread::Builder::new().name("pipe".to_owned());
     thread.spawn(move || drop(sender.send(read_bytes(&path)))).map_err(|it| it.to_string())?;
     match read.recv_timeout(PIPE_TIMEOUT) {

@@ -207,7 +207,10 @@ fn token_kind(text: &str) -> Parsed<Option<JwtSettings>> {
 
 fn jwt<'t>(options: impl Iterator<Item = &'t str>) -> Parsed<JwtSettings> {
     let wrong = |reason: &str| refusal(reason, format!("write for example {JWT_EXAMPLE}"));
-    let (mut method, mut pub_key, mut priv_key, mut ttl) = (None, None, None, None);
+    let mut method = None;
+    let mut pub_key = None;
+    let mut priv_key = None;
+    let mut ttl = None;
     for option in options {
         let (name, value) =
             option.split_once('=').ok_or_else(|| wrong("an option is not NAME=VALUE"))?;

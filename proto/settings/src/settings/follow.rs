@@ -32,7 +32,8 @@ pub struct Login {
 
 impl FollowSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let (cert, key) = (&fields.follow_cert_file, &fields.follow_key_file);
+        let cert = &fields.follow_cert_file;
+        let key = &fields.follow_key_file;
         for (given, missing) in [(cert, key), (key, cert)] {
             if given.is_given() && !missing.is_given() {
                 let reason = format!("{} is not set", missing.variable.name);
@@ -83,8 +84,9 @@ fn promote(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<u64> {
 }
 
 fn login(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Login> {
-    let (user, text, file) =
-        (&fields.follow_user, &fields.follow_password, &fields.follow_password_file);
+    let user = &fields.follow_user;
+    let text = &fields.follow_password;
+    let file = &fields.follow_password_file;
     let password = password_of(text, file, errors);
     if user.text().contains(':') {
         let remedy = "write only the name, and set METASTORE_FOLLOW_PASSWORD_FILE";
@@ -123,7 +125,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_or_unused_credential_is_an_error_that_shows_no_password() {
-        let (url, user) = (("", "http://old:2379"), ("_USER", "root"));
+        let url = ("", "http://old:2379");
+        let user = ("_USER", "root");
         for (variables, reason) in [
             (&[("_CERT_FILE", "a.crt")][..], "METASTORE_FOLLOW_KEY_FILE is not set"),
             (&[url, ("_TRUSTED_CA_FILE", "ca.crt")], "has a URL without TLS"),

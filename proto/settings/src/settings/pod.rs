@@ -51,7 +51,8 @@ impl PodSettings {
         };
         let Some(stateful_set) = fields.stateful_set.take_optional(errors, parse::name) else {
             if pod.manage_members {
-                let (field, remedy) = (&fields.manage_members, "set METASTORE_STATEFUL_SET");
+                let field = &fields.manage_members;
+                let remedy = "set METASTORE_STATEFUL_SET";
                 errors.push(field.finding("there is no StatefulSet to watch", remedy));
             }
             return None;

@@ -25,7 +25,8 @@ impl RestoreSettings {
         let location = fields.restore_from.take_optional(errors, source);
         let to = fields.restore_to.take_optional(errors, until).unwrap_or_default();
         let bump_revision = fields.restore_bump_revision.take(errors, parse::count(0..=BUMP_MAX));
-        let (location, from) = (location?, &fields.restore_from);
+        let location = location?;
+        let from = &fields.restore_from;
         let token = fields.restore_token.text().to_owned();
         if !fields.stateful_set.is_given() {
             let reason = "only a pod of a StatefulSet restores by itself";

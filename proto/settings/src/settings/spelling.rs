@@ -25,7 +25,8 @@ impl Settings {
 
     /// The text, with each variable of the table named as the operator wrote it or would write it.
     pub fn reworded(&self, text: &str) -> String {
-        let (mut reworded, mut rest) = (String::new(), text);
+        let mut reworded = String::new();
+        let mut rest = text;
         while let Some(start) = rest.find(PREFIX) {
             let (before, from) = rest.split_at(start);
             let end = from.find(|it: char| !it.is_ascii_uppercase() && it != '_');

@@ -72,8 +72,10 @@ impl PortTlsSettings {
     /// With a self-signed certificate for members, etcd ignores what would verify theirs.
     pub(super) fn drop_checks_of_auto_tls(&mut self) {
         if self.auto_tls {
-            (self.trusted_ca_file, self.crl_file) = (None, None);
-            (self.allowed_cn, self.allowed_hostname) = (Vec::new(), Vec::new());
+            self.trusted_ca_file = None;
+            self.crl_file = None;
+            self.allowed_cn = Vec::new();
+            self.allowed_hostname = Vec::new();
         }
     }
 

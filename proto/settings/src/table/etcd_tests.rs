@@ -144,7 +144,8 @@ fn what_etcd_takes_metastore_takes() {
     assert!(FLAGS.is_sorted());
     for (flag, default, other) in FLAGS {
         let name = flag.to_uppercase().replace('-', "_");
-        let (ours, etcds) = (format!("METASTORE_{name}"), format!("ETCD_{name}"));
+        let ours = format!("METASTORE_{name}");
+        let etcds = format!("ETCD_{name}");
         let is_read = Variable::find(&ours).is_some();
         for (text, refused) in [(default, false), (other, REFUSED.contains(flag))] {
             let (errors, warnings) = tried(&ours, text);

@@ -127,7 +127,8 @@ fn a_variable_of_etcd_is_a_warning_that_names_ours() {
 fn the_cluster_of_etcd_is_an_error_until_ours_is_set() {
     let listed = "a=http://a:2380,b=http://b:2380";
     for (setting, text) in [("INITIAL_CLUSTER", listed), ("INITIAL_CLUSTER_STATE", "existing")] {
-        let (name, ours) = (format!("{ETCD_PREFIX}{setting}"), format!("{PREFIX}{setting}"));
+        let name = format!("{ETCD_PREFIX}{setting}");
+        let ours = format!("{PREFIX}{setting}");
         assert_eq!(other_store(&name, text, |_| false).unwrap().remedy, format!("set {ours}"));
         assert_eq!(other_store(&name, text, |name| name == ours), None);
     }

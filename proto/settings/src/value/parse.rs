@@ -129,7 +129,8 @@ pub(crate) fn is_whole_number(text: &str) -> bool {
 
 /// As an operator would write it: `500ms`, `10s`, `1h30m`. Parses to the same duration.
 pub(crate) fn shown(duration: Duration) -> String {
-    let (seconds, nanos) = (duration.as_secs(), u64::from(duration.subsec_nanos()));
+    let seconds = duration.as_secs();
+    let nanos = u64::from(duration.subsec_nanos());
     let parts = [
         (seconds / 3600, "h"),
         (seconds / 60 % 60, "m"),

@@ -74,7 +74,8 @@ impl Task {
     }
 
     pub(super) fn is_log_turn(&mut self, own: &Own) -> bool {
-        let (interval, now) = (self.context.settings.log_interval, self.now());
+        let interval = self.context.settings.log_interval;
+        let now = self.now();
         let settled = match self.shipper.has_data() {
             true => self.shipper.tip().position.index,
             false => self.shipper.last_index(),
@@ -85,7 +86,8 @@ impl Task {
 
     /// That of the uploader, or of the member that has stepped in for it.
     fn is_heartbeat_turn(&self, own: &Own, is_fresh: bool) -> bool {
-        let (head, now) = (self.head(), self.archive.clocks().now());
+        let head = self.head();
+        let now = self.archive.clocks().now();
         let delay = own.log_delay(head.uploader(), self.context.settings.log_interval);
         let last_ms = head.logged_ms(now.other_ms()).max(head.backups.first().map(|it| it.unix_ms));
         let is_own =
@@ -97,7 +99,8 @@ impl Task {
     }
 
     fn store(&mut self, own: &Own, urgency: Urgency) -> bool {
-        let (context, bytes_max) = (Arc::clone(&self.context), self.archive.body_bytes_max());
+        let context = Arc::clone(&self.context);
+        let bytes_max = self.archive.body_bytes_max();
         let Context { settings, report, .. } = &*context;
         let Some(segment) = self.shipper.segment(own.id, bytes_max) else {
             self.store_heartbeat(own);
@@ -114,7 +117,8 @@ impl Task {
         report.metrics.uploaded_bytes.inc_by(bytes);
         let was_full = self.shipper.has(bytes_max);
         let head = self.timelines.head_mut();
-        (head.segment, head.tip) = (Some(name), Some(Tip::of(&name)));
+        head.segment = Some(name);
+        head.tip = Some(Tip::of(&name));
         self.shipper.advance(Tip::of(&name));
         self.keep_log();
         self.publish(own);
@@ -123,8 +127,10 @@ impl Task {
 
     fn store_heartbeat(&mut self, own: &Own) {
         let Some(until_ms) = self.shipper.complete_ms() else { return };
-        let (Tip { timeline, position, .. }, member) = (self.shipper.tip(), Id(own.id));
-        let (index, checksum) = (position.index, position.checksum);
+        let Tip { timeline, position, .. } = self.shipper.tip();
+        let member = Id(own.id);
+        let index = position.index;
+        let checksum = position.checksum;
         let last_ms = self.last_label_ms();
         // With a clock that is known to be behind, a heartbeat would look like a step back.
         let is_behind = self.archive.clocks().now().skew_ms != 0;

@@ -63,7 +63,8 @@ impl Task {
     }
 
     pub(super) fn publish(&self, own: &Own) {
-        let (head, now) = (self.head(), self.archive.clocks().now());
+        let head = self.head();
+        let now = self.archive.clocks().now();
         let backup_ms = head.last_backup(now.other_ms()).and_then(|it| self.at_least(it.unix_ms));
         let own_ms = self.shipper.complete_ms().max(head.logged_ms(now.other_ms()));
         let log_ms = match self.timelines.relation {

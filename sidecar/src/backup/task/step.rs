@@ -105,7 +105,8 @@ impl Task {
         let Some(tip) = self.head().tip.filter(|_| self.context.settings.stores_log()) else {
             return self.head().tip.is_none();
         };
-        let (timelines, now) = (&self.timelines, self.now());
+        let timelines = &self.timelines;
+        let now = self.now();
         match timelines.relation {
             // A member that has just joined lacks the entry too, although the uploader goes on.
             Some(Relation::Gone) => {
@@ -119,7 +120,8 @@ impl Task {
 
     fn is_own_backup_due(&mut self, own: &Own) -> bool {
         let needs_timeline = self.needs_new_timeline(own);
-        let (author, interval) = (self.head().author(), self.context.settings.interval);
+        let author = self.head().author();
+        let interval = self.context.settings.interval;
         let recipients = self.context.settings.recipients.id();
         let now_ms = self.archive.clocks().now().other_ms();
         let is_scheduled = self.head().last_backup(now_ms).is_none_or(|last| {
@@ -167,6 +169,8 @@ impl Task {
     pub fn backup_ended(&mut self, has_succeeded: bool) {
         let failures = self.ended.map_or(0, |(_, failures)| failures).saturating_add(1);
         self.ended = Some((self.now(), if has_succeeded { 0 } else { failures }));
-        (self.running, self.listed, self.proof_read) = (None, None, None);
+        self.running = None;
+        self.listed = None;
+        self.proof_read = None;
     }
 }

@@ -135,7 +135,8 @@ fn spawn(
         tracing::warn!(%error, "the sidecar cannot tell systemd that it is ready");
     }
     let guard = Guard::default();
-    let (listener, router) = (Arc::new(listener), router(state, &guard));
+    let listener = Arc::new(listener);
+    let router = router(state, &guard);
     spawn_supervised(&mut tasks, "guard", move || guard.clone().tidy());
     spawn_supervised(&mut tasks, "http", move || {
         serve(Arc::clone(&listener), router.clone(), CONNECTIONS_MAX)
@@ -162,9 +163,11 @@ impl Parts {
         disk: watch::Receiver<DiskState>,
         publish: watch::Sender<Observation>,
     ) {
-        let (socket, tunable) = (self.socket.clone(), self.tunable.clone());
+        let socket = self.socket.clone();
+        let tunable = self.tunable.clone();
         spawn_supervised(&mut self.tasks, "observer", move || {
-            let (core, tunable) = (SocketCore::new(socket.clone()), tunable.clone());
+            let core = SocketCore::new(socket.clone());
+            let tunable = tunable.clone();
             let disk = disk.clone();
             let low_disk = Box::new(move || disk.borrow().warning());
             Observer { core, interval, tunable, low_disk, publish: publish.clone() }.run()
@@ -174,7 +177,8 @@ impl Parts {
     fn watch_disk(&mut self, directory: &Path) -> watch::Receiver<DiskState> {
         let (publish, disk) = watch::channel(DiskState::default());
         let directory = directory.to_owned();
-        let (observed, tunable) = (self.observed.clone(), self.tunable.clone());
+        let observed = self.observed.clone();
+        let tunable = self.tunable.clone();
         let metrics = DiskMetrics::default();
         self.families.extend(metrics.families());
         spawn_supervised(&mut self.tasks, "disk", move || {
@@ -222,8 +226,9 @@ impl Parts {
         wanted: &watch::Receiver<Option<ForCore>>,
     ) -> watch::Receiver<Arc<[String]>> {
         let (publish, findings) = watch::channel(Arc::from([]));
-        let (socket, observed, wanted) =
-            (self.socket.clone(), self.observed.clone(), wanted.clone());
+        let socket = self.socket.clone();
+        let observed = self.observed.clone();
+        let wanted = wanted.clone();
         let metrics = CoreSettingsMetrics::default();
         self.families.extend(metrics.families());
         spawn_supervised(&mut self.tasks, "core settings", move || {
@@ -242,7 +247,8 @@ impl Parts {
     fn scale(&mut self, pod: Option<&PodSettings>) -> watch::Receiver<Arc<[String]>> {
         let (publish, findings) = watch::channel(Arc::from([]));
         let Some(pod) = pod.filter(|pod| pod.manage_members).cloned() else { return findings };
-        let (socket, metrics) = (self.socket.clone(), ScalingMetrics::default());
+        let socket = self.socket.clone();
+        let metrics = ScalingMetrics::default();
         self.families.extend(metrics.families());
         spawn_supervised(&mut self.tasks, "scaling", move || {
             let core = SocketCore::new(socket.clone());
@@ -274,7 +280,8 @@ impl Parts {
     fn compact(&mut self) -> watch::Receiver<CompactionState> {
         let (publish, compaction) = watch::channel(CompactionState::default());
         let socket = self.socket.clone();
-        let (observed, tunable) = (self.observed.clone(), self.tunable.clone());
+        let observed = self.observed.clone();
+        let tunable = self.tunable.clone();
         let metrics = CompactionMetrics::default();
         self.families.extend(metrics.families());
         spawn_supervised(&mut self.tasks, "compaction", move || {

@@ -62,7 +62,8 @@ impl PodWatch {
 
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let (mut answered, mut waits_since) = (None, None);
+        let mut answered = None;
+        let mut waits_since = None;
         while self.observed.changed().await.is_ok() {
             let Some(response) = self.observed.borrow().response().cloned() else { continue };
             let client_port = self.client_port(&response, &mut answered).await;
@@ -86,8 +87,8 @@ impl PodWatch {
         response: &ObserveResponse,
         answered: &mut Option<u64>,
     ) -> Option<Status> {
-        let (address, boot_id) =
-            (self.client_address?, response.process.as_ref().map(|it| it.boot_id));
+        let address = self.client_address?;
+        let boot_id = response.process.as_ref().map(|it| it.boot_id);
         if answered.is_some() && *answered == boot_id {
             return Some(Status::Ok);
         }

@@ -73,13 +73,15 @@ impl<T: PartialEq> Since<T> {
 impl Controller {
     /// Runs until dropped.
     pub(crate) async fn run(self) {
-        let (known, never) = (watch::Sender::<Knowledge>::default(), Notify::new());
+        let known = watch::Sender::<Knowledge>::default();
+        let never = Notify::new();
         let following = stateful_set::follow(&self.api, &self.stateful_set, &never, &known);
         tokio::join!(following, self.reconcile(known.subscribe()));
     }
 
     async fn reconcile(&self, mut known: watch::Receiver<Knowledge>) {
-        let (mut memory, mut warn_at) = (Memory::default(), None);
+        let mut memory = Memory::default();
+        let mut warn_at = None;
         loop {
             let stepped = self.step(&mut memory).await;
             let progress = stepped.unwrap_or_else(|error| Progress {

@@ -245,7 +245,8 @@ impl Set {
         let answers = |other: &Pod| other.report.is_some() || self.leader().is_none();
         let others = self.pods.iter().filter(|other| other.name != pod.name);
         let left = others.filter(|it| self.uses(it) && answers(it) && counts(it)).count();
-        let (voters, name) = (self.voters(), pod.name.clone());
+        let voters = self.voters();
+        let name = pod.name.clone();
         let may_have_leader = self.leader().is_none() && self.pods.iter().any(|it| it.is_ready);
         if may_have_leader && self.leaderless_for < LEADER_LONG {
             Some(Wait::Leader(name))

@@ -26,9 +26,11 @@ fn set(words: &str) -> Set {
     let voters: Vec<_> = members.map(voter).collect();
     let mut set = Set { min_ready: Duration::from_secs(10), ..Set::default() };
     for (at, word) in words.iter().enumerate() {
-        let (kind, name) = (kind(word), at.to_string());
+        let kind = kind(word);
+        let name = at.to_string();
         let time = if word.contains('!') { Duration::from_secs(1) } else { LONG };
-        let (runs, is_ready) = ("lfbcet".contains(kind), "lft".contains(kind));
+        let runs = "lfbcet".contains(kind);
+        let is_ready = "lft".contains(kind);
         let report = Report {
             is_ready,
             is_empty: kind == 'e',

@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn a_pod_stops_at_once_only_on_a_state_from_after_its_stop_began() {
         let before = Some(Instant::now());
-        let (three, none) = (known(3), outdated(0));
+        let three = known(3);
+        let none = outdated(0);
         let after = Some(Instant::now() + Duration::from_secs(1));
         assert!(may_stop(&three, 2, &[], before));
         assert!(!may_stop(&three, 3, &[], before));
@@ -132,7 +133,8 @@ mod tests {
     #[test]
     fn a_pod_is_current_only_by_a_state_from_after_its_stop_began() {
         let before = Some(Instant::now());
-        let (known, [old, new]) = (known(3), ["old", "new"].map(str::to_owned));
+        let known = known(3);
+        let [old, new] = ["old", "new"].map(str::to_owned);
         let after = Some(Instant::now() + Duration::from_secs(1));
         assert_eq!(is_outdated(&known, Some(&old), None), None);
         assert_eq!(is_outdated(&known, Some(&old), after), Some(true));

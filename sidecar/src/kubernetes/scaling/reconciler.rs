@@ -67,8 +67,10 @@ impl Reconciler {
 
     /// Tells core what is known, and learns its state.
     async fn exchange(&self, shared: &Shared) {
-        let (mut changes, mut stopping_since) = (shared.known.subscribe(), None);
-        let (mut logged, revision) = (Knowledge::default(), stateful_set::own_revision());
+        let mut changes = shared.known.subscribe();
+        let mut stopping_since = None;
+        let mut logged = Knowledge::default();
+        let revision = stateful_set::own_revision();
         loop {
             let known = changes.borrow_and_update().clone();
             log_change(&std::mem::replace(&mut logged, known.clone()), &known);
@@ -107,12 +109,14 @@ impl Reconciler {
     }
 
     async fn remove(&self, shared: &Shared) {
-        let (mut responses, mut logged) = (shared.core.subscribe(), None);
+        let mut responses = shared.core.subscribe();
+        let mut logged = None;
         while responses.changed().await.is_ok() {
             let core = responses.borrow_and_update().clone();
             let next = core.and_then(|core| policy::removal(&shared.known.borrow(), &core));
             let Some(member) = next else { continue };
-            let (pod, id) = (self.pod.name_of(member.ordinal), format!("{:x}", member.id));
+            let pod = self.pod.name_of(member.ordinal);
+            let id = format!("{:x}", member.id);
             match self.core.remove_member(member.id).await {
                 Ok(()) => {
                     info!(

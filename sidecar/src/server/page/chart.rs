@@ -38,12 +38,14 @@ fn in_words(drawing: &Drawing) -> String {
 /// The paths of the area below the curve and of the curve. Both end at gaps. A point between two
 /// gaps is a line without length, whose round ends show as a dot.
 fn paths(drawing: &Drawing) -> (String, String) {
-    let (mut area, mut line) = (String::new(), String::new());
+    let mut area = String::new();
+    let mut line = String::new();
     let begin = drawing.slots.saturating_sub(drawing.points.len());
     let positions: Vec<_> = (begin..).zip(&drawing.points).collect();
     for run in positions.split(|(_, point)| point.is_none()) {
         let points = run.iter().filter_map(|(x, point)| Some((*x, HEIGHT - (**point)?)));
-        let (mut first, mut last) = (None, 0);
+        let mut first = None;
+        let mut last = 0;
         for (x, y) in points {
             let command = if first.is_none() { 'M' } else { 'L' };
             add(&mut line, format_args!("{command}{x} {y}"));
@@ -51,7 +53,8 @@ fn paths(drawing: &Drawing) -> (String, String) {
                 add(&mut area, format_args!("M{x} {HEIGHT}"));
             }
             add(&mut area, format_args!("L{x} {y}"));
-            (first, last) = (first.or(Some(x)), x);
+            first = first.or(Some(x));
+            last = x;
         }
         if let Some(first) = first {
             add(&mut area, format_args!("L{last} {HEIGHT}Z"));

@@ -43,7 +43,8 @@ pub fn metrics_route() -> Router<AppState> {
 /// All checks of a probe that the query does not exclude.
 fn all(probe: Probe) -> MethodRouter<AppState> {
     get(move |State(state): State<AppState>, pairs: Pairs| async move {
-        let (verdict, parameters) = (state.verdict(Instant::now()), Parameters::of(&pairs));
+        let verdict = state.verdict(Instant::now());
+        let parameters = Parameters::of(&pairs);
         let all: Vec<_> = verdict.checks_of(probe).collect();
         let unmatched = parameters.unmatched(&all);
         if !unmatched.is_empty() {
@@ -57,7 +58,8 @@ fn all(probe: Probe) -> MethodRouter<AppState> {
 /// The check of a probe that the path names.
 fn one(probe: Probe) -> MethodRouter<AppState> {
     get(move |State(state): State<AppState>, Path(name): Path<String>, pairs: Pairs| async move {
-        let (verdict, parameters) = (state.verdict(Instant::now()), Parameters::of(&pairs));
+        let verdict = state.verdict(Instant::now());
+        let parameters = Parameters::of(&pairs);
         let check: Vec<_> = verdict.checks_of(probe).filter(|check| check.name == name).collect();
         if check.is_empty() {
             return respond::not_found();
@@ -79,7 +81,8 @@ fn respond_with(
 
 async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     let now = Instant::now();
-    let (verdict, parameters) = (state.verdict(now), Parameters::of(&pairs));
+    let verdict = state.verdict(now);
+    let parameters = Parameters::of(&pairs);
     let all = verdict.checks_of(Probe::Health);
     let checks: Vec<_> = all.filter(|check| parameters.include_in_health(check)).collect();
     state.metrics.probe_counts.health(checks.iter().all(|check| check.failure().is_none()));

@@ -20,7 +20,8 @@ pub(super) struct Field<'a> {
 
 /// The field at the front of `rest`, and how many of its bytes are cut off.
 fn next<'a>(rest: &mut &'a [u8]) -> Option<(Field<'a>, usize)> {
-    let (key, number) = (varint(rest)?, varint(rest)?);
+    let key = varint(rest)?;
+    let number = varint(rest)?;
     let length = if key & 7 == LENGTH_DELIMITED { usize::try_from(number).ok()? } else { 0 };
     let bytes = rest.split_off(..length.min(rest.len()))?;
     Some((Field { tag: key >> 3, number, bytes }, length - bytes.len()))
@@ -112,7 +113,8 @@ mod tests {
         let kvs = [1, 10_000, 2, 3, 120, 300].map(pair).into();
         let page = encode(&RangeResponse { kvs, more: true, ..RangeResponse::default() });
         for size in [1, 7, 127, 128, 129, 20_000] {
-            let (mut scanner, mut found) = (Scanner::new(), Vec::new());
+            let mut scanner = Scanner::new();
+            let mut found = Vec::new();
             for chunk in page.chunks(size) {
                 scanner.scan(chunk, |field| found.push((field.tag, mod_revision(field.bytes))));
             }

@@ -29,7 +29,8 @@ pub(crate) async fn nodes(options: &Options) -> Result<Value, Failure> {
     let method = Method::new(options, "/etcdserverpb.KV/Txn")?;
     let options = &Options { value_bytes: Kind::Node.value_bytes(), ..options.clone() };
     let clients = Connection::for_each_in_flight(options).await?.into_iter().map(|connection| {
-        let (method, values) = (method.clone(), Rc::clone(&values));
+        let method = method.clone();
+        let values = Rc::clone(&values);
         NodeClient { connection, method, values, first: options.first_node * NODE_OBJECTS }
     });
     let total = options.nodes.saturating_sub(options.first_node) * NODE_OBJECTS;
@@ -68,7 +69,8 @@ pub(crate) async fn puts(options: &Options) -> Result<Value, Failure> {
     let shared = Rc::new((Keyspace::new(options), Values::new(options.value_bytes)));
     let method = Method::new(options, "/etcdserverpb.KV/Put")?;
     let clients = Connection::for_each_in_flight(options).await?.into_iter().map(|connection| {
-        let (method, shared) = (method.clone(), Rc::clone(&shared));
+        let method = method.clone();
+        let shared = Rc::clone(&shared);
         PutClient { connection, method, shared, keys: options.keys, is_fill: options.total > 0 }
     });
     closed_loop::run(clients.collect(), (options.total > 0).then_some(options.total), options).await
@@ -86,7 +88,8 @@ impl Client for PutClient {
     async fn call(&mut self, number: u64, rng: &mut SmallRng) -> Result<Done, Failure> {
         let (keyspace, values) = &*self.shared;
         let number = if self.is_fill { number % self.keys } else { rng.random_range(0..self.keys) };
-        let (key, value) = (keyspace.key(number), values.make(0, rng));
+        let key = keyspace.key(number);
+        let value = values.make(0, rng);
         let request = PutRequest { key, value, ..PutRequest::default() };
         timed(&self.connection, &self.method, encode(&request)).await
     }

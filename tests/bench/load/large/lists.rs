@@ -52,8 +52,11 @@ impl List {
     ) -> Result<i64, Failure> {
         let mut expected = None;
         loop {
-            let (mut scanner, mut last) = (Scanner::new(), Vec::new());
-            let (mut revision, mut has_more, mut count) = (0, false, 0);
+            let mut scanner = Scanner::new();
+            let mut last = Vec::new();
+            let mut revision = 0;
+            let mut has_more = false;
+            let mut count = 0;
             let request = encode(&self.request);
             let scan = async |chunk: Bytes| {
                 self.bytes += chunk.len();

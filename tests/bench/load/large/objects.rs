@@ -122,12 +122,14 @@ pub(super) fn stamp_of(value: &[u8]) -> Option<u64> {
 
 /// Labels, and then the managed fields and the status of one container after another.
 fn text(bytes: usize, rng: &mut SmallRng) -> Vec<u8> {
-    let (app, hash) = (rng.random::<u16>(), rng.random::<u32>());
+    let app = rng.random::<u16>();
+    let hash = rng.random::<u32>();
     let mut text = format!(
         r#"{{"metadata":{{"labels":{{"app.kubernetes.io/name":"web-{app}","pod-template-hash":"{hash:x}"}},"#
     );
     while text.len() < bytes {
-        let (name, minute) = (rng.random_range(0..100), rng.random_range(10..60));
+        let name = rng.random_range(0..100);
+        let minute = rng.random_range(10..60);
         text += &format!(
             concat!(
                 r#""managedFields":{{"manager":"kubelet","operation":"Update","fieldsV1":{{"#,
@@ -168,7 +170,8 @@ mod tests {
     #[test]
     fn a_key_is_in_the_range_of_its_kind_and_has_its_number() {
         for kind in Kind::ALL {
-            let (key, (first, end)) = (kind.key(1_234_567), kind.range());
+            let key = kind.key(1_234_567);
+            let (first, end) = kind.range();
             assert!(first < key && key < end);
             assert_eq!(number_of(&key).unwrap(), 1_234_567);
         }

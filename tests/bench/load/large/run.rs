@@ -143,7 +143,8 @@ impl Run {
 
     /// Compacts to the revision of the round before, as Kubernetes does.
     async fn compact(self: Rc<Self>, pods: Rc<Resource>) {
-        let (link, mut revision) = (pods.link(WATCHERS), pods.start_revision);
+        let link = pods.link(WATCHERS);
+        let mut revision = pods.start_revision;
         for at in self.rounds() {
             sleep_until((self.begin + at).into()).await;
             let request = encode(&CompactionRequest { revision, physical: false });
@@ -165,10 +166,12 @@ impl Run {
     /// Lists the pods on a connection that also has writes and a watch. A list is cut off when the
     /// writes end, because its rest would not be under load.
     async fn list(self: Rc<Self>, pods: Rc<Resource>) {
-        let (link, end) = (pods.link(0), self.begin + self.options.measured);
+        let link = pods.link(0);
+        let end = self.begin + self.options.measured;
         for at in self.rounds().take_while(|_| Instant::now() < end) {
             sleep_until((self.begin + at).into()).await;
-            let (at, mut list) = (self.begin.elapsed(), List::new(Kind::Pod, false));
+            let at = self.begin.elapsed();
+            let mut list = List::new(Kind::Pod, false);
             let reading =
                 async { list.read(&link.connection, &range_method(&link.options)?, |_| ()).await };
             self.tally.borrow_mut().is_listing = true;
@@ -187,10 +190,12 @@ impl Run {
 
     /// Notes the cores of all members, and the memory of the largest, for each window.
     async fn sample(self: Rc<Self>) {
-        let (window, mut before) = (self.options.window, self.server_cpu());
+        let window = self.options.window;
+        let mut before = self.server_cpu();
         for ordinal in 1.. {
             sleep_until((self.begin + window * ordinal).into()).await;
-            let (cpu, mut usage) = (self.server_cpu(), Map::new());
+            let cpu = self.server_cpu();
+            let mut usage = Map::new();
             let rss = self.pids().filter_map(rss_mib).reduce(f64::max);
             usage.insert("server_cores".into(), json!((cpu - before) / window.as_secs_f64()));
             usage.insert("rss_mb".into(), json!(rss));

@@ -88,7 +88,8 @@ mod tests {
 
     fn update(watcher: &Watcher, from: i64, to: i64) -> Result<(), Failure> {
         let pair = |mod_revision| {
-            let (key, value) = (Kind::Pod.key(0), vec![1; 20].into());
+            let key = Kind::Pod.key(0);
+            let value = vec![1; 20].into();
             Some(KeyValue { key, value, mod_revision, ..KeyValue::default() })
         };
         let events = vec![Event { kv: pair(to), prev_kv: pair(from), ..Event::default() }];

@@ -126,7 +126,8 @@ impl Resource {
         }
         // Each event of an earlier run has raised the revision, so this run's events are new.
         let object = self.schedule.object(self.start_revision.unsigned_abs() + index);
-        let (key, slot) = (self.kind.key(object), usize::try_from(object)?);
+        let key = self.kind.key(object);
+        let slot = usize::try_from(object)?;
         let mut expected = self.revisions.borrow().get(slot).copied().unwrap_or(0).try_into()?;
         for conflicts in 0..ATTEMPTS {
             let request = self.request(key.clone(), expected, stamp);

@@ -51,7 +51,8 @@ async fn main() -> ExitCode {
         eprintln!("usage: metastore-client-check ENDPOINT");
         return ExitCode::from(64);
     };
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for check in GROUPS.into_iter().flatten() {
         match run(check, &endpoint).await {
             Ok(()) => {

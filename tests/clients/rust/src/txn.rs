@@ -31,7 +31,8 @@ async fn compare_and_swap(mut s: Scope) -> Outcome {
 async fn conditions(mut s: Scope) -> Outcome {
     let first = s.put("a", "1").await?;
     let second = s.put("a", "2").await?;
-    let (a, new) = (s.key("a"), s.key("new"));
+    let a = s.key("a");
+    let new = s.key("new");
     let cases = [
         (Compare::version(a.clone(), CompareOp::Equal, 2), true),
         (Compare::version(new.clone(), CompareOp::Equal, 0), true),

@@ -140,7 +140,8 @@ async fn run(target: &Target, crowd: &Crowd) -> BTreeMap<String, usize> {
     });
     let connections: Vec<_> = stream::iter(connecting).buffered(100).collect().await;
     let watching = Arc::<AtomicUsize>::default();
-    let [mut readers, mut others] = [JoinSet::new(), JoinSet::new()];
+    let mut readers = JoinSet::new();
+    let mut others = JoinSet::new();
     let mut live_readers = None;
     for (mut connection, (call, protocol, reading)) in
         connections.into_iter().zip(crowd.clients.iter().cloned())

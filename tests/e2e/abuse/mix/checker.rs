@@ -96,7 +96,8 @@ async fn put_or_clear(client: &Client) -> CallResult<bool> {
     if status.db_size.cast_unsigned() > AMPLE_BYTES || client.put(put("room", "1")).await.is_ok() {
         return Ok(true);
     }
-    let (action, alarm) = (AlarmAction::Deactivate as i32, AlarmType::Nospace as i32);
+    let action = AlarmAction::Deactivate as i32;
+    let alarm = AlarmType::Nospace as i32;
     let member_id = status.header.unwrap_or_default().member_id;
     client.alarm(AlarmRequest { action, member_id, alarm }).await?;
     Ok(false)

@@ -43,7 +43,8 @@ impl Quiet {
     pub(crate) fn start(core: &Core) -> Self {
         let notes = Arc::<Notes>::default();
         let client = |number| {
-            let (client, notes) = (core.client(), Arc::clone(&notes));
+            let client = core.client();
+            let notes = Arc::clone(&notes);
             let name = format!("quiet/{number}");
             QuietClient { client, notes, name, held: [Held::default(); KEYS], acknowledged: 0 }
         };
@@ -170,7 +171,8 @@ impl QuietClient {
     /// Waits for a response, and notes how that went if core served all the time.
     async fn ask<T>(&self, call: impl Future<Output = CallResult<T>>) -> CallResult<T> {
         let life = || self.notes.life.load(Ordering::SeqCst);
-        let (life_before, began) = (life(), Instant::now());
+        let life_before = life();
+        let began = Instant::now();
         let result = tokio::time::timeout(TIMEOUT, call).await;
         let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
         if life_before % 2 == 0 && life_before == life() {

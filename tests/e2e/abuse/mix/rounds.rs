@@ -29,7 +29,8 @@ impl Round {
     /// ended, and the tasks of the others: their clients vanish when these are dropped.
     pub(crate) async fn begin(&self, core: &Core) -> (Vec<String>, JoinSet<String>) {
         let attack = |it: &Attack| {
-            let (attack, address) = (it.clone(), core.address());
+            let attack = it.clone();
+            let address = core.address();
             async move { format!("{attack:?}: {}", describe(attack.run(&address).await)) }
         };
         let mut under_way: JoinSet<_> = self.attacks.iter().map(attack).collect();

@@ -34,8 +34,10 @@ async fn a_member_outlives_random_abuse() {
     let mut core = Core::launch_on(&volume.path().join("data"), &SETTINGS);
     core.ready().await;
     let _sidecar = Sidecar::start(&core, &SETTINGS).await;
-    let (mut check, mut quiet) = (Checker::default(), Quiet::start(&core));
-    let (began, span) = (Instant::now(), span());
+    let mut check = Checker::default();
+    let mut quiet = Quiet::start(&core);
+    let began = Instant::now();
+    let span = span();
     for (number, round) in (1..).zip(plan).take_while(|_| began.elapsed() < span) {
         eprintln!("round {number}: {round:?}");
         if let Some(mib) = round.left_mib {

@@ -19,8 +19,10 @@ use crate::harness::{Contents, LIMIT, temporary, text};
 /// Three backups, the log and two verifications work.
 #[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
 async fn assert_works_with(fault: Fault) {
-    let (mock, core) = (Mock::start(), Core::start().await);
-    let (remote, client) = (Remote::s3(&mock.address, &[]), core.client());
+    let mock = Mock::start();
+    let core = Core::start().await;
+    let remote = Remote::s3(&mock.address, &[]);
+    let client = core.client();
     mock.set(fault);
     Values::of(100_000).fill(&client, "in a table", 0..30, |_| 0).await;
     let mut sidecar = remote.sidecar(&core, &[("METASTORE_BACKUP_INTERVAL", "1s")]).await;
@@ -81,8 +83,8 @@ async fn requests_get_as_small_as_a_proxy_requires() {
 
 /// As `openssl req -x509` makes it. Returns the port of a TLS proxy for the mock, and the PEM.
 async fn self_signed(mock: &Mock, name: &str, last_year: i32) -> (u16, String) {
-    let (mut parameters, key) =
-        (CertificateParams::new([name.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let mut parameters = CertificateParams::new([name.to_owned()]).unwrap();
+    let key = KeyPair::generate().unwrap();
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     parameters.not_after = rcgen::date_time_ymd(last_year, 1, 1);
     let certificate = parameters.self_signed(&key).unwrap();
@@ -92,14 +94,16 @@ async fn self_signed(mock: &Mock, name: &str, last_year: i32) -> (u16, String) {
     let tls = TlsAcceptor::from(Arc::new(
         tls.with_single_cert(vec![certificate.der().clone()], key).unwrap(),
     ));
-    let (listener, to) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), mock.address.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let to = mock.address.clone();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (tls, to) = (tls.clone(), to.clone());
+            let tls = tls.clone();
+            let to = to.clone();
             tokio::spawn(async move {
-                let (mut outer, mut inner) =
-                    (tls.accept(stream).await?, TcpStream::connect(to).await?);
+                let mut outer = tls.accept(stream).await?;
+                let mut inner = TcpStream::connect(to).await?;
                 tokio::io::copy_bidirectional(&mut outer, &mut inner).await
             });
         }
@@ -109,7 +113,9 @@ async fn self_signed(mock: &Mock, name: &str, last_year: i32) -> (u16, String) {
 
 #[tokio::test]
 async fn an_endpoint_without_a_scheme_works_if_exactly_its_certificate_is_trusted() {
-    let (mock, core, directory) = (Mock::start(), Core::start().await, temporary());
+    let mock = Mock::start();
+    let core = Core::start().await;
+    let directory = temporary();
     let file = directory.path().join("trusted.pem");
     let backup = async |(port, pem): (u16, String)| {
         std::fs::write(&file, pem).unwrap();
@@ -129,7 +135,8 @@ async fn an_endpoint_without_a_scheme_works_if_exactly_its_certificate_is_truste
 
 #[tokio::test]
 async fn an_endpoint_that_is_no_url_is_named_by_each_command_and_on_the_page() {
-    let (remote, core) = (Remote::s3("127.0.0.1:port", &[]), Core::start().await);
+    let remote = Remote::s3("127.0.0.1:port", &[]);
+    let core = Core::start().await;
     let named = ["AWS_ENDPOINT is not an endpoint"];
     remote.attempt("verify", &remote.url, &[]).await.assert_refused(64, &named);
     assert!(remote.command(&core, &["validate"]).await.output.contains(named[0]));
@@ -138,7 +145,9 @@ async fn an_endpoint_that_is_no_url_is_named_by_each_command_and_on_the_page() {
 
 #[tokio::test]
 async fn validate_asks_the_endpoint_and_only_warns() {
-    let (mock, core, clock) = (Mock::start(), Core::start().await, ShiftedClock::new());
+    let mock = Mock::start();
+    let core = Core::start().await;
+    let clock = ShiftedClock::new();
     let remote = Remote::s3(&mock.address, &[]);
     let validate = async |remote: &Remote| remote.command(&core, &["validate"]).await.succeeded();
     assert!(!validate(&remote).await.contains("cannot list"));

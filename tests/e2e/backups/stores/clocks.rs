@@ -32,7 +32,8 @@ async fn pause() -> String {
 
 #[tokio::test]
 async fn the_backup_of_a_follower_whose_clock_is_behind_is_not_taken_for_an_earlier_time() {
-    let (remote, clock) = (Remote::s3(&Mock::start().address, &[]), ShiftedClock::new());
+    let remote = Remote::s3(&Mock::start().address, &[]);
+    let clock = ShiftedClock::new();
     let mut members = Members::start(3, &[]).await;
     let follower = (members.leader().await + 1) % 3;
     clock.set(-300);
@@ -40,8 +41,8 @@ async fn the_backup_of_a_follower_whose_clock_is_behind_is_not_taken_for_an_earl
     clock.with(&[]).into_iter().for_each(|(name, value)| members.cores[follower].set(name, value));
     members.cores[follower].restart().await;
     let leader = members.leader().await;
-    let (client, _sidecar) =
-        (members.client(leader), remote.sidecar(&members.cores[leader], &[]).await);
+    let client = members.client(leader);
+    let _sidecar = remote.sidecar(&members.cores[leader], &[]).await;
     remote.has(1).await;
     remote.has(client.set("key", "wanted").await).await;
     let time = pause().await;
@@ -60,14 +61,17 @@ async fn the_backup_of_a_follower_whose_clock_is_behind_is_not_taken_for_an_earl
 #[tokio::test]
 async fn a_clock_that_is_a_month_off_deletes_no_log_and_its_times_are_refused() {
     for shift_s in [-MONTH_S, MONTH_S] {
-        let (bucket, clock) = (Bucket::new(), ShiftedClock::new());
+        let bucket = Bucket::new();
+        let clock = ShiftedClock::new();
         let core = Core::start_with(&clock.with(&[])).await;
         let _sidecar =
             bucket.sidecar(&core, &clock.with(&[("METASTORE_BACKUP_INTERVAL", "1s")])).await;
         bucket.has(1).await;
-        let (client, newest) = (core.client(), async || bucket.files_in("backups").pop());
+        let client = core.client();
+        let newest = async || bucket.files_in("backups").pop();
         bucket.has(client.set("key", "before").await).await;
-        let (before, revision) = (pause().await, client.set("key", "2").await);
+        let before = pause().await;
+        let revision = client.set("key", "2").await;
         clock.set(shift_s);
         // Core reads the clock in each iteration.
         client.set("key", "3").await;
@@ -107,12 +111,15 @@ fn choice<'r>(refused: &'r Ran, basis: &str) -> (i64, Vec<&'r str>) {
 
 #[tokio::test]
 async fn a_shared_clock_that_was_ahead_and_is_corrected_gives_no_old_moment() {
-    let (mock, clock) = (Mock::start(), ShiftedClock::new());
-    let (remote, mut core) =
-        (Remote::s3(&mock.address, &[]), Core::start_with(&clock.with(&[])).await);
-    let (client, mut sidecar) = (core.client(), remote.sidecar(&core, &clock.with(&[])).await);
+    let mock = Mock::start();
+    let clock = ShiftedClock::new();
+    let remote = Remote::s3(&mock.address, &[]);
+    let mut core = Core::start_with(&clock.with(&[])).await;
+    let client = core.client();
+    let mut sidecar = remote.sidecar(&core, &clock.with(&[])).await;
     remote.has(1).await;
-    let (first, mut last) = (client.set("key", "first").await, 0);
+    let first = client.set("key", "first").await;
+    let mut last = 0;
     remote.has(first).await;
     // No sidecar sees the two clocks differ, and core reads the object store's again.
     for shift_s in [7200, 0] {
@@ -147,10 +154,12 @@ async fn a_shared_clock_that_was_ahead_and_is_corrected_gives_no_old_moment() {
 #[tokio::test]
 async fn an_uncertain_time_names_the_revision_by_each_clock_and_its_command() {
     for skew_s in [4, -4, 20] {
-        let (mock, core) = (Mock::start(), Core::start().await);
+        let mock = Mock::start();
+        let core = Core::start().await;
         mock.set_skew(skew_s);
         let remote = Remote::s3(&mock.address, &[("METASTORE_BACKUP_LOG_INTERVAL", "100ms")]);
-        let (sidecar, mut moments) = (remote.sidecar(&core, &[]).await, Vec::new());
+        let sidecar = remote.sidecar(&core, &[]).await;
+        let mut moments = Vec::new();
         warning(&sidecar, &["the clock of this host is"]).await;
         remote.has(1).await;
         for _ in 0..(5 * skew_s.abs() + 15) {
@@ -159,7 +168,8 @@ async fn an_uncertain_time_names_the_revision_by_each_clock_and_its_command() {
         remote.has(moments.last().unwrap().revision).await;
         let wanted = &moments[if skew_s > 0 { moments.len() - 5 } else { 5 }];
         let data = temporary();
-        let (time, data_dir) = (shown_time(wanted.unix_ms), data.path().join("data"));
+        let time = shown_time(wanted.unix_ms);
+        let data_dir = data.path().join("data");
         let arguments = ["restore", &remote.url, "--to-time", &time, "--data-dir", text(&data_dir)];
         let refused = run(&core_binary(), &arguments, &remote.variables(&[])).await;
         let (by_leader, command) = choice(&refused, "by the leader's clock");
@@ -193,11 +203,14 @@ async fn write(client: &Client, moments: &mut Vec<Moment>) {
 async fn after_faults_with_shifted_clocks_each_moment_restores_equal_or_is_refused() {
     let Some(server) = Server::s3().await else { return };
     let often = [("METASTORE_BACKUP_INTERVAL", "20s"), ("METASTORE_BACKUP_LOG_INTERVAL", "2s")];
-    let (remote, mut rng, list) = (Remote::s3(&server.address, &often), seeded(), list(3));
+    let remote = Remote::s3(&server.address, &often);
+    let mut rng = seeded();
+    let list = list(3);
     let clocks = [(); 3].map(|()| ShiftedClock::new());
     let cores = (0..3).map(|at| launch(&list, at, &clocks[at].with(&[]))).collect();
-    let (mut members, mut sidecars, mut moments) =
-        (Members { list, cores }, Vec::new(), Vec::new());
+    let mut members = Members { list, cores };
+    let mut sidecars = Vec::new();
+    let mut moments = Vec::new();
     members.ready().await;
     for (core, clock) in members.cores.iter().zip(&clocks) {
         sidecars.push(remote.sidecar(core, &clock.with(&[])).await);
@@ -206,7 +219,8 @@ async fn after_faults_with_shifted_clocks_each_moment_restores_equal_or_is_refus
     let seconds = seconds(600);
     let until = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < until {
-        let (at, fault) = (rng.random_range(0..3), rng.random_range(0..4));
+        let at = rng.random_range(0..3);
+        let fault = rng.random_range(0..4);
         match fault {
             0 => members.cores[at].kill(),
             1 => sidecars[at].process().kill(),
@@ -225,7 +239,8 @@ async fn after_faults_with_shifted_clocks_each_moment_restores_equal_or_is_refus
     let mut refused = 0;
     for round in 0..2 * rounds(30) {
         let Moment { unix_ms, revision, count } = moments.choose(&mut rng).unwrap();
-        let (time, revision) = (shown_time(*unix_ms), revision.to_string());
+        let time = shown_time(*unix_ms);
+        let revision = revision.to_string();
         let target = [["--to-revision", &revision], ["--to-time", &time]][round % 2];
         let ran = remote.attempt("restore", &remote.url, &target).await;
         if ran.code != 0 && round % 2 == 1 {

@@ -50,7 +50,8 @@ async fn assert_restores(remote: &Remote, core: &Core) {
 #[tokio::test]
 async fn a_refusal_is_a_warning_without_credentials_and_fails_no_probe_or_write() {
     let (mock, remote, core) = start(&[]).await;
-    let (mut sidecar, mut shown) = (remote.sidecar(&core, &[]).await, String::new());
+    let mut sidecar = remote.sidecar(&core, &[]).await;
+    let mut shown = String::new();
     remote.has(1).await;
     for status in ["403 Forbidden", "503 Service Unavailable"] {
         mock.set(Fault::Status(status));
@@ -148,7 +149,8 @@ async fn an_idle_store_uploads_only_heartbeats_and_a_restart_keeps_the_schedule(
     })
     .await;
     let stored = || ["/backups/", "/files/", "/log/", "/locks/"].map(|folder| mock.names(folder));
-    let (before, time) = (stored(), metric(&sidecar, "last_success_timestamp_seconds").await);
+    let before = stored();
+    let time = metric(&sidecar, "last_success_timestamp_seconds").await;
     assert!(sidecar.process().stop().await.success());
     let sidecar = remote.sidecar(&core, &[]).await;
     let is_listed = async || (report(&sidecar).await["backup"]["is_listed"] == true).then_some(());

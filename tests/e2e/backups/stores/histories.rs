@@ -39,7 +39,8 @@ async fn retention_of_one_cluster_leaves_another_with_the_same_prefix_alone() {
 #[tokio::test]
 async fn two_clusters_with_one_id_and_one_prefix_are_named_and_never_mixed() {
     let remote = Remote::s3(&Mock::start().address, &[]);
-    let (mut first, copy) = (Core::start().await, temporary());
+    let mut first = Core::start().await;
+    let copy = temporary();
     first.stop().await;
     copy_directory(first.data(), &copy.path().join("data"));
     let mut second = Core::launch_on(&copy.path().join("data"), &[]);
@@ -80,8 +81,8 @@ async fn two_clusters_with_one_id_and_one_prefix_are_named_and_never_mixed() {
 
 #[tokio::test]
 async fn a_survivor_behind_the_last_backup_is_warned_of_and_starts_a_timeline() {
-    let (remote, mut members) =
-        (Remote::s3(&Mock::start().address, &[]), Members::start(3, &[]).await);
+    let remote = Remote::s3(&Mock::start().address, &[]);
+    let mut members = Members::start(3, &[]).await;
     let mut sidecar = remote.sidecar(&members.cores[0], &[]).await;
     remote.has(1).await;
     remote.has(members.client(0).set("shared", "1").await).await;
@@ -102,7 +103,8 @@ async fn a_survivor_behind_the_last_backup_is_warned_of_and_starts_a_timeline() 
     let revisions = [format!("is at revision {survivor},"), format!("has revision {stored}:")];
     warning(&sidecar, &["a forced recovery", &revisions[0], &revisions[1]]).await;
     core.stop().await;
-    let (force, data) = (("METASTORE_FORCE_NEW_CLUSTER", "true"), core.data().to_owned());
+    let force = ("METASTORE_FORCE_NEW_CLUSTER", "true");
+    let data = core.data().to_owned();
     let variables = remote.variables(&[force, ("METASTORE_DATA_DIR", text(&data))]);
     let before = files_below(&data);
     let explained = run(&core_binary(), &["validate", "--explain"], &variables).await.output;
@@ -124,8 +126,8 @@ async fn a_survivor_behind_the_last_backup_is_warned_of_and_starts_a_timeline() 
 #[tokio::test]
 async fn an_object_store_that_does_not_respond_prevents_no_forced_recovery() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let (remote, mut core) =
-        (Remote::s3(&silent.local_addr().unwrap().to_string(), &[]), Core::start().await);
+    let remote = Remote::s3(&silent.local_addr().unwrap().to_string(), &[]);
+    let mut core = Core::start().await;
     core.stop().await;
     let variables = remote.variables(&[("METASTORE_FORCE_NEW_CLUSTER", "true")]);
     variables.into_iter().for_each(|(name, value)| core.set(name, value));
@@ -135,7 +137,8 @@ async fn an_object_store_that_does_not_respond_prevents_no_forced_recovery() {
 
 #[tokio::test]
 async fn a_restored_volume_starts_a_timeline_and_both_histories_restore() {
-    let (remote, copy) = (Remote::s3(&Mock::start().address, &[]), temporary());
+    let remote = Remote::s3(&Mock::start().address, &[]);
+    let copy = temporary();
     let mut core = Core::start().await;
     let mut sidecar = remote.sidecar(&core, &[]).await;
     remote.has(1).await;
@@ -170,7 +173,8 @@ async fn a_restored_volume_starts_a_timeline_and_both_histories_restore() {
 
 #[tokio::test]
 async fn new_recipients_get_a_backup_at_once_that_needs_no_other_key() {
-    let (remote, core) = (Remote::s3(&Mock::start().address, &[]), Core::start().await);
+    let remote = Remote::s3(&Mock::start().address, &[]);
+    let core = Core::start().await;
     let keys = [(); 2].map(|()| age::pq::Identity::generate());
     for (key, count) in keys.iter().zip(1..) {
         let recipients = [("METASTORE_BACKUP_RECIPIENTS", &*key.to_public().to_string())];

@@ -48,7 +48,8 @@ async fn describe(client: &Client) -> String {
         format!("revision {revision}, HashKV {hash}\nleases {leases:?}\nusers {users:?}\n");
     for kv in keys {
         let numbers = (kv.create_revision, kv.mod_revision, kv.version, kv.lease);
-        let (key, sum) = (kv.key.escape_ascii(), crc32c::crc32c(&kv.value));
+        let key = kv.key.escape_ascii();
+        let sum = crc32c::crc32c(&kv.value);
         writeln!(lines, "key {key}: {numbers:?}, {} bytes, CRC {sum}", kv.value.len()).unwrap();
     }
     lines
@@ -63,7 +64,8 @@ async fn the_sample_of_each_format_and_release_restores_and_verifies() {
         let first = expected.split([' ', ',']).nth(1).unwrap();
         let key = dir.path().join("identity");
         for source in KINDS.map(|kind| dir.path().join(kind)) {
-            let (mut found, identity) = (String::new(), ["--identity", text(&key)]);
+            let mut found = String::new();
+            let identity = ["--identity", text(&key)];
             for target in [&["--to-revision", first][..], &[]] {
                 let restored = restore(text(&source), &[&identity, target].concat(), &[]).await;
                 found += &describe(&restored.core.client()).await;
@@ -81,7 +83,8 @@ async fn the_programs_write_the_sample() {
         Some(commit) => root().join(commit).join("backup"),
         None => of_format(MANIFEST_FORMAT_MAX),
     };
-    let (dir, identity) = (temporary(), age::pq::Identity::generate());
+    let dir = temporary();
+    let identity = age::pq::Identity::generate();
     let key = dir.path().join("identity");
     std::fs::write(&key, identity.to_string().expose_secret()).unwrap();
     let plain = back_up("", &dir.path().join(KINDS[0])).await;
@@ -93,15 +96,18 @@ async fn the_programs_write_the_sample() {
     }
     std::fs::create_dir_all(&sample).unwrap();
     std::fs::write(sample.join("sample.txt"), plain).unwrap();
-    let (archive, from) = (sample.join("sample.tar.gz"), text(dir.path()));
+    let archive = sample.join("sample.tar.gz");
+    let from = text(dir.path());
     tar(&["-czf", text(&archive), "--owner=0", "--group=0", "--numeric-owner", "-C", from, "."]);
 }
 
 /// Leaves a backup and its log in `to`. Returns what the cluster had.
 #[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
 async fn back_up(recipients: &str, to: &Path) -> String {
-    let (mock, core) = (Mock::start(), Core::start_with(&[CHEAP_LOGINS]).await);
-    let (bucket, client) = (Remote::s3(&mock.address, &[]), core.client());
+    let mock = Mock::start();
+    let core = Core::start_with(&[CHEAP_LOGINS]).await;
+    let bucket = Remote::s3(&mock.address, &[]);
+    let client = core.client();
     // A table does not pass this proxy in one piece, so the manifest has format 2.
     mock.set(Fault::LimitsBodies(72_000));
     client.set("in pieces", Values::of(80_000).get(0)).await;

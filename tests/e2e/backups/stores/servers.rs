@@ -59,7 +59,8 @@ impl Server {
         }
         assert!(built.status.success(), "{program} cannot be built");
         let program = PathBuf::from(String::from_utf8(built.stdout).unwrap().trim()).join(program);
-        let (directory, port) = (temporary(), free_port().to_string());
+        let directory = temporary();
+        let port = free_port().to_string();
         let data = directory.path().join("data");
         std::fs::create_dir_all(data.join("bucket")).unwrap();
         let line = line.replace("PORT", &port).replace("DATA", text(&data));
@@ -151,7 +152,8 @@ fn create_container(address: &str) {
         "PUT /test/bucket?restype=container HTTP/1.1\nHost: {address}\n{headers}\
         Authorization: SharedKey test:{signature}\nContent-Length: 0\nConnection: close\n\n"
     );
-    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut response = String::new();
     stream.write_all(request.replace('\n', "\r\n").as_bytes()).unwrap();
     stream.read_to_string(&mut response).unwrap();
     assert!(response.starts_with("HTTP/1.1 201"), "{response}");
@@ -189,7 +191,8 @@ async fn a_stand_in_for_google_takes_a_backup() {
 /// fake-gcs-server has the PUT of the XML API only in the form for signed URLs, and without an
 /// ETag. This adds both to one request, and changes nothing else.
 fn relay_to_google(mut client: &TcpStream, target: &str) -> std::io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(client), String::new());
+    let mut reader = BufReader::new(client);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let length = length.map_or(0, |length| length.parse().unwrap());
@@ -200,7 +203,8 @@ fn relay_to_google(mut client: &TcpStream, target: &str) -> std::io::Result<()> 
     let mut server = TcpStream::connect(target)?;
     server.write_all(head.as_bytes())?;
     std::io::copy(&mut reader.take(length), &mut server)?;
-    let (mut response, mut status) = (BufReader::new(server), String::new());
+    let mut response = BufReader::new(server);
+    let mut status = String::new();
     response.read_line(&mut status)?;
     client.write_all((status + if is_put { "ETag: \"1\"\r\n" } else { "" }).as_bytes())?;
     std::io::copy(&mut response, &mut client).map(drop)
@@ -212,8 +216,9 @@ fn relay_to_google(mut client: &TcpStream, target: &str) -> std::io::Result<()> 
 #[ignore = "builds versitygw, and restores 40 times: make test-backups"]
 async fn after_nine_days_retention_has_left_what_it_says_and_each_backup_restores() {
     let Some(server) = Server::s3().await else { return };
-    let (remote, bucket, core) =
-        (Remote::s3(&server.address, &[]), Bucket::new(), Core::start().await);
+    let remote = Remote::s3(&server.address, &[]);
+    let bucket = Bucket::new();
+    let core = Core::start().await;
     let sidecar = bucket.sidecar(&core, &[]).await;
     bucket.has(1).await;
     for hour in 1..=HOURS {
@@ -224,7 +229,8 @@ async fn after_nine_days_retention_has_left_what_it_says_and_each_backup_restore
     drop(sidecar);
     // The last backup is half an hour old.
     let start_ms = now_ms() - HOURS as i64 * HOUR_MS - HOUR_MS / 2;
-    let (local, repository) = (Location::parse(&bucket.url).unwrap(), remote.repository());
+    let local = Location::parse(&bucket.url).unwrap();
+    let repository = remote.repository();
     let named = tokio::task::spawn_blocking(move || {
         let from = Repository::open(&local).unwrap().only_archive().unwrap();
         upload_hourly(&from, &repository.archive(from.cluster_id()), start_ms)
@@ -266,7 +272,8 @@ impl Download {
     /// Of the revision of a backup: its files, or `by_log` the entries since the backup before it.
     fn of(archive: &Archive, name: &BackupName, by_log: bool) -> Self {
         let mut download = Self { refused: by_log.then_some(name.index), ..Self::default() };
-        let (identities, until) = (&Identities::default(), Until::Revision(name.revision));
+        let identities = &Identities::default();
+        let until = Until::Revision(name.revision);
         let retry = &Retry::new(archive.location(), archive.clocks(), &|_| {});
         let command = &|_: &str, _| String::new();
         Restore {
@@ -312,7 +319,8 @@ impl Target for Download {
 
 /// Returns the pieces that the remaining manifests name.
 fn upload_hourly(from: &Archive, to: &Archive, start_ms: i64) -> BTreeSet<String> {
-    let (catalog, plain) = (from.catalog().unwrap(), Recipients::default());
+    let catalog = from.catalog().unwrap();
+    let plain = Recipients::default();
     let first = from.manifest(&catalog.backups()[0]).unwrap();
     let mut log = Vec::new();
     for name in &catalog.backups()[1..] {
@@ -321,7 +329,8 @@ fn upload_hourly(from: &Archive, to: &Archive, start_ms: i64) -> BTreeSet<String
     let mut follows = first.position();
     assert_eq!(catalog.backups().len(), HOURS + 1);
     for (name, hour) in catalog.backups().iter().zip(0..) {
-        let (manifest, unix_ms) = (from.manifest(name).unwrap(), start_ms + hour * HOUR_MS);
+        let manifest = from.manifest(name).unwrap();
+        let unix_ms = start_ms + hour * HOUR_MS;
         let entries = log.extract_if(.., |entry| entry.index <= name.index);
         let entries: Vec<_> = entries.map(|entry| Entry { unix_ms, ..entry }).collect();
         if let Some(last) = entries.last().map(Entry::position) {

@@ -12,7 +12,8 @@ use crate::harness::{LIMIT, temporary, text};
 
 /// A backup, and a segment after it, of a cluster whose sidecar has ended.
 async fn stored() -> (Mock, Remote, Core) {
-    let (mock, core) = (Mock::start(), Core::start().await);
+    let mock = Mock::start();
+    let core = Core::start().await;
     let remote = Remote::s3(&mock.address, &[]);
     let _sidecar = remote.sidecar(&core, &[]).await;
     remote.has(1).await;
@@ -23,14 +24,15 @@ async fn stored() -> (Mock, Remote, Core) {
 }
 
 async fn outlast(outage: Duration) {
-    let ((mock, remote, _core), directory) = (stored().await, temporary());
+    let (mock, remote, _core) = stored().await;
+    let directory = temporary();
     let data = directory.path().join("data");
     mock.take_gets();
     mock.set(Fault::FailsFromLog);
     let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
     let variables: Vec<_> = remote.variables(&[]).into_iter().map(owned).collect();
-    let (arguments, output) =
-        (["restore", &remote.url, "--data-dir", text(&data)], directory.path().join("out"));
+    let arguments = ["restore", &remote.url, "--data-dir", text(&data)];
+    let output = directory.path().join("out");
     let mut restore = Process::start_with(&core_binary(), &arguments, &output, &variables);
     let says = "waiting for the object store: cannot read";
     eventually("the restore waits", LIMIT, async || restore.output().contains(says).then_some(()))
@@ -74,7 +76,8 @@ async fn foreign_keys_that_are_no_paths_are_skipped() {
 
 #[tokio::test]
 async fn an_upload_without_a_response_is_sent_again_before_its_timeout() {
-    let (mock, core) = (Mock::start(), Core::start().await);
+    let mock = Mock::start();
+    let core = Core::start().await;
     let remote = Remote::s3(&mock.address, &[]);
     let _sidecar = remote.sidecar(&core, &[("AWS_TIMEOUT", "1h")]).await;
     remote.has(1).await;
@@ -85,7 +88,8 @@ async fn an_upload_without_a_response_is_sent_again_before_its_timeout() {
 
 #[tokio::test]
 async fn two_sidecars_of_one_core_have_their_own_locks() {
-    let (mock, core) = (Mock::start(), Core::start().await);
+    let mock = Mock::start();
+    let core = Core::start().await;
     let remote = Remote::s3(&mock.address, &[]);
     mock.set(Fault::Stalls);
     let mut sidecars = Vec::new();

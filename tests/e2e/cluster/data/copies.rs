@@ -56,7 +56,8 @@ async fn a_member_that_lists_only_itself_moves_with_member_update() {
     let status = members.client(moved).status(pb::StatusRequest {}).await.unwrap();
     members.cores[moved].kill();
     members.list[moved] = list(3).remove(moved);
-    let (id, peer_ur_ls) = (status.header.unwrap().member_id, vec![members.urls().remove(moved)]);
+    let id = status.header.unwrap().member_id;
+    let peer_ur_ls = vec![members.urls().remove(moved)];
     members.client(leader).member_update(pb::MemberUpdateRequest { id, peer_ur_ls }).await.unwrap();
     members.cores[moved].set("METASTORE_INITIAL_CLUSTER", &members.list[moved]);
     for key in ["after the move", "after a restart"] {

@@ -27,7 +27,8 @@ async fn without_peer_urls() -> Members {
 
 /// Three members with host names, each at an address of its own and with its own name server.
 async fn with_names() -> (Members, [Preload; 3]) {
-    let (sites, port) = ([(); 3].map(|()| Preload::new()), free_port());
+    let sites = [(); 3].map(|()| Preload::new());
+    let port = free_port();
     let list: Vec<_> = (0..3).map(|at| format!("m{at}=http://m{at}.pods.test:{port}")).collect();
     let mut cores = Vec::new();
     for (index, site) in sites.iter().enumerate() {
@@ -114,7 +115,8 @@ async fn members_that_cannot_reach_their_own_stored_url_restart_together() {
 async fn a_member_without_a_configured_url_moves_while_it_is_stopped() {
     let mut members = without_peer_urls().await;
     let leader = members.leader().await;
-    let (moved, url) = ((leader + 1) % 3, format!("http://127.0.0.1:{}", free_port()));
+    let moved = (leader + 1) % 3;
+    let url = format!("http://127.0.0.1:{}", free_port());
     let id = id_of(&members.cores[moved]).await;
     members.cores[moved].kill();
     let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url.clone()] };
@@ -132,7 +134,8 @@ async fn a_member_without_a_configured_url_moves_while_it_is_stopped() {
 async fn a_member_without_a_configured_url_exits_if_it_was_removed_while_stopped() {
     let mut members = without_peer_urls().await;
     let leader = members.leader().await;
-    let (client, core) = (members.client(leader), &mut members.cores[(leader + 1) % 3]);
+    let client = members.client(leader);
+    let core = &mut members.cores[(leader + 1) % 3];
     kill_and_remove(core, &client).await;
     core.launch_again();
     assert_eq!(core.process().ended().await.code(), Some(65));

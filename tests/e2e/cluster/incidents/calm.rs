@@ -22,7 +22,8 @@ const CALM: Duration = Duration::from_secs(70);
 fn load(members: &Members) -> JoinSet<()> {
     let mut clients = JoinSet::new();
     for number in 0..24 {
-        let (client, key) = (members.client(number % 3), format!("load/{number}"));
+        let client = members.client(number % 3);
+        let key = format!("load/{number}");
         clients.spawn(async move {
             loop {
                 client.set(&key, "v".repeat(500)).await;
@@ -93,7 +94,8 @@ async fn all_members_are_green_within_a_minute_of_a_rolling_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "it needs the core of a release: make test-upgrade"]
 async fn members_stay_green_beside_an_older_release() {
-    let (list, data) = (list(3), tempfile::tempdir().unwrap());
+    let list = list(3);
+    let data = tempfile::tempdir().unwrap();
     let launch = |index: usize| {
         let program = if index == 0 { released_binary() } else { core_binary() };
         let data = data.path().join(index.to_string());

@@ -18,7 +18,8 @@ fn keeping(revisions: &str) -> Vec<(&str, &str)> {
 
 /// Writes 100 revisions, and returns the newest.
 async fn write(members: &Members) -> i64 {
-    let (client, mut newest) = (members.client(1), 0);
+    let client = members.client(1);
+    let mut newest = 0;
     for _ in 0..100 {
         newest = client.set("a", "v").await;
     }

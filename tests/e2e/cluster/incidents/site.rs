@@ -51,7 +51,8 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) async fn start(plan: Plan) -> Self {
-        let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new("peers"));
+        let dir = tempfile::tempdir().unwrap();
+        let ca = Authority::new("peers");
         let disks: Vec<_> = (0..3).map(|_| Preload::new()).collect();
         let clock = ShiftedClock::new();
         let start = |list: &[String], index: usize, more: &[(&str, &str)]| {
@@ -72,7 +73,8 @@ impl Site {
         let url = format!("file://{}", backups.display());
         let mut variables = [&[ANY_DISK], plan.sidecar].concat();
         variables.extend(plan.has_backups.then_some(("METASTORE_BACKUP_URL", url.as_str())));
-        let (mut sidecars, mut clients) = (Vec::new(), JoinSet::new());
+        let mut sidecars = Vec::new();
+        let mut clients = JoinSet::new();
         for core in &members.cores {
             sidecars.push(Sidecar::start(core, &variables).await);
             clients.spawn(use_store(core.client()));
@@ -147,7 +149,8 @@ pub(super) async fn until(
 async fn use_store(client: Client) {
     let mut calls = JoinSet::new();
     loop {
-        let (writer, reader) = (client.clone(), client.clone());
+        let writer = client.clone();
+        let reader = client.clone();
         calls.spawn(async move {
             drop(timeout(DEADLINE, writer.put(put("a", "v".repeat(2000)))).await);
         });
@@ -159,7 +162,8 @@ async fn use_store(client: Client) {
 
 fn certify(dir: &TempDir, ca: &Authority, index: usize, lifetime: Duration) -> String {
     let leaf = ca.issue_for("member", LOCAL, in_days(0) + lifetime);
-    let (path, new) = (dir.path().join(format!("m{index}.pem")), dir.path().join("new.pem"));
+    let path = dir.path().join(format!("m{index}.pem"));
+    let new = dir.path().join("new.pem");
     std::fs::write(&new, leaf.certificate + &leaf.key).unwrap();
     std::fs::rename(new, &path).unwrap();
     path.display().to_string()

@@ -48,7 +48,8 @@ async fn cluster() -> (World, usize, Client, Client) {
     let world = World::start(3).await;
     let leader = world.members.leader().await;
     let follower = (leader + 1) % 3;
-    let (cut_off, at_leader) = (world.members.client(follower), world.members.client(leader));
+    let cut_off = world.members.client(follower);
+    let at_leader = world.members.client(leader);
     (world, follower, cut_off, at_leader)
 }
 
@@ -82,9 +83,11 @@ async fn fight(members: Vec<Client>, first: usize, holders: Arc<[AtomicUsize; 2]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_have_timed_out_overwrite_nothing_and_release_no_lock() {
     let (world, follower, cut_off, leader) = cluster().await;
-    let (lease, other_lease) = (leader.granted(TTL).await, leader.granted(TTL).await);
+    let lease = leader.granted(TTL).await;
+    let other_lease = leader.granted(TTL).await;
     let held = lock(&cut_off, "lock", lease).await.unwrap();
-    let (counts, mut fighters) = (Arc::<[AtomicUsize; 2]>::default(), JoinSet::new());
+    let counts = Arc::<[AtomicUsize; 2]>::default();
+    let mut fighters = JoinSet::new();
     for first in 0..3 {
         let members = world.members.cores.iter().map(Core::client).collect();
         fighters.spawn(fight(members, first, Arc::clone(&counts)));
@@ -184,7 +187,8 @@ async fn an_update_of_a_member_whose_response_is_lost_does_not_undo_a_later_one(
     let adds = async || at_leader.member_add(add.clone()).await.ok()?.member;
     let id = eventually("a learner may be added", LIMIT, adds).await.id;
     let update = |url: &str| pb::MemberUpdateRequest { id, peer_ur_ls: vec![url.to_owned()] };
-    let (first, second) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
+    let first = "http://127.0.0.1:1";
+    let second = "http://127.0.0.1:2";
     let other = &world.members.cores[(follower + 1) % 3];
     let has_url = async |url: &str| {
         listed(other).await.iter().any(|it| it.id == id && it.peer_ur_ls == [url]).then_some(())

@@ -70,7 +70,8 @@ impl Peers for Proxy {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_is_lost_on_its_way_to_the_leader_is_sent_again() {
-    let (list, hidden) = (list(3), format!("http://127.0.0.1:{}", free_port()));
+    let list = list(3);
+    let hidden = format!("http://127.0.0.1:{}", free_port());
     let swallows = Arc::<AtomicBool>::default();
     let member = PeersClient::new(Endpoint::from_shared(hidden.clone()).unwrap().connect_lazy());
     let proxy = PeersServer::new(Proxy { member, swallows: Arc::clone(&swallows) });

@@ -87,7 +87,8 @@ fn start(directory: &Path, index: usize) -> Process {
         ("METASTORE_BALLAST_BYTES", "1MiB".to_owned()),
     ];
     let variables = variables.map(|(name, value)| (name.to_owned(), value));
-    let (own, core) = (own.display(), core_binary());
+    let own = own.display();
+    let core = core_binary();
     let command = format!("cd {own} && exec ip netns exec {BRIDGE}-{name} {}", core.display());
     let output = directory.join(format!("{name}.log"));
     Process::start_with(Path::new("/bin/sh"), &["-c", &command], &output, &variables)

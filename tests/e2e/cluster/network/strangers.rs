@@ -135,7 +135,8 @@ async fn a_false_member_changes_nothing() {
         let header = status.header.unwrap();
         let stranger = stranger(&header);
         let messages = vec![of_last_term()];
-        let (different_at, commit) = (u64::MAX, u64::MAX);
+        let different_at = u64::MAX;
+        let commit = u64::MAX;
         let packet = pb::Packet { messages, different_at, commit, ..Default::default() };
         pretend(url, stranger.clone(), packet).await;
 

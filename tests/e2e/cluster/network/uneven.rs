@@ -18,7 +18,8 @@ const PENDING: &str = "etcd_server_proposals_pending";
 async fn small_writes_that_were_late_do_not_hold_large_ones_back() {
     let world = World::start_with(2, &[("METASTORE_ELECTION_TIMEOUT", "3s")]).await;
     let at = world.members.leader().await;
-    let (leader, client) = (&world.members.cores[at], world.members.client(at));
+    let leader = &world.members.cores[at];
+    let client = world.members.client(at);
     for delay_ms in [10, 150, 10, 150] {
         let incoming = Some(Duration::from_millis(delay_ms));
         world.relays.set(at, Network { incoming, ..Network::WHOLE });

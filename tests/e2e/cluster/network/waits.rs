@@ -31,8 +31,8 @@ fn named(hosts: &[&str]) -> Vec<String> {
 /// A dead first name server costs 5 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_begins_and_replaces_a_member_although_names_resolve_slowly() {
-    let (preload, list) =
-        (Preload::new(), named(&["slow-600.test", "slow-5000.test", "slow-5001.test"]));
+    let preload = Preload::new();
+    let list = named(&["slow-600.test", "slow-5000.test", "slow-5001.test"]);
     let cores = (0..3).map(|index| launch_named(&preload, &list, index)).collect();
     let mut members = Members { list, cores };
     members.ready().await;

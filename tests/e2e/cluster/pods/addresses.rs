@@ -65,7 +65,8 @@ async fn a_pod_that_waits_for_pods_with_an_old_template_names_the_command() {
     let mut set = StatefulSet::new().await;
     set.api.replicas.send_replace(Some(3));
     set.start(2);
-    let (sidecar, command) = (&set.pods[&2].sidecar, "kubectl delete pod store-1 store-0");
+    let sidecar = &set.pods[&2].sidecar;
+    let command = "kubectl delete pod store-1 store-0";
     eventually("the page and the log have the command", LIMIT, async || {
         let page = http::get(&sidecar.address(), "/report.json").await.ok()?;
         (page.body.contains(command) && sidecar.output().contains(command)).then_some(())

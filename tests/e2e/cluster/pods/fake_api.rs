@@ -40,7 +40,8 @@ async fn serve(
     mut replicas: watch::Receiver<Option<u32>>,
     mut revision: watch::Receiver<&'static str>,
 ) -> Option<()> {
-    let (mut head, mut reader) = (String::new(), BufReader::new(&mut stream));
+    let mut head = String::new();
+    let mut reader = BufReader::new(&mut stream);
     while reader.read_line(&mut head).await.ok()? > 2 {}
     if !head.starts_with(WATCH) || !head.contains(&format!("Bearer {TOKEN}\r\n")) {
         return stream.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n").await.ok();

@@ -72,7 +72,8 @@ async fn pod_0_restores_the_others_join_and_the_token_is_used_up() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_goes_on_after_failures_and_a_kill() {
     let (mut set, directory) = lost().await;
-    let (source, tokens) = (directory.path().join("a.db"), directory.path().join("tokens"));
+    let source = directory.path().join("a.db");
+    let tokens = directory.path().join("tokens");
     let whole = fs::read(&source).unwrap();
     fs::write(&source, &whole[..whole.len() / 2]).unwrap();
     fs::write(&tokens, "not a directory").unwrap();
@@ -120,7 +121,8 @@ async fn unmanaged_pods_are_announced_by_the_restored_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_go_back_to_a_revision_and_have_one_place_for_tokens() {
-    let (mut set, directory) = (StatefulSet::new().await, tempfile::tempdir().unwrap());
+    let mut set = StatefulSet::new().await;
+    let directory = tempfile::tempdir().unwrap();
     let url = &*directory.path().display().to_string().leak();
     set.variables = vec![("METASTORE_BACKUP_URL", url), ("METASTORE_BACKUP_LOG_INTERVAL", "100ms")];
     set.scale(1).await;

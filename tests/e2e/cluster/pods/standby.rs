@@ -9,7 +9,8 @@ use super::stateful_set::StatefulSet;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_copy_their_source_and_are_promoted_once() {
-    let (mut source, mut set) = (Core::start().await, StatefulSet::new().await);
+    let mut source = Core::start().await;
+    let mut set = StatefulSet::new().await;
     source.client().set("old", "1").await;
     set.variables =
         vec![("METASTORE_FOLLOW", source.url().leak()), ("METASTORE_FOLLOW_FORWARD", "true")];

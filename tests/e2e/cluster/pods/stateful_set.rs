@@ -39,7 +39,8 @@ pub(super) struct StatefulSet {
 impl StatefulSet {
     /// No pod runs yet.
     pub(super) async fn new() -> Self {
-        let (api, names) = (FakeApi::start().await, Preload::new());
+        let api = FakeApi::start().await;
+        let names = Preload::new();
         for (name, text) in [("token", TOKEN), ("namespace", "ns"), ("run.env", "")] {
             fs::write(names.file(name), text).unwrap();
         }
@@ -98,10 +99,11 @@ impl StatefulSet {
 
     /// Starts a pod at an address of which DNS does not learn.
     pub(super) fn start_at(&mut self, ordinal: u32, address: &str) {
-        let (name, listen) =
-            (format!("store-{ordinal}"), format!("http://{address}:{}", self.port));
+        let name = format!("store-{ordinal}");
+        let listen = format!("http://{address}:{}", self.port);
         let [account, file] = ["", "run.env"].map(|it| self.names.file(it).display().to_string());
-        let (url, volume) = (self.url(ordinal), self.volume(ordinal));
+        let url = self.url(ordinal);
+        let volume = self.volume(ordinal);
         let mut variables = vec![
             ("METASTORE_NAME", &*name),
             ("METASTORE_STATEFUL_SET", "store"),

@@ -104,7 +104,8 @@ fn root_password(server: &Server, arguments: &[&str], input: &str) -> Output {
 
 #[tokio::test]
 async fn a_command_beside_any_member_replaces_a_lost_password() {
-    let (files, cluster) = (Files::new(), Cluster::start(&Settings::default()).await);
+    let files = Files::new();
+    let cluster = Cluster::start(&Settings::default()).await;
     let anyone = cluster.servers[cluster.leader().await].caller();
     let follower = &cluster.servers[cluster.follower().await];
     let old = anyone.enable_auth().await;

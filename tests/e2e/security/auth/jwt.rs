@@ -89,7 +89,8 @@ async fn etcd_takes_our_tokens_and_we_take_its() {
 async fn a_token_outlives_changes_of_permissions_and_not_of_its_password() {
     let files = Files::new();
     let (mut server, root) = Server::with_auth(&hmac_settings(&files)).await;
-    let [alice, bob] = [root.tenant("alice").await, root.tenant("bob").await];
+    let alice = root.tenant("alice").await;
+    let bob = root.tenant("bob").await;
     root.ask("RoleGrantPermission", grant("alice", on_prefix(Read, "more/"))).await.unwrap();
     alice.get("more/a").await.unwrap();
     root.ask("UserChangePassword", new_password("alice", "new")).await.unwrap();
@@ -140,7 +141,8 @@ async fn a_token_does_not_choose_its_method() {
     let files = Files::new();
     let settings = tokens(&format!("sign-method=ES256,{}", key_pair(&files, "ec", P_256)));
     let (_server, root) = Server::with_auth(&settings).await;
-    let ([_, claims], public) = (decoded(root.token()), files.read("ec.pub"));
+    let [_, claims] = decoded(root.token());
+    let public = files.read("ec.pub");
     for token in [
         format!("{}.", unsigned("none", &claims)),
         format!("{}.", unsigned("ES256", &claims)),

@@ -27,7 +27,8 @@ async fn is_refused(caller: &Caller, key: &str, count: usize) -> bool {
 #[tokio::test]
 async fn a_user_has_one_rate_at_all_its_addresses() {
     let (server, root) = Server::with_auth(&limited("user:carol")).await;
-    let [alice, bob] = [root.tenant("alice").await, root.tenant("bob").await];
+    let alice = root.tenant("alice").await;
+    let bob = root.tenant("bob").await;
     assert!(is_refused(&alice, "alice/a", 3 * BURST).await);
     let elsewhere = server.dial.with_source(2).caller().login("alice").await;
     assert!(is_refused(&elsewhere, "alice/a", BURST).await, "another address and another token");

@@ -29,7 +29,8 @@ async fn until_key(root: &Caller, name: &str, count: i64) {
 /// Calls Lock with a new lease, and returns when its key exists.
 async fn lock(user: &Caller, name: &str, lease: i64) -> JoinHandle<CallResult<()>> {
     user.ask("LeaseGrant", pb::LeaseGrantRequest { ttl: 600, id: lease }).await.unwrap();
-    let (own, request) = (user.clone(), LockRequest { name: bytes(name), lease });
+    let own = user.clone();
+    let request = LockRequest { name: bytes(name), lease };
     let call = tokio::spawn(async move { own.ask("Lock", request).await });
     until_key(user, &format!("{name}/{lease}"), 1).await;
     call
@@ -38,10 +39,12 @@ async fn lock(user: &Caller, name: &str, lease: i64) -> JoinHandle<CallResult<()
 #[tokio::test]
 async fn two_users_wait_at_once_and_a_cancelled_one_loses_its_key() {
     let (_server, root) = Server::with_auth(&Settings::default()).await;
-    let (a, b) = (root.tenant("a").await, root.tenant("b").await);
+    let a = root.tenant("a").await;
+    let b = root.tenant("b").await;
     lock(&a, "a/n", 1).await.await.unwrap().unwrap();
     lock(&b, "b/n", 2).await.await.unwrap().unwrap();
-    let (of_a, of_b) = (lock(&a, "a/n", 3).await, lock(&b, "b/n", 4).await);
+    let of_a = lock(&a, "a/n", 3).await;
+    let of_b = lock(&b, "b/n", 4).await;
     b.ask("Unlock", UnlockRequest { key: bytes("b/n/2") }).await.unwrap();
     timeout(LIMIT, of_b).await.unwrap().unwrap().unwrap();
     of_a.abort();

@@ -148,7 +148,8 @@ impl Fixture {
     }
 
     fn of_members(&self, method: &str) -> Option<Vec<Row>> {
-        let (id, peer_ur_ls) = (self.member.id, self.member.peer_ur_ls.clone());
+        let id = self.member.id;
+        let peer_ur_ls = self.member.peer_ur_ls.clone();
         let alarm = |action: AlarmAction, alarm: pb::AlarmType| pb::AlarmRequest {
             action: action.into(),
             member_id: id,
@@ -187,10 +188,13 @@ impl Fixture {
     }
 
     fn of_recipes(&self, method: &str) -> Option<Vec<Row>> {
-        let (lease, name) = (self.lease, bytes("app/vote"));
-        let (key, rev) = (bytes("app/vote/1"), self.elected);
+        let lease = self.lease;
+        let name = bytes("app/vote");
+        let key = bytes("app/vote/1");
+        let rev = self.elected;
         let leader = Some(election::LeaderKey { name: name.clone(), key, rev, lease: 0 });
-        let (free, value) = (bytes(format!("app/free-{lease}")), bytes("1"));
+        let free = bytes(format!("app/free-{lease}"));
+        let value = bytes("1");
         let row = match method {
             "Lock" => row(Right::ReadWrite, lock::LockRequest { name: free, lease }),
             "Unlock" => row(Right::Write, lock::UnlockRequest { key: free }),

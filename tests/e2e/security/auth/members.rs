@@ -45,7 +45,8 @@ async fn a_follower_renews_a_lease_only_with_the_right_and_the_lease_expires() {
     let cluster = Cluster::start(&Settings::default()).await;
     let anyone = cluster.servers[cluster.follower().await].caller();
     let root = anyone.enable_auth().await;
-    let [alice, bob] = [root.tenant("alice").await, root.tenant("bob").await];
+    let alice = root.tenant("alice").await;
+    let bob = root.tenant("bob").await;
     let id = alice.lease_with("alice/a", 3).await;
     let mut renewals = alice.keep_alive(id).await.unwrap();
     refused(anyone.keep_alive(id).await, NO_NAME);
@@ -89,7 +90,8 @@ async fn a_follower_passes_on_the_user_of_a_certificate() {
 async fn a_member_that_got_a_snapshot_has_the_users_and_tokens_of_the_others() {
     // Of such a volume the log may take 10 MiB.
     let mut cluster = Cluster::start(&setting("DISK_CAPACITY_BYTES", "200MiB")).await;
-    let (leader, away) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let away = cluster.follower().await;
     let root = cluster.servers[leader].caller().enable_auth().await;
     let bob = root.tenant("bob").await;
     cluster.servers[away].caller().with_token(bob.token()).get("bob/a").await.unwrap();

@@ -64,7 +64,8 @@ async fn until_refused(caller: &Caller, refusal: Refusal) {
 #[tokio::test]
 async fn a_member_that_missed_auth_enable_serves_no_data_without_a_leader() {
     let mut cluster = Cluster::start(&Settings::default()).await;
-    let (leader, away) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let away = cluster.follower().await;
     let anyone = cluster.servers[leader].caller();
     anyone.add_root().await;
     cluster.servers[away].caller().set("bob/a", "secret").await.unwrap();
@@ -120,7 +121,8 @@ async fn a_first_change_of_users_counts_although_it_is_only_in_the_log() {
 #[tokio::test]
 async fn a_member_that_has_a_leader_serves_no_data_until_it_has_caught_up() {
     let mut cluster = Cluster::start(&Settings::default()).await;
-    let (leader, away) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let away = cluster.follower().await;
     let root = cluster.servers[leader].caller().enable_auth().await;
     let bob = cluster.servers[away].caller().with_token(root.tenant("bob").await.token());
     bob.set("bob/a", "secret").await.unwrap();

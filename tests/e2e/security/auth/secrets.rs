@@ -22,7 +22,8 @@ type Place = (String, String);
 async fn use_secrets(anyone: &Caller) -> Vec<String> {
     let passwords = ["a-wrong-password", "a-changed-password", "the-password-of-a-twin"];
     let [wrong, changed, twin] = passwords;
-    let (too_long, wrong_token) = ("a-long-password-".repeat(5), "aWrongTokenOfMine.5");
+    let too_long = "a-long-password-".repeat(5);
+    let wrong_token = "aWrongTokenOfMine.5";
     let root = anyone.login("root").await;
     let alice = root.tenant("alice").await;
     alice.keep_alive(alice.lease_with("alice/a", 600).await).await.unwrap();

@@ -73,7 +73,8 @@ async fn with_auth_off_no_token_is_given_or_looked_at() {
 #[tokio::test]
 async fn auth_disable_opens_the_store_keeps_the_users_and_ends_their_tokens() {
     let (server, root) = closed().await;
-    let (anyone, alice) = (server.caller(), root.tenant("alice").await);
+    let anyone = server.caller();
+    let alice = root.tenant("alice").await;
     root.ask("AuthDisable", ()).await.unwrap();
     anyone.set("a", "1").await.unwrap();
     anyone.ask("AuthEnable", ()).await.unwrap();
@@ -204,7 +205,9 @@ async fn a_permission_is_checked_before_its_role() {
 #[tokio::test]
 async fn permissions_are_listed_by_key_and_revoked_by_their_exact_range() {
     let (_server, anyone) = open().await;
-    let [a, b, c] = [permission(Write, "a", "c"), permission(Read, "b", ""), on_prefix(Read, "c")];
+    let a = permission(Write, "a", "c");
+    let b = permission(Read, "b", "");
+    let c = on_prefix(Read, "c");
     anyone.add_user("alice", &[c.clone(), a.clone(), b.clone()]).await;
     assert_eq!(permissions_of(&anyone, "alice").await, [a.clone(), b.clone(), c.clone()]);
     let not_granted = (FailedPrecondition, "etcdserver: permission is not granted to the role");

@@ -53,14 +53,17 @@ struct Writer {
 
 impl Writer {
     fn start(caller: Caller) -> Self {
-        let (written, is_over) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
-        let (count, stop) = (Arc::clone(&written), Arc::clone(&is_over));
+        let written = Arc::<AtomicUsize>::default();
+        let is_over = Arc::<AtomicBool>::default();
+        let count = Arc::clone(&written);
+        let stop = Arc::clone(&is_over);
         let task = tokio::spawn(async move {
-            let (mut ticks, mut puts) =
-                (tokio::time::interval(Duration::from_millis(1)), JoinSet::new());
+            let mut ticks = tokio::time::interval(Duration::from_millis(1));
+            let mut puts = JoinSet::new();
             for number in (0..KEYS).cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
                 ticks.tick().await;
-                let (caller, count) = (caller.clone(), Arc::clone(&count));
+                let caller = caller.clone();
+                let count = Arc::clone(&count);
                 puts.spawn(async move {
                     caller.set(&format!("app/{number}"), "1").await.expect("no put fails");
                     count.fetch_add(1, Ordering::Relaxed);
@@ -104,7 +107,8 @@ async fn a_role_is_revoked_under_100_watches_and_1000_puts_a_second() {
         root.add_user(user, &[on_prefix(Read, "app/")]).await;
     }
     let lagging = lagging(&server, &root, &server.caller().login("alice").await).await;
-    let (alice, mut of_alice) = (server.caller().login("alice").await, JoinSet::new());
+    let alice = server.caller().login("alice").await;
+    let mut of_alice = JoinSet::new();
     for first in (0..KEYS).step_by(KEYS / STREAMS) {
         let mut watches = alice.watch(watch(format!("app/{first}"))).await.unwrap();
         for number in first + 1..first + KEYS / STREAMS {
@@ -246,7 +250,8 @@ async fn no_write_that_is_under_way_is_applied_after_the_revocation() {
     // A follower still has the old permissions when the leader has applied the revocation.
     let alice = cluster.servers[cluster.follower().await].caller().login("alice").await;
     for _round in 0..5 {
-        let (start, mut writers) = (alice.set("alice/a", "1").await.unwrap(), JoinSet::new());
+        let start = alice.set("alice/a", "1").await.unwrap();
+        let mut writers = JoinSet::new();
         for alice in vec![alice.clone(); 50] {
             writers.spawn(async move {
                 while alice.set("alice/a", "1").await.is_ok() {}

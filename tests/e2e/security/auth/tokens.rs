@@ -68,7 +68,8 @@ async fn a_changed_permission_costs_no_token() {
 #[tokio::test]
 async fn a_new_password_or_a_deletion_ends_the_tokens_of_that_user_for_good() {
     let (mut server, root) = Server::with_auth(&Settings::default()).await;
-    let [alice, bob] = [root.tenant("alice").await, root.tenant("bob").await];
+    let alice = root.tenant("alice").await;
+    let bob = root.tenant("bob").await;
     root.ask("UserChangePassword", new_password("alice", "new")).await.unwrap();
     root.ask("UserDelete", named("bob")).await.unwrap();
     root.ask("RoleDelete", named("bob")).await.unwrap();

@@ -28,8 +28,11 @@ pub(crate) fn client_hello(version: u16, suites: &[u16]) -> Vec<u8> {
         extension(13, &counted(&numbers(&[0x0403, 0x0804, 0x0401]))),
         extension(23, &[]),
     ];
-    let (random, no_session, no_compression) = (vec![7; 32], vec![0], vec![1, 0]);
-    let (suites, extensions) = (counted(&numbers(suites)), counted(&extensions.concat()));
+    let random = vec![7; 32];
+    let no_session = vec![0];
+    let no_compression = vec![1, 0];
+    let suites = counted(&numbers(suites));
+    let extensions = counted(&extensions.concat());
     let body = [numbers(&[version]), random, no_session, suites, no_compression, extensions];
     let message = [vec![1, 0], counted(&body.concat())].concat();
     [vec![HANDSHAKE, 3, 1], counted(&message)].concat()

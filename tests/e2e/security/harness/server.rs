@@ -83,7 +83,8 @@ impl Server {
     }
 
     pub(crate) fn launch_as(is_etcd: bool, schemes: &[&str], given: &Settings) -> Self {
-        let (port, peer) = (free_port(), urls(&["http"], free_port()));
+        let port = free_port();
+        let peer = urls(&["http"], free_port());
         let settings = setting("NAME", "m0")
             .with("LISTEN_CLIENT_URLS", urls(schemes, port))
             .with("ADVERTISE_CLIENT_URLS", urls(schemes, port))
@@ -96,7 +97,8 @@ impl Server {
         let core = match &data {
             None => Core::launch_at(port, &borrowed(&settings.prefixed("METASTORE"))),
             Some(files) => {
-                let (etcd, data) = (ETCD.as_ref().expect("etcd is built"), files.path("data"));
+                let etcd = ETCD.as_ref().expect("etcd is built");
+                let data = files.path("data");
                 let variables = settings.clone().with("DATA_DIR", &data).prefixed("ETCD");
                 Core::launch_program(etcd, Path::new(&data), &borrowed(&variables))
             }
@@ -181,7 +183,8 @@ impl Server {
 /// Asserts that core does not start with these settings, and names one of `variables`.
 pub(crate) async fn assert_no_start(schemes: &[&str], settings: &Settings, variables: &[&str]) {
     let mut server = Server::launch(schemes, settings);
-    let (ended, output) = (server.core.process().ended().await, server.core.output());
+    let ended = server.core.process().ended().await;
+    let output = server.core.output();
     assert_eq!(ended.code(), Some(64), "{settings:?}");
     let is_named = variables.iter().any(|name| output.contains(&format!("METASTORE_{name}")));
     assert!(is_named, "{variables:?}: {output}");
@@ -196,7 +199,8 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Self {
-        let (files, ca) = (Files::new(), Authority::new("first CA"));
+        let files = Files::new();
+        let ca = Authority::new("first CA");
         files.write("ca.crt", ca.pem());
         files.write("ca.crl", ca.revoke(&[]));
         let site = Self { leaf: ca.issue("server"), files, ca };

@@ -41,7 +41,8 @@ pub(crate) fn without_password(name: &str) -> pb::AuthUserAddRequest {
 }
 
 pub(crate) fn new_password(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest {
-    let (name, password) = (name.into(), password.into());
+    let name = name.into();
+    let password = password.into();
     pb::AuthUserChangePasswordRequest { name, password, ..Default::default() }
 }
 

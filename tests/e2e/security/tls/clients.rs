@@ -28,7 +28,8 @@ async fn a_watch_gets_its_events_whatever_protocol_its_client_offers() {
 async fn one_port_serves_both_schemes() {
     let site = Site::new();
     let server = Server::launch(&["http", "https"], &site.serving()).ready_for(None).await;
-    let [plain, secure] = [server.plain(), server.plain().with_tls(site.anonymous())];
+    let plain = server.plain();
+    let secure = server.plain().with_tls(site.anonymous());
     for (watcher, writer) in [(&plain, &secure), (&secure, &plain)] {
         let mut watches = watcher.caller().watch(watch("a")).await.unwrap();
         writer.caller().set("a", "1").await.unwrap();
@@ -39,7 +40,8 @@ async fn one_port_serves_both_schemes() {
 
 #[tokio::test]
 async fn each_port_serves_only_its_own_scheme() {
-    let (site, ports) = (Site::new(), [free_port(), free_port()]);
+    let site = Site::new();
+    let ports = [free_port(), free_port()];
     let listen = format!("{},{}", urls(&["http"], ports[0]), urls(&["https"], ports[1]));
     let mut server = Server::launch(&["http"], &site.serving().with("LISTEN_CLIENT_URLS", listen));
     let [plain, secure] = ports.map(Dial::plain);
@@ -113,7 +115,8 @@ async fn each_expiry_is_a_metric_and_a_line_of_the_page_and_fails_no_probe() {
 
 #[tokio::test]
 async fn a_revocation_holds_for_each_name_of_its_ca_in_any_order() {
-    let (site, old) = (Site::new(), Authority::new("old"));
+    let site = Site::new();
+    let old = Authority::new("old");
     let new = old.renamed("new");
     let mut leaves = [new.issue("revoked"), old.issue("revoked"), new.issue("valid")];
     leaves.iter_mut().for_each(|leaf| leaf.certificate += &new.pem());

@@ -38,7 +38,8 @@ async fn trickle(dial: &Dial, bytes: &[u8]) -> Duration {
 async fn cve_2026_73500_a_handshake_has_ten_seconds_and_stalls_no_request() {
     let site = Site::new();
     let server = site.start(&site.serving()).await;
-    let (established, hello) = (server.caller(), client_hello(TLS_1_2, &[AES_128_GCM]));
+    let established = server.caller();
+    let hello = client_hello(TLS_1_2, &[AES_128_GCM]);
     established.set("a", "1").await.unwrap();
     let beside = async {
         let start = Instant::now();
@@ -88,7 +89,8 @@ async fn old_versions_are_refused() {
 async fn garbage_ends_its_own_connection_only() {
     let site = Site::new();
     let server = site.start(&site.demanding()).await;
-    let (caller, mut random) = (server.caller(), seeded());
+    let caller = server.caller();
+    let mut random = seeded();
     caller.set("a", "1").await.unwrap();
     let hello = client_hello(TLS_1_2, &[AES_128_GCM]);
     // Each beginning of a handshake, and then random bytes.
@@ -129,7 +131,8 @@ async fn ten_thousand_unfinished_handshakes_keep_no_client_out() {
     let server = site.start(&site.serving()).await;
     let established = server.caller();
     established.set("a", "1").await.unwrap();
-    let (before, mut opening) = (server.core.peak_bytes(), JoinSet::new());
+    let before = server.core.peak_bytes();
+    let mut opening = JoinSet::new();
     for number in 0..CONNECTIONS {
         let dial = server.dial.with_source(2);
         opening.spawn(async move {

@@ -47,7 +47,8 @@ async fn start(is_etcd: bool, site: &Site, chain: &Chain) -> impl AsyncFn(&Leaf)
 
 #[tokio::test]
 async fn only_an_intermediate_ca_of_version_3_issues() {
-    let (site, chain) = (Site::new(), chain("versions", CHAIN));
+    let site = Site::new();
+    let chain = chain("versions", CHAIN);
     let accepts = start(false, &site, &chain).await;
     for version in 1..=4 {
         // It follows the headers of the sequence, of the field, and of the integer.
@@ -62,9 +63,12 @@ async fn core_accepts_no_changed_bit_that_etcd_refuses() {
     if ETCD.is_none() {
         return skip("etcd was not built");
     }
-    let (site, chain) = (Site::new(), chain("bits", CHAIN));
-    let (core, etcd) = (start(false, &site, &chain).await, start(true, &site, &chain).await);
-    let (mut accepted, mut wrong) = (0, Vec::new());
+    let site = Site::new();
+    let chain = chain("bits", CHAIN);
+    let core = start(false, &site, &chain).await;
+    let etcd = start(true, &site, &chain).await;
+    let mut accepted = 0;
+    let mut wrong = Vec::new();
     for (level, der) in certificates(&chain.leaf.certificate).iter().enumerate() {
         let signed = elements(der)[0];
         for (at, bit) in

@@ -86,7 +86,8 @@ async fn a_client_certificate_may_be_a_ca_itself() {
 
 #[tokio::test]
 async fn a_list_in_pem_revokes_and_an_issuer_needs_no_list() {
-    let (site, other) = (Site::new(), Authority::new("another CA"));
+    let site = Site::new();
+    let other = Authority::new("another CA");
     let revoked = site.ca.issue("revoked");
     let list = BASE64_STANDARD.encode(site.ca.revoke(&[&revoked]));
     site.files

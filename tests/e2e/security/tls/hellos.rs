@@ -61,7 +61,8 @@ async fn hints(
     server: &Server,
     version: &'static SupportedProtocolVersion,
 ) -> Vec<String> {
-    let (mut client, hints) = (tls_of(&[version], &site.ca.pem(), None), Arc::<Hints>::default());
+    let mut client = tls_of(&[version], &site.ca.pem(), None);
+    let hints = Arc::<Hints>::default();
     client.client_auth_cert_resolver = hints.clone();
     assert!(!server.dial.with_tls(client).is_let_in().await);
     hints.0.lock().clone()

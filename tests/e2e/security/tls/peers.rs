@@ -14,7 +14,8 @@ use metastore_tests::pki::{Authority, LOCAL, Leaf, in_days};
 
 /// Whether the member answers the call with which a new member introduces itself.
 pub(super) async fn is_met(dial: &Dial) -> bool {
-    let (caller, request) = (dial.caller(), pb::Introduction::default().encode_to_vec());
+    let caller = dial.caller();
+    let request = pb::Introduction::default().encode_to_vec();
     match caller.begin::<()>("/metastore.peer.v1.Peers/Meet", request, true).await {
         Ok(mut call) => call.next().await.is_ok(),
         Err(_) => false,
@@ -31,7 +32,8 @@ async fn start(site: &Site, more: &Settings) -> (Cluster, Dial) {
 
 #[tokio::test]
 async fn neither_a_stranger_nor_a_client_is_let_in() {
-    let (peers, clients) = (Site::new(), Site::new());
+    let peers = Site::new();
+    let clients = Site::new();
     let revoked = peers.ca.issue("former member");
     let list = setting("PEER_CRL_FILE", peers.files.write("ca.crl", peers.ca.revoke(&[&revoked])));
     let cluster =

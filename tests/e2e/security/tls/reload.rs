@@ -56,7 +56,8 @@ async fn assert_outlives(spoil: impl FnOnce(&Site, &Leaf)) {
     let site = Site::new();
     let server = site.start(&site.demanding()).await;
     assert_eq!(server.metric(FAILED).await, Some(0.0));
-    let (renewed, from) = (site.ca.issue("server"), server.core.output().len());
+    let renewed = site.ca.issue("server");
+    let from = server.core.output().len();
     spoil(&site, &renewed);
     server.until_metric(FAILED, 1.0).await;
     assert!(server.dial.is_served(&site.leaf).await);
@@ -126,7 +127,8 @@ async fn a_connection_ends_when_its_certificate_is_revoked() {
 
 #[tokio::test]
 async fn a_connection_ends_when_its_ca_is_removed() {
-    let (site, other) = (Site::new(), Authority::new("another CA"));
+    let site = Site::new();
+    let other = Authority::new("another CA");
     site.files.write("ca.crt", site.ca.pem() + &other.pem());
     let remove = || drop(site.files.write("ca.crt", site.ca.pem()));
     assert_shut_out(&site, &other.issue("doomed"), remove).await;

@@ -44,7 +44,8 @@ impl Load {
 
     async fn run(state: Arc<Mutex<State>>) {
         for number in 0_usize.. {
-            let (index, value) = (number % 3, number.to_string());
+            let index = number % 3;
+            let value = number.to_string();
             let (caller, restarting) = {
                 let state = state.lock();
                 (state.callers[index].clone(), state.restarting)
@@ -86,7 +87,8 @@ struct Rotation {
 impl Rotation {
     /// Clients have TLS and users. The members speak plain text with each other.
     async fn start() -> Self {
-        let (site, next_ca) = (Site::new(), Authority::new("second CA"));
+        let site = Site::new();
+        let next_ca = Authority::new("second CA");
         let both = site.ca.pem() + &next_ca.pem();
         let cluster = Cluster::launch("https", "http", &site.demanding());
         let cluster = cluster.ready_for(Some(tls(&both, Some(&site.ca.issue("good"))))).await;
@@ -119,7 +121,8 @@ impl Rotation {
     }
 
     async fn change_to_tls(&mut self) {
-        let (ports, files) = (self.cluster.peer_ports.clone(), self.site.for_peers());
+        let ports = self.cluster.peer_ports.clone();
+        let files = self.site.for_peers();
         let both =
             |index: usize| setting("LISTEN_PEER_URLS", urls(&["http", "https"], ports[index]));
         let secure = |index| member(&ports, index, "https");
@@ -157,7 +160,8 @@ impl Rotation {
     }
 
     async fn replace_ca(&mut self) {
-        let (old, good) = (self.site.ca.issue("good"), self.next_ca.issue("good"));
+        let old = self.site.ca.issue("good");
+        let good = self.next_ca.issue("good");
         self.site.files.write("ca.crt", self.site.ca.pem() + &self.next_ca.pem());
         self.until_trusted(&good, true, "both CAs are trusted").await;
         let dials: Vec<_> = self.dials(&good).into_iter().map(|[client, _]| client).collect();
@@ -172,7 +176,8 @@ impl Rotation {
     }
 
     async fn revoke_a_client(&self) {
-        let (doomed, mut open) = (self.next_ca.issue("doomed"), Vec::new());
+        let doomed = self.next_ca.issue("doomed");
+        let mut open = Vec::new();
         for [dial, _] in self.dials(&doomed) {
             let caller = dial.caller();
             open.push((caller.watch(watch(KEY)).await.unwrap(), caller));

@@ -44,8 +44,10 @@ async fn cipher_suites_have_the_names_of_go_and_leave_tls_1_3_alone() {
 
 /// The certificate that the client port shows, as PEM.
 async fn shown(server: &Server) -> String {
-    let (files, address) = (Files::new(), server.core.address());
-    let (program, output) = (Path::new("openssl"), files.path("output"));
+    let files = Files::new();
+    let address = server.core.address();
+    let program = Path::new("openssl");
+    let output = files.path("output");
     let arguments = ["s_client", "-connect", &address];
     let mut client = Process::start_with(program, &arguments, Path::new(&output), &[]);
     client.ended().await;

@@ -67,7 +67,8 @@ fn sound_files_have_no_finding() {
 fn files_with_which_core_does_not_start_are_errors() {
     let weak = Chain::new("weak", "| key:rsa:1024").leaf;
     let site = Site::new();
-    let (settings, other) = (for_clients(site.demanding()), site.ca.issue("other"));
+    let settings = for_clients(site.demanding());
+    let other = site.ca.issue("other");
     for (leaf, variable, reason) in [
         (Leaf { key: other.key, ..site.leaf.clone() }, "KEY", "does not match"),
         (Leaf { key: other.certificate, ..site.leaf.clone() }, "KEY", "has no private key"),
@@ -88,7 +89,8 @@ fn files_with_which_core_does_not_start_are_errors() {
 #[test]
 fn a_certificate_that_other_members_refuse_is_an_error() {
     let site = Site::new();
-    let (member, start) = (as_member(&site), "error: METASTORE_PEER_CERT_FILE");
+    let member = as_member(&site);
+    let start = "error: METASTORE_PEER_CERT_FILE";
     let list = site.files.write("ca.crl", site.ca.revoke(&[&site.leaf]));
     for (more, reason) in [
         (setting("PEER_CERT_ALLOWED_CN", "etcd"), "none of the allowed CommonNames"),
@@ -132,7 +134,8 @@ fn a_certificate_that_clients_may_refuse_is_a_warning() {
 
 #[test]
 fn an_unusable_ca_is_a_warning_and_an_error_if_it_is_the_only_one() {
-    let (site, weak) = (Site::new(), Chain::new("weak", "key:rsa:1024 |").trusted);
+    let site = Site::new();
+    let weak = Chain::new("weak", "key:rsa:1024 |").trusted;
     for (cas, severity) in [(site.ca.pem() + &weak, "warning"), (weak, "error")] {
         site.files.write("ca.crt", cas);
         validate(&for_clients(site.demanding()))

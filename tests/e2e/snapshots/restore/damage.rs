@@ -28,7 +28,8 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 async fn a_file_that_is_cut_short_or_has_a_flipped_bit_is_refused() {
     let Some(site) = Site::new() else { return };
     let whole = fs::read(site.snapshot(300, 100).await).unwrap();
-    let (len, packed) = (whole.len(), gzip(&whole));
+    let len = whole.len();
+    let packed = gzip(&whole);
     let flipped = |bytes: &[u8], at: usize| {
         let mut bytes = bytes.to_vec();
         bytes[at] ^= 4;
@@ -73,7 +74,8 @@ async fn the_file_of_another_program_is_refused() {
 async fn pages_that_loop_or_point_outside_and_lengths_that_overflow_are_refused() {
     let Some(site) = Site::new() else { return };
     let (whole, branch) = with_branch(&site, &site.snapshot(300, 100).await).await;
-    let (first_child, second_child) = (branch + 24, branch + 40);
+    let first_child = branch + 24;
+    let second_child = branch + 40;
     let child = &whole[first_child..][..8];
     let leaf = usize::from_le_bytes(child.try_into().unwrap()) * PAGE;
     let cases: [(usize, &[u8], usize, &str); 10] = [
@@ -107,9 +109,11 @@ async fn rows_that_are_missing_or_contradict_each_other_are_refused() {
         etcd.client().set(name, "1").await;
     }
     etcd.client().delete(delete("a")).await.unwrap();
-    let (file, third) = (site.save(&etcd).await, revision_key(3));
+    let file = site.save(&etcd).await;
+    let third = revision_key(3);
     // The key, then its create revision, its mod revision and its version.
-    let (again, unborn) = (b"\n\x01a\x10\x03\x18\x03\x20\x01", b"\n\x01z\x10\x02\x18\x03\x20\x02");
+    let again = b"\n\x01a\x10\x03\x18\x03\x20\x01";
+    let unborn = b"\n\x01z\x10\x02\x18\x03\x20\x02";
     for (change, said) in [
         (("key", &third[..], None), "changes before revision 4 are missing"),
         (("key", &third, Some(&b"\xff"[..])), "the row of revision 3 does not decode"),

@@ -42,7 +42,8 @@ async fn stopped_with_a_key(site: &Site) {
 #[tokio::test]
 async fn a_running_etcd_is_refused_and_a_stopped_one_stays_untouched() {
     let Some(site) = Site::new() else { return };
-    let (mut etcd, data) = (site.etcd().await, site.path("etcd"));
+    let mut etcd = site.etcd().await;
+    let data = site.path("etcd");
     etcd.client().set("a", "1").await;
     site.assert_refused(&data, &[], 69, "etcd is running").await;
     site.assert_refused(&database(&site), &["--skip-hash-check"], 69, "etcd is running").await;
@@ -204,7 +205,8 @@ async fn entries_that_change_nothing_may_follow_the_index_of_the_database() {
     etcd.process.stop().await;
     let mut etcd = site.etcd().await;
     let client = etcd.client();
-    let (kept, revoked) = (client.granted(600).await, client.granted(600).await);
+    let kept = client.granted(600).await;
+    let revoked = client.granted(600).await;
     client.revoke(pb::LeaseRevokeRequest { id: revoked }).await.unwrap();
     client.put(pb::PutRequest { lease: revoked, ..put("a", "2") }).await.unwrap_err();
     client.txn(branches([missing("a")], [put("a", "3").op()], [])).await.unwrap();
@@ -226,7 +228,8 @@ async fn entries_that_change_nothing_may_follow_the_index_of_the_database() {
 #[tokio::test]
 async fn the_last_write_of_a_killed_etcd_is_never_lost_in_silence() {
     let Some(site) = Site::new() else { return };
-    let (mut etcd, target) = (site.etcd().await, site.path("data"));
+    let mut etcd = site.etcd().await;
+    let target = site.path("data");
     let old = fs::read(database(&site)).unwrap();
     etcd.client().set("last", "1").await;
     etcd.process.kill();
@@ -245,7 +248,8 @@ async fn the_last_write_of_a_killed_etcd_is_never_lost_in_silence() {
 async fn a_damaged_or_missing_log_and_a_snapshot_that_is_not_installed_are_refused() {
     let Some(site) = Site::new() else { return };
     stopped_with_a_key(&site).await;
-    let (data, wal) = (site.path("etcd"), site.path("etcd/member/wal"));
+    let data = site.path("etcd");
+    let wal = site.path("etcd/member/wal");
     let received = data.join("member/snap/00000000000fffff.snap.db");
     fs::write(&received, "").unwrap();
     site.assert_refused(&data, &[], 65, LACKS).await;
@@ -291,7 +295,8 @@ async fn a_member_of_a_cluster_is_restored_with_a_warning_and_its_revision() {
 #[tokio::test]
 async fn a_directory_with_two_stores_is_refused_and_core_starts_no_empty_one_above_them() {
     let Some(site) = Site::new() else { return };
-    let (data, two) = (site.path("etcd"), "contain different stores");
+    let data = site.path("etcd");
+    let two = "contain different stores";
     stopped_with_a_key(&site).await;
     fs::rename(data.join("member"), data.join("member.old")).unwrap();
     let mut above = Core::launch_on(&site.path(""), &[]);

@@ -17,7 +17,8 @@ use metastore_tests::etcd::observed::{Data, as_root};
 #[tokio::test]
 async fn a_killed_store_is_exported_with_its_log_and_stays_untouched() {
     let Some(site) = Site::new() else { return };
-    let (mut core, file) = (Core::start().await, site.path("out.db"));
+    let mut core = Core::start().await;
+    let file = site.path("out.db");
     core.client().set("flushed", [1; 5000]).await;
     core.stop().await;
     core.restart().await;
@@ -42,7 +43,8 @@ async fn a_killed_store_is_exported_with_its_log_and_stays_untouched() {
 #[tokio::test]
 async fn a_failed_export_leaves_the_older_file() {
     let Some(site) = Site::new() else { return };
-    let (mut core, file) = (Core::start().await, site.path("out.db"));
+    let mut core = Core::start().await;
+    let file = site.path("out.db");
     core.stop().await;
     site.core(&["export", text(core.data()), text(&file)]).await.assert(0, "exported");
     let older = fs::read(&file).unwrap();
@@ -112,7 +114,8 @@ async fn entries_that_are_not_known_to_be_committed_are_applied_with_a_warning()
 #[tokio::test]
 async fn an_export_replaces_only_an_empty_file_or_a_snapshot() {
     let Some(site) = Site::new() else { return };
-    let (mut core, file) = (Core::start().await, site.path("out.db"));
+    let mut core = Core::start().await;
+    let file = site.path("out.db");
     core.client().set("a", "1").await;
     core.stop().await;
     let export = ["export", text(core.data()), text(&file)];

@@ -28,7 +28,8 @@ use metastore_tests::etcd::workload::Workload;
 
 /// A snapshot of random writes without a compaction, and the revision of a delete in their middle.
 async fn random_snapshot(site: &Site) -> (PathBuf, i64) {
-    let (etcd, mut random) = (site.etcd().await, seeded());
+    let etcd = site.etcd().await;
+    let mut random = seeded();
     let client = etcd.client();
     let mut workload = Workload::new(&client, &mut random);
     workload.change_keys(100).await;
@@ -144,7 +145,8 @@ async fn a_compaction_that_was_cut_short_is_finished() {
 async fn a_key_whose_lease_is_gone_stays_and_is_attached_to_nothing() {
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
-    let (client, id) = (etcd.client(), etcd.client().granted(600).await);
+    let client = etcd.client();
+    let id = etcd.client().granted(600).await;
     client.put(pb::PutRequest { lease: id, ..put("orphan", "1") }).await.unwrap();
     let file =
         site.rewrite(&site.save(&etcd).await, 4096, &[("lease", &id.to_be_bytes(), None)]).await;
@@ -160,7 +162,8 @@ async fn a_key_whose_lease_is_gone_stays_and_is_attached_to_nothing() {
 #[tokio::test]
 async fn the_empty_row_of_etcdutl_keeps_its_revision_and_is_no_key() {
     let Some(site) = Site::new() else { return };
-    let (file, bumped) = (site.snapshot(3, 10).await, site.path("bumped"));
+    let file = site.snapshot(3, 10).await;
+    let bumped = site.path("bumped");
     let etcdutl = build("etcd").unwrap().join("etcdutl");
     let bump = "--bump-revision=5000";
     run(
@@ -173,7 +176,8 @@ async fn the_empty_row_of_etcdutl_keeps_its_revision_and_is_no_key() {
     let etcd = site.programs.start(&bumped).await;
     etcd.client().set("later", "1").await;
     let core = site.serve(&site.save(&etcd).await, MOVE).await;
-    let [found, expected] = [core.client(), etcd.client()];
+    let found = core.client();
+    let expected = etcd.client();
     assert_eq!(found.revision().await, 5003);
     let all = async |client: &Client| client.range(everything()).await.unwrap().kvs;
     assert_eq!(all(&found).await, all(&expected).await);
@@ -183,7 +187,8 @@ async fn the_empty_row_of_etcdutl_keeps_its_revision_and_is_no_key() {
 async fn by_default_the_revision_rises_and_members_and_alarms_are_dropped() {
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
-    let (old, lease) = (etcd.client(), etcd.client().granted(600).await);
+    let old = etcd.client();
+    let lease = etcd.client().granted(600).await;
     old.set("large", [1; 5000]).await;
     old.set("large", [2; 5000]).await;
     old.put(pb::PutRequest { lease, ..put("leased", "1") }).await.unwrap();
@@ -193,7 +198,8 @@ async fn by_default_the_revision_rises_and_members_and_alarms_are_dropped() {
     let client = core.client();
     let after = client.range(everything()).await.unwrap();
     assert_eq!(after.kvs, before.kvs);
-    let [before, after] = [before.header.unwrap(), after.header.unwrap()];
+    let before = before.header.unwrap();
+    let after = after.header.unwrap();
     assert!(after.revision >= before.revision + 1_000_000_000);
     assert_ne!(after.cluster_id, before.cluster_id);
     assert_eq!(client.alarms(AlarmAction::Get, pb::AlarmType::None).await, []);
@@ -218,7 +224,8 @@ async fn by_default_the_revision_rises_and_members_and_alarms_are_dropped() {
 #[tokio::test]
 async fn counts_and_sizes_are_those_of_a_store_that_applied_the_writes() {
     let Some(site) = Site::new() else { return };
-    let (etcd, live) = (site.etcd().await, Core::start().await);
+    let etcd = site.etcd().await;
+    let live = Core::start().await;
     for client in [etcd.client(), live.client()] {
         Values::of(20).fill(&client, "k", 0..6000, |_| 0).await;
         client.delete(delete_span(numbered("k", 500), numbered("k", 5500))).await.unwrap();
@@ -226,7 +233,8 @@ async fn counts_and_sizes_are_those_of_a_store_that_applied_the_writes() {
         client.set("large", [2; 6000]).await;
     }
     let restored = site.serve(&site.save(&etcd).await, MOVE).await;
-    let (client, newest) = (restored.client(), live.client().revision().await);
+    let client = restored.client();
+    let newest = live.client().revision().await;
     for revision in [newest, newest - 2, newest - 3] {
         let range = span(numbered("k", 100), numbered("k", 5900));
         let request = pb::RangeRequest { revision, count_only: true, ..range };
@@ -248,7 +256,8 @@ async fn counts_and_sizes_are_those_of_a_store_that_applied_the_writes() {
 async fn a_revision_with_a_million_deletes_is_restored_in_bounded_memory() {
     const SLOW: Duration = Duration::from_secs(600);
     let Some(site) = Site::new() else { return };
-    let (etcd, target) = (site.etcd().await, site.path("data"));
+    let etcd = site.etcd().await;
+    let target = site.path("data");
     Values::of(100).fill(&etcd.client(), "k", 0..1_000_000, |_| 0).await;
     // On a slow machine the request times out, and etcd goes on with the delete.
     etcd.client().delete(delete_everything()).await.ok();
@@ -260,7 +269,8 @@ async fn a_revision_with_a_million_deletes_is_restored_in_bounded_memory() {
     drop(etcd);
     let mut process =
         site.launch(&[&["restore", text(&file), "--data-dir", text(&target)], MOVE].concat());
-    let (mut peak, since) = (0, Instant::now());
+    let mut peak = 0;
+    let since = Instant::now();
     let status = eventually("the restore ends", SLOW, async || {
         peak = process.peak_if_running().unwrap_or(peak);
         process.has_ended()

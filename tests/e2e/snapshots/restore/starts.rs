@@ -13,7 +13,9 @@ async fn says(core: &Core, text: &str) {
 #[tokio::test]
 async fn three_members_begin_with_one_restored_directory() {
     let Some(site) = Site::new() else { return };
-    let (file, data, list) = (site.snapshot(500, 100).await, site.path("data"), list(3));
+    let file = site.snapshot(500, 100).await;
+    let data = site.path("data");
+    let list = list(3);
     site.restore(&file, &data, MOVE).await.assert(0, "restored");
     // The empty members come first, and the restored one is not the first of the list.
     let mut cores = vec![launch(&list, 0, &[]), launch(&list, 2, &[])];
@@ -37,7 +39,9 @@ async fn three_members_begin_with_one_restored_directory() {
 #[tokio::test]
 async fn a_forgotten_forced_recovery_does_not_apply_to_restored_data() {
     let Some(site) = Site::new() else { return };
-    let (file, data, list) = (site.snapshot(5, 10).await, site.path("data"), list(2));
+    let file = site.snapshot(5, 10).await;
+    let data = site.path("data");
+    let list = list(2);
     site.restore(&file, &data, &[]).await.assert(0, "restored");
     let force = [("METASTORE_FORCE_NEW_CLUSTER", "true")];
     let cores = vec![launch_on(&data, &list, 0, &force), launch(&list, 1, &[])];
@@ -51,7 +55,8 @@ async fn a_forgotten_forced_recovery_does_not_apply_to_restored_data() {
 #[tokio::test]
 async fn two_restored_members_do_not_make_two_clusters() {
     let Some(site) = Site::new() else { return };
-    let (file, list) = (site.snapshot(5, 10).await, list(3));
+    let file = site.snapshot(5, 10).await;
+    let list = list(3);
     let mut cores = Vec::new();
     for index in 0..2 {
         let data = site.path(&format!("data-{index}"));

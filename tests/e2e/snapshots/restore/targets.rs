@@ -14,7 +14,8 @@ use rand::Rng;
 #[tokio::test]
 async fn a_target_in_use_or_with_data_is_refused_and_left_alone() {
     let Some(site) = Site::new() else { return };
-    let (file, mut core) = (site.snapshot(3, 10).await, Core::start().await);
+    let file = site.snapshot(3, 10).await;
+    let mut core = Core::start().await;
     core.client().set("own", "1").await;
     site.restore(&file, core.data(), &[]).await.assert(69, "another process uses");
     core.stop().await;
@@ -29,9 +30,11 @@ async fn a_target_in_use_or_with_data_is_refused_and_left_alone() {
 #[tokio::test]
 async fn etcd_refuses_a_new_a_restored_and_an_older_directory() {
     let Some(site) = Site::new() else { return };
-    let (file, restored) = (site.snapshot(3, 10).await, site.path("restored"));
+    let file = site.snapshot(3, 10).await;
+    let restored = site.path("restored");
     site.restore(&file, &restored, &[]).await.assert(0, "restored");
-    let (mut new, mut older) = (Core::start().await, Core::start().await);
+    let mut new = Core::start().await;
+    let mut older = Core::start().await;
     older.stop().await;
     for name in ["member", "GUARD"] {
         fs::remove_file(older.data().join(name)).unwrap();
@@ -66,7 +69,8 @@ async fn wrong_arguments_are_refused() {
 async fn a_volume_without_the_space_is_refused_with_both_numbers() {
     let Some(site) = Site::new() else { return };
     let Some(volume) = Volume::new(16, "a full volume") else { return };
-    let (file, target) = (site.snapshot(150, 100_000).await, volume.path().join("data"));
+    let file = site.snapshot(150, 100_000).await;
+    let target = volume.path().join("data");
     let ended = site.restore(&file, &target, &[]).await;
     ended.assert(74, "bytes, and the volume has");
     assert!(!target.exists() && !ended.output.contains("importing"), "{ended:?}");
@@ -75,10 +79,13 @@ async fn a_volume_without_the_space_is_refused_with_both_numbers() {
 async fn kill_restores(kills: usize) {
     const KEYS: usize = 4000;
     let Some(site) = Site::new() else { return };
-    let (file, mut random) = (site.snapshot(KEYS, 1000).await, seeded());
+    let file = site.snapshot(KEYS, 1000).await;
+    let mut random = seeded();
     let since = Instant::now();
     site.restore(&file, &site.path("timed"), MOVE).await.assert(0, "importing: 0 B of ");
-    let (took, target, mut unfinished) = (since.elapsed(), site.path("data"), 0);
+    let took = since.elapsed();
+    let target = site.path("data");
+    let mut unfinished = 0;
     for round in 0..kills {
         let mut process =
             site.launch(&[&["restore", text(&file), "--data-dir", text(&target)], MOVE].concat());
@@ -121,7 +128,8 @@ async fn core_never_starts_on_any_of_30_killed_restores() {
 #[tokio::test]
 async fn a_crash_between_the_last_steps_leaves_no_half_store() {
     let Some(site) = Site::new() else { return };
-    let (file, target) = (site.snapshot(3, 10).await, site.path("data"));
+    let file = site.snapshot(3, 10).await;
+    let target = site.path("data");
     site.restore(&file, &target, &[]).await.assert(0, "restored");
     fs::remove_file(target.join("IDENTITY")).unwrap();
     fs::write(target.join("CREATING"), "").unwrap();

@@ -18,7 +18,8 @@ async fn hash(client: &Client) -> u32 {
 #[tokio::test]
 async fn etcd_restores_the_snapshot_of_an_empty_store() {
     let Some(programs) = Programs::newest() else { return };
-    let (core, dir) = (Core::start().await, tempfile::tempdir().unwrap());
+    let core = Core::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("saved.db");
     programs.save(&core.url(), "", &file).await;
     let etcd = programs.serve(&file).await;
@@ -29,13 +30,16 @@ async fn etcd_restores_the_snapshot_of_an_empty_store() {
 #[tokio::test]
 async fn the_file_has_its_revision_although_all_is_deleted_and_reclaimed_meanwhile() {
     let Some(programs) = Programs::newest() else { return };
-    let (core, dir) = (Core::start().await, tempfile::tempdir().unwrap());
-    let (client, large) = (core.client(), Values::of(50_000));
+    let core = Core::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let client = core.client();
+    let large = Values::of(50_000);
     fill(&core).await;
     // These come last in the file, so core reads them after the compaction.
     large.fill(&client, "large", 0..100, |_| 0).await;
     Values::of(6000).fill(&client, "large", 0..50, |_| 0).await;
-    let (revision, expected) = (client.revision().await, hash(&client).await);
+    let revision = client.revision().await;
+    let expected = hash(&client).await;
     let saving = Saving::begin(&core).await.unwrap();
     assert_eq!(saving.revision(), revision);
     client.delete(delete_everything()).await.unwrap();
@@ -99,10 +103,12 @@ async fn a_snapshot_of_twice_its_memory_bound_takes_less_than_64_mib() {
     // A new process has neither a high peak nor free memory to use again.
     core.stop().await;
     core.restart().await;
-    let (before, dir) = (core.rss_bytes(), tempfile::tempdir().unwrap());
+    let before = core.rss_bytes();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("saved.db");
     programs.save(&core.url(), "", &file).await;
-    let (grown, bytes) = (core.peak_bytes() - before, file.metadata().unwrap().len());
+    let grown = core.peak_bytes() - before;
+    let bytes = file.metadata().unwrap().len();
     eprintln!("core has grown by {} MiB for a file of {} MiB", grown >> 20, bytes >> 20);
     assert!(bytes > 128 << 20 && grown < 64 << 20);
     programs.check(&file).await;

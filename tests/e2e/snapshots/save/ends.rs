@@ -76,7 +76,8 @@ async fn the_queue_of_snapshots_is_bounded_and_ends_when_core_stops() {
 #[tokio::test]
 async fn a_third_stream_waits_until_one_is_cancelled_or_not_read() {
     let mut core = filled(&[]).await;
-    let (unread, cancelled) = (Saving::begin(&core).await, Saving::begin(&core).await);
+    let unread = Saving::begin(&core).await;
+    let cancelled = Saving::begin(&core).await;
     // Cancelled calls must give up their places.
     queued(&core).await.shutdown().await;
     let third = eventually("a place is free", TIMEOUT, async || {
@@ -134,10 +135,12 @@ async fn login(client: &Client, name: &str) -> String {
 #[tokio::test]
 async fn only_the_role_root_gets_a_snapshot_and_a_stream_ends_without_it() {
     let mut core = filled(&[("METASTORE_BCRYPT_COST", "4")]).await;
-    let (client, role) = (core.client(), || "root".to_owned());
+    let client = core.client();
+    let role = || "root".to_owned();
     let mut auth = AuthClient::new(client.channel());
     for user in ["root", "backup"].map(str::to_owned) {
-        let (name, password) = (user.clone(), user.clone());
+        let name = user.clone();
+        let password = user.clone();
         auth.user_add(pb::AuthUserAddRequest { name, password, ..<_>::default() }).await.unwrap();
         auth.user_grant_role(pb::AuthUserGrantRoleRequest { user, role: role() }).await.unwrap();
     }

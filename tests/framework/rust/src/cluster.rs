@@ -161,7 +161,8 @@ impl Writer {
         let is_over = Arc::<AtomicBool>::default();
         let stop = Arc::clone(&is_over);
         let task = tokio::spawn(async move {
-            let (mut written, mut longest) = (0, Duration::ZERO);
+            let mut written = 0;
+            let mut longest = Duration::ZERO;
             while !stop.load(Ordering::Relaxed) {
                 let since = Instant::now();
                 client.put(put(numbered(name, written), "value")).await.expect("no write fails");

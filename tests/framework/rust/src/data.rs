@@ -74,7 +74,8 @@ impl Values {
                 let lease = lease_of(number);
                 pb::PutRequest { lease, ..put(numbered(name, number), self.get(number)) }.op()
             });
-            let (client, request) = (client.clone(), txn(puts));
+            let client = client.clone();
+            let request = txn(puts);
             txns.spawn(async move { client.txn(request).await });
             if txns.len() == WRITERS {
                 txns.join_next().await.expect("there are some").expect("it does not panic")?;

@@ -26,7 +26,8 @@ fn file(volume: &Path) -> PathBuf {
 pub fn fill_slowly(volume: &Path, rate: u64) -> JoinHandle<()> {
     let mut file = File::create(file(volume)).unwrap();
     std::thread::spawn(move || {
-        let (start, chunk) = (Instant::now(), vec![7; CHUNK]);
+        let start = Instant::now();
+        let chunk = vec![7; CHUNK];
         for written in 1.. {
             if file.write_all(&chunk).is_err() {
                 return;

@@ -53,7 +53,8 @@ impl Authority {
     }
 
     pub fn intermediate(&self, name: &str) -> Self {
-        let (params, key) = (of_authority(name, in_days(1000)), new_key());
+        let params = of_authority(name, in_days(1000));
+        let key = new_key();
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
@@ -155,7 +156,8 @@ pub fn elements(sequence: &[u8]) -> Vec<&[u8]> {
         0x82 => (4, usize::from(u16::from_be_bytes([element[2], element[3]]))),
         short => (2, usize::from(short)),
     };
-    let (mut rest, mut found) = (&sequence[lengths(sequence).0..], Vec::new());
+    let mut rest = &sequence[lengths(sequence).0..];
+    let mut found = Vec::new();
     while !rest.is_empty() {
         let (head, content) = lengths(rest);
         found.push(rest.split_off(..head + content).unwrap());
@@ -183,6 +185,7 @@ fn named(name: &str, hosts: &[&str], not_after: OffsetDateTime) -> CertificatePa
     if !name.is_empty() {
         params.distinguished_name.push(DnType::CommonName, name);
     }
-    (params.not_before, params.not_after) = (in_days(-30), not_after);
+    params.not_before = in_days(-30);
+    params.not_after = not_after;
     params
 }

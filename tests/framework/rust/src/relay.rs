@@ -101,7 +101,8 @@ impl Relays {
         let networks = Arc::new(watch::Sender::new(vec![Network::WHOLE; ports.len()]));
         let file_bytes: Arc<[_]> = ports.iter().map(|_| AtomicUsize::new(0)).collect();
         let relay = |(member, (known, own)): (usize, (&u16, &u16))| {
-            let (urls, networks) = (Arc::clone(&urls), Arc::clone(&networks));
+            let urls = Arc::clone(&urls);
+            let networks = Arc::clone(&networks);
             // Before the task runs, so that no early caller is refused.
             let listener = std::net::TcpListener::bind(("127.0.0.1", *known)).expect("a free port");
             listener.set_nonblocking(true).unwrap();
@@ -148,7 +149,8 @@ async fn serve(
 ) {
     loop {
         let (stream, from) = listener.accept().await.expect("a connection");
-        let (urls, networks) = (Arc::clone(&urls), networks.subscribe());
+        let urls = Arc::clone(&urls);
+        let networks = networks.subscribe();
         let caller = (0..urls.len()).find(|caller| source_address(*caller) == from.ip());
         let caller = caller.map_or_else(OnceLock::new, OnceLock::from);
         let file_bytes = Arc::clone(&file_bytes);
@@ -207,7 +209,8 @@ impl Connection {
             }
         };
         let write = async move {
-            let (mut handshake, mut sent) = (Vec::new(), 0);
+            let mut handshake = Vec::new();
+            let mut sent = 0;
             let mut losses = StdRng::seed_from_u64(to_member.into());
             while let Some((since, mut piece)) = pieces.recv().await {
                 sent += piece.len();

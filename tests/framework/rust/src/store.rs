@@ -32,7 +32,8 @@ impl Store {
             Ok(url) => Self::external(&url).await,
             Err(_unset) => {
                 let core = Core::start_with(variables).await;
-                let (client, address) = (core.client(), core.address());
+                let client = core.client();
+                let address = core.address();
                 Self { client, core: Some(core), address, _guard: None }
             }
         }

@@ -58,7 +58,8 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new(ledger: Ledger) -> Self {
-        let (model, applied) = (Model::default(), FIRST_BASE.index);
+        let model = Model::default();
+        let applied = FIRST_BASE.index;
         Self {
             ledger,
             revisions: BTreeMap::from([(applied, model.revision())]),

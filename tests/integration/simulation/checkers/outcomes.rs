@@ -29,7 +29,8 @@ pub(crate) struct Outcomes {
 impl Outcomes {
     /// Proposals that waited for an outcome will not get one any more.
     pub(crate) fn restarted(&mut self, member: u64, boot: u64) {
-        (self.member, self.boot) = (member, boot);
+        self.member = member;
+        self.boot = boot;
         self.waiting.clear();
     }
 

@@ -40,7 +40,8 @@ impl Callers {
         }
         // Several watchers share each of four streams.
         let shared = StreamId(self.0.len() % 4);
-        let (spec, next) = (stream.spec.clone(), stream.next);
+        let spec = stream.spec.clone();
+        let next = stream.next;
         let WatcherId(id) = member.hub.watch(shared, spec, next, caller.clone());
         self.0.insert(id, Watcher { caller, range, checked: member.position().index });
         Ok(Some(id))

@@ -33,7 +33,8 @@ impl Stamps {
     pub(crate) fn check_ages(&self, marks: &[(i64, i64)], steady_ms: i64, now_ms: i64) -> Verdict {
         for (time, revision) in marks {
             let Some(proposed) = self.marked.get(time) else { continue };
-            let (shown, real) = (steady_ms - time, now_ms - proposed);
+            let shown = steady_ms - time;
+            let real = now_ms - proposed;
             require(shown <= real, || {
                 format!("the mark of revision {revision} looks {shown} ms old and is {real}")
             })?;

@@ -64,7 +64,8 @@ impl Cluster {
     /// A client calls the member at `slot`. Some clients have a deadline, and some cancel the call.
     /// Returns what the replica is told.
     pub(super) fn begin_call(&mut self, slot: usize, id: ProposalId) -> CallTimes {
-        let (rng, now_ms) = (&mut self.calls.rng, self.nodes[slot].clock(self.now_ms));
+        let rng = &mut self.calls.rng;
+        let now_ms = self.nodes[slot].clock(self.now_ms);
         let [deadline_ms, cancelled_ms] = [15, 10].map(|percent| {
             let is_set = self.has_faults && rng.percent(percent);
             if is_set { now_ms + rng.between(1, 2000) } else { i64::MAX }

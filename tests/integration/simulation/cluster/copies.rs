@@ -58,7 +58,8 @@ impl Cluster {
             self.start(slot)?;
         }
         let machine = &self.nodes[slot].machine;
-        let (log, engine) = (machine.log.copy(), Arc::new(machine.engine.copy()));
+        let log = machine.log.copy();
+        let engine = Arc::new(machine.engine.copy());
         let applied = Store::new(Arc::clone(&engine) as _).recover().map_err(unexpected)?.applied;
         self.trace.line(format!("{slot} is copied at {applied:?}"));
         Ok(Machine { log, engine, plan: machine.plan, ..Machine::default() })
@@ -76,8 +77,9 @@ impl Cluster {
         self.applied.lock().split_off(&(kept + 1));
         self.history = History::new(Arc::clone(&self.applied));
         self.history.advance(kept)?;
-        (self.leases, self.stamps, self.network) =
-            (Leases::default(), Stamps::default(), Network::default());
+        self.leases = Leases::default();
+        self.stamps = Stamps::default();
+        self.network = Network::default();
         self.leaders.clear();
         self.newest = 0;
         Ok(())
@@ -120,7 +122,8 @@ impl Cluster {
         let Some(member) = &mut node.member else { return Ok(()) };
         if is_different {
             self.changes.diverged += 1;
-            (node.has_diverged, node.lacks_state) = (member.status.state().has_diverged, true);
+            node.has_diverged = member.status.state().has_diverged;
+            node.lacks_state = true;
             return self.crash(slot);
         }
         if member.status.leader() != 0 {

@@ -21,7 +21,8 @@ use crate::run::Plan;
 
 impl Cluster {
     pub(super) fn add_empty_directory(&mut self, url: String) {
-        let (id, volume) = (self.rng.roll() | 1 << 63, self.rng.roll() | 1);
+        let id = self.rng.roll() | 1 << 63;
+        let volume = self.rng.roll() | 1;
         self.applicants.push(Applicant {
             id,
             peer_urls: vec![url],
@@ -34,7 +35,8 @@ impl Cluster {
     /// says so.
     pub(super) fn go_on_joining(&mut self) -> Verdict {
         for slot in 0..self.nodes.len() {
-            let (id, name) = (self.nodes[slot].id, format!("m{slot}"));
+            let id = self.nodes[slot].id;
+            let name = format!("m{slot}");
             let own = self.membership(slot).and_then(|known| known.members.get(&id));
             if own.is_some_and(|own| !own.has_started()) && self.rng.percent(20) {
                 self.ask_operator(

@@ -48,7 +48,8 @@ impl Cluster {
         if let Some(response) = packet.read_index {
             self.nodes[to].newest_read_index = response.index;
         }
-        let (question, index) = (packet.question, self.nodes[from].newest_read_index);
+        let question = packet.question;
+        let index = self.nodes[from].newest_read_index;
         if question > 0 && index > 0 {
             let read_index = Some(ReadIndex { question, index });
             let packet = Packet { read_index, ..Packet::default() };

@@ -26,7 +26,8 @@ impl Cluster {
         let leader = self.next_leader(None);
         self.ask_operator(leader, Command::LeaseGrant { id: LEASE, ttl: TTL });
         self.elapse_ticks(10)?;
-        let (term, mut renewed_ms) = (self.leaders.len(), self.now_ms);
+        let term = self.leaders.len();
+        let mut renewed_ms = self.now_ms;
         self.is_loaded = true;
         for _ in 0..STEPS {
             let slot = self.rng.below(self.nodes.len());

@@ -92,7 +92,10 @@ impl Node {
 
     /// It never starts again.
     pub(crate) fn leave(&mut self) {
-        (self.member, self.is_gone, self.lacks_state, self.is_damaged) = (None, true, false, false);
+        self.member = None;
+        self.is_gone = true;
+        self.lacks_state = false;
+        self.is_damaged = false;
         self.changing.clear();
     }
 }

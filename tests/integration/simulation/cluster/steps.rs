@@ -92,7 +92,8 @@ impl Cluster {
     /// This member checks the rights of a user, as of the entries that it has applied. The user
     /// then begins to watch.
     fn call_as_user(&mut self, slot: usize) -> Verdict {
-        let (known, history) = (self.known(), &self.history);
+        let known = self.known();
+        let history = &self.history;
         let (caller, spec) = workload::users::watcher(&mut self.rng, &known, &history.model.auth);
         let command = workload::users::command(&mut self.rng, &known, &history.model);
         let Node { member: Some(member), watching, .. } = &mut self.nodes[slot] else {
@@ -182,7 +183,8 @@ impl Cluster {
         self.network.heal();
         for slot in 0..self.nodes.len() {
             let node = &mut self.nodes[slot];
-            (node.paused_until, node.is_full) = (0, false);
+            node.paused_until = 0;
+            node.is_full = false;
             node.machine.log.hold_syncs(false);
             if node.machine.power.restore().is_some() {
                 self.crash(slot)?;
@@ -271,9 +273,11 @@ impl Cluster {
         let members = self.members();
         let states = self.nodes.iter().enumerate().filter_map(|(slot, node)| {
             let member = node.member.as_ref()?;
-            let (role, term) = (member.status.role(), member.status.term());
+            let role = member.status.role();
+            let term = member.status.term();
             let applied = member.position().index;
-            let (writes, reads) = (node.outcomes.waiting(), node.linear.waiting());
+            let writes = node.outcomes.waiting();
+            let reads = node.linear.waiting();
             let known = member.machine().membership.members.values();
             let known: Vec<_> = known.map(|it| (self.slot_of(it.id), it.is_learner, it.has_started())).collect();
             Some(format!(

@@ -51,8 +51,8 @@ impl Cluster {
             5 => {
                 self.changes.lost_parts += 1;
                 self.crash(slot)?;
-                (self.nodes[slot].machine.engine, self.nodes[slot].lacks_state) =
-                    (Arc::default(), true);
+                self.nodes[slot].machine.engine = Arc::default();
+                self.nodes[slot].lacks_state = true;
                 Ok(())
             }
             6 => {
@@ -145,7 +145,9 @@ impl Cluster {
         let Some(member) = &node.member else { return };
         let (level, bytes) = if node.is_full { (Level::Low, 0) } else { (Level::Ample, u64::MAX) };
         // Deletes have space, so that leases end.
-        let (for_growth, for_following, for_deletes) = (bytes, bytes, u64::MAX);
+        let for_growth = bytes;
+        let for_following = bytes;
+        let for_deletes = u64::MAX;
         member.status.space.measure(|| Measured {
             level,
             for_growth,

@@ -88,7 +88,8 @@ impl Watching {
 
     /// The member reads older events from its store.
     pub(crate) fn catch_up(&mut self, member: &mut Member, history: &History) -> Verdict {
-        let (caught, model) = (catch_up(member, &|_| true)?, &history.model);
+        let caught = catch_up(member, &|_| true)?;
+        let model = &history.model;
         for (WatcherId(id), compacted) in caught.compacted {
             // This member may not have applied the newest compaction.
             require(compacted <= model.compacted, || format!("{compacted} is not compacted"))?;

@@ -360,7 +360,8 @@ impl Cluster {
         for completion in
             outputs.outcomes.iter().filter(|completion| thread_of(completion.counter) == 0)
         {
-            let (key, term) = ((member.boot, completion.counter), member.position().term);
+            let key = (member.boot, completion.counter);
+            let term = member.position().term;
             self.calls.completed(key, &completion.outcome, term, now_ms);
             outcomes.completed(completion, &self.history, &member.reader)?;
             self.trace.line(format!("{slot} {completion:?}"));
@@ -420,7 +421,8 @@ impl Cluster {
         let node = &self.nodes[slot];
         let Some(member) = &node.member else { return Ok(()) };
         if member.status.role() == Role::Leader {
-            let (term, id) = (member.status.term(), node.id);
+            let term = member.status.term();
+            let id = node.id;
             let leader = *self.leaders.entry(term).or_insert(id);
             require(leader == id, || format!("term {term} has the leaders {leader:x} and {id:x}"))?;
         }

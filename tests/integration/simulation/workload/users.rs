@@ -123,7 +123,8 @@ fn leased_put(rng: &mut Rng, known: &Known, model: &Model) -> Command {
 /// does not run.
 fn nested(rng: &mut Rng, known: &Known) -> Command {
     let wrap = |rng: &mut Rng, operation| {
-        let (it, none) = (vec![operation], Vec::new());
+        let it = vec![operation];
+        let none = Vec::new();
         let (success, failure) = if rng.percent(80) { (it, none) } else { (none, it) };
         Txn { compare: Vec::new(), success, failure }
     };
@@ -174,12 +175,13 @@ fn missing(rng: &mut Rng, auth: &Auth) -> Vec<AuthChange> {
 }
 
 fn change(rng: &mut Rng, known: &Known, auth: &Auth) -> AuthChange {
-    let (user, role) = (user(rng), role(rng));
+    let user = user(rng);
+    let role = role(rng);
     let granted = auth.roles.get(&role).into_iter().flat_map(|it| it.keys().cloned());
     let mut ranges: Vec<_> = granted.map(|(key, end)| KeyRange::from_wire(key, end)).collect();
     ranges.push(range(rng, known));
-    let (any, access) =
-        (rng.pick(&ranges).clone(), *rng.pick(&[Access::Read, Access::Write, Access::ReadWrite]));
+    let any = rng.pick(&ranges).clone();
+    let access = *rng.pick(&[Access::Read, Access::Write, Access::ReadWrite]);
     match rng.below(32) {
         0 => AuthChange::Enable,
         1..3 => AuthChange::Disable,

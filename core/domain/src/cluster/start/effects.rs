@@ -21,7 +21,8 @@ impl Known {
             | StartStep::Restore
             | StartStep::Copy
             | StartStep::Promote => {
-                (self.siblings, self.listed) = (None, None);
+                self.siblings = None;
+                self.listed = None;
                 // The data that a member gets by joining is that of its siblings' cluster.
                 self.has_checked_cluster = matches!(step, StartStep::Join(_));
             }
@@ -71,11 +72,15 @@ impl Facts {
             | StartStep::Restore
             | StartStep::Copy
             | StartStep::Promote => {
-                (disk.data, disk.is_creating) = (Data::Member, false);
-                (disk.agreed, disk.has_agreed_names) = (Vec::new(), false);
+                disk.data = Data::Member;
+                disk.is_creating = false;
+                disk.agreed = Vec::new();
+                disk.has_agreed_names = false;
                 disk.is_restored = step.restores();
                 if disk.is_restored {
-                    (disk.differs, disk.is_damaged, disk.has_snapshot) = (false, false, false);
+                    disk.differs = false;
+                    disk.is_damaged = false;
+                    disk.has_snapshot = false;
                     disk.is_joining = false;
                 }
                 disk.has_guard = true;
@@ -83,10 +88,14 @@ impl Facts {
             StartStep::Replace | StartStep::Repair => disk.has_snapshot = true,
             StartStep::Prepare => disk.is_joining &= self.wishes.pod.is_none(),
             StartStep::Install => {
-                (disk.differs, disk.is_damaged, disk.has_snapshot) = (false, false, false);
+                disk.differs = false;
+                disk.is_damaged = false;
+                disk.has_snapshot = false;
             }
             StartStep::ClearMarkers => {
-                (disk.differs, disk.is_damaged, disk.is_duplicate) = (false, false, false);
+                disk.differs = false;
+                disk.is_damaged = false;
+                disk.is_duplicate = false;
             }
             _ => {}
         }

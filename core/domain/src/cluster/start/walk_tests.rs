@@ -52,7 +52,8 @@ fn is_empty(data: Data) -> bool {
 
 /// The rule that the step breaks.
 fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
-    let (Run { world, wishes, .. }, disk) = (run, &run.world.disk);
+    let Run { world, wishes, .. } = run;
+    let disk = &run.world.disk;
     let require = |holds: bool, rule| if holds { Ok(()) } else { Err(rule) };
     let has_others = wishes.lists_others || wishes.pod.is_some();
     let is_partner = run.other_has_data.is_some() && !disk.agreed.is_empty();
@@ -128,7 +129,8 @@ fn after(run: &Run, step: &StartStep) -> Run {
         | StartStep::Copy
         | StartStep::Promote
         | StartStep::NameMembers => {
-            (world.is_precious, world.is_request_spent) = (true, true);
+            world.is_precious = true;
+            world.is_request_spent = true;
             world.served_with = if step.restores() { 0 } else { run.wishes.force };
         }
         StartStep::Install => (world.is_wrong, next.is_alone) = (false, false),
@@ -163,8 +165,10 @@ fn interrupted(before: &World, step: &StartStep, done: &World) -> Vec<World> {
         | StartStep::Promote => vec![
             with(before, &|it| it.is_restoring |= is_restoring),
             with(before, &|it| {
-                (it.data, it.is_creating) = (Data::Unfinished, true);
-                (it.is_restoring, it.is_restored) = (is_restoring, is_restoring);
+                it.data = Data::Unfinished;
+                it.is_creating = true;
+                it.is_restoring = is_restoring;
+                it.is_restored = is_restoring;
             }),
             with(done, &|it| (it.is_creating, it.is_restoring) = (true, is_restoring)),
         ],
@@ -254,7 +258,8 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
         changes.push(|it| it.disk.data = Data::Unusable);
         // The operator deletes `IDENTITY`, `state/` and `log/`.
         changes.push(|it| {
-            (it.disk.data, it.disk.is_restored) = (Data::None, false);
+            it.disk.data = Data::None;
+            it.disk.is_restored = false;
             it.disk.omits_peers = false;
             if it.disk.to_promote == ToPromote::InUse {
                 it.disk.to_promote = ToPromote::Nowhere;
@@ -287,7 +292,8 @@ fn changed(world: &World, changes: &[fn(&mut World)]) -> Vec<World> {
 fn begin(world: &World, wishes: Wishes) -> Run {
     let is_old = world.disk.has_served() || world.disk.data == Data::Old;
     let owes_recovery = is_old && wishes.force > world.served_with.max(world.disk.forced);
-    let (world, known) = (world.clone(), Known::default());
+    let world = world.clone();
+    let known = Known::default();
     Run { world, wishes, known, other_has_data: None, owes_recovery, is_alone: false, steps: 0 }
 }
 
@@ -296,7 +302,8 @@ fn all_wishes(is_pod: bool) -> Vec<Wishes> {
     for (only_joins, flag) in [(false, false), (false, true), (true, false), (true, true)] {
         let pod = is_pod.then_some(Pod { ordinal: 0, restores: flag, promotes: false });
         for force in 0..3 {
-            let (force_needs_data, lists_others) = (is_pod && force > 0, flag && !is_pod);
+            let force_needs_data = is_pod && force > 0;
+            let lists_others = flag && !is_pod;
             let follows = false;
             all.push(Wishes { force, force_needs_data, only_joins, follows, lists_others, pod });
         }
@@ -332,7 +339,8 @@ fn follow(
     first: Run,
     found: &mut impl FnMut(World),
 ) -> Result<usize, String> {
-    let (mut runs, mut count) = (vec![first], 0);
+    let mut runs = vec![first];
+    let mut count = 0;
     while let Some(run) = runs.pop() {
         count += 1;
         let step = next_by(rules, &facts_of(&run));
@@ -367,9 +375,11 @@ fn follow(
 
 /// Returns the numbers of states and of decisions, or the first step that breaks a rule.
 fn walk(rules: &[(&str, Rule)]) -> Result<(usize, usize), String> {
-    let (mut states, mut decisions) = (0, 0);
+    let mut states = 0;
+    let mut decisions = 0;
     for is_pod in [false, true] {
-        let (mut open, wishes) = (first_worlds(is_pod), all_wishes(is_pod));
+        let mut open = first_worlds(is_pod);
+        let wishes = all_wishes(is_pod);
         let mut seen: HashSet<_> = open.iter().cloned().collect();
         while let Some(world) = open.pop() {
             let mut found = |world: World| {

@@ -50,7 +50,8 @@ pub fn delete(key: Bytes) -> DeleteRange {
 }
 
 fn when(place: &Place, then: Operation, failure: Vec<Operation>) -> Txn {
-    let (range, operand) = (KeyRange::single(place.key.clone()), Operand::Create(place.create));
+    let range = KeyRange::single(place.key.clone());
+    let operand = Operand::Create(place.create);
     let compare = vec![Compare { range, relation: Relation::Equal, operand }];
     Txn { compare, success: vec![then], failure }
 }

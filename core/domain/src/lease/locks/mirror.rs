@@ -94,8 +94,11 @@ impl Mirror {
         if backlog.gap > revision {
             return;
         }
-        (self.state, self.queue) = (State::Current, queue);
-        (self.read_at, self.first_since, self.changed_at) = (revision, revision, revision);
+        self.state = State::Current;
+        self.queue = queue;
+        self.read_at = revision;
+        self.first_since = revision;
+        self.changed_at = revision;
         self.queue.trim(bytes_max);
         for (at, key, create) in backlog.changes {
             self.change(at, &key, create, bytes_max);
@@ -121,7 +124,8 @@ impl Mirror {
     /// Follows an event of a key below the name. Returns whether the first place or its version has
     /// changed. The mirror must not be asked before it has all events of the revision.
     pub fn follow(&mut self, event: &Event, is_observed: bool, bytes_max: usize) -> bool {
-        let (at, key) = (event.at.main, &event.key);
+        let at = event.at.main;
+        let key = &event.key;
         let create = event.version.as_ref().map(|version| version.fields().create);
         match &mut self.state {
             State::Stale => return false,
@@ -245,7 +249,9 @@ mod tests {
             steps in proptest::collection::vec((0u8..12, any::<bool>(), 0u8..20), 0..300),
             bytes_max in 200usize..3000,
         ) {
-            let (mut mirror, mut store, mut read) = (loaded(), BTreeMap::new(), None);
+            let mut mirror = loaded();
+            let mut store = BTreeMap::new();
+            let mut read = None;
             for (at, (key, is_put, chance)) in (2..).zip(steps) {
                 let create = is_put.then(|| *store.entry(key).or_insert(at));
                 if !is_put {

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_new_key_does_not_pass_one_that_was_dropped() {
-        let (mut queue, two) = (Queue::default(), 2 * (1 + PLACE_BYTES));
+        let mut queue = Queue::default();
+        let two = 2 * (1 + PLACE_BYTES);
         for (key, create) in [(b"a", 4), (b"b", 3), (b"c", 2)] {
             queue.insert(key, create, two);
         }

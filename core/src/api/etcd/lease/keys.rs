@@ -56,8 +56,11 @@ pub(super) fn append(
     caller: Caller,
     mut memory: Share,
 ) -> Result<EncodedResponse, Fault> {
-    let (mut all, mut longest, mut fits) = (Digest::default(), 0, true);
-    let (mut held, mut part) = (Vec::new(), BytesMut::new());
+    let mut all = Digest::default();
+    let mut longest = 0;
+    let mut fits = true;
+    let mut held = Vec::new();
+    let mut part = BytesMut::new();
     reader.lease_keys(lease, Bytes::new(), |key| {
         all.add(key);
         longest = longest.max(key.len());
@@ -105,7 +108,8 @@ impl Parts {
         if self.sent == self.all {
             return Ok(None);
         }
-        let (mut part, mut last) = (BytesMut::new(), Bytes::new());
+        let mut part = BytesMut::new();
+        let mut last = Bytes::new();
         let read = self.reader.lease_keys(self.lease, self.from.clone(), |key| {
             self.sent.add(key);
             field::encode(KEYS_FIELD, key, &mut part);

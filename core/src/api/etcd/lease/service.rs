@@ -227,7 +227,8 @@ pub async fn leases(
     call: Call,
     _request: pb::LeaseLeasesRequest,
 ) -> Result<EncodedResponse, Status> {
-    let (caller, context) = (call.authorize(&Need::User).await?, &call.worker.context);
+    let caller = call.authorize(&Need::User).await?;
+    let context = &call.worker.context;
     let expected = context.replica.leases.count() * LISTED_LEASE_BYTES;
     let memory = call.memory(Held::Responses).for_message(expected);
     let memory = memory.wait_for(expected.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;

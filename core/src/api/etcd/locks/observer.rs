@@ -28,7 +28,8 @@ const RECENT_BYTES: usize = 8 << 10;
 
 /// The leader now, if there is one.
 pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedResponse>, Status> {
-    let (context, range) = (&call.worker.context, commands::range(name));
+    let context = &call.worker.context;
+    let range = commands::range(name);
     forward::linearize(call).await?;
     // The mirror may be behind, so it is asked only once.
     let mut mirrored = context.queues.first(&range);

@@ -50,7 +50,8 @@ pub async fn campaign(
     call: Call,
     request: v3electionpb::CampaignRequest,
 ) -> Result<EncodedResponse, Status> {
-    let (call, name) = (Arc::new(call), detached(&request.name));
+    let call = Arc::new(call);
+    let name = detached(&request.name);
     let acquiring = waiter::acquire(&call, candidate(request));
     let Granted { place, lease, entered_at, .. } = acquiring.await.map_err(uncoded)?;
     Ok(EncodedResponse::of(&v3electionpb::CampaignResponse {

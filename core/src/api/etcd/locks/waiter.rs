@@ -130,7 +130,8 @@ async fn put(
     (key, value): (Bytes, Option<Bytes>),
     lease: i64,
 ) -> Result<(Queued, Found, i64), Status> {
-    let (kept, value) = (call.worker.context.replica.reader.keep(), value.unwrap_or_default());
+    let kept = call.worker.context.replica.reader.keep();
+    let value = value.unwrap_or_default();
     let txn = commands::enter(&key, value.clone(), lease);
     let written = calls::write(&call, Command::Txn(txn)).await?;
     let revision = written.revision();
@@ -155,7 +156,8 @@ fn existing(
     let Some(OperationResponse::Range(range)) = response.results.pop().map(|it| it.response) else {
         return Err(status::unexpected());
     };
-    let (mut rows, mut found) = (call.worker.context.replica.reader.list_at(range, kept), None);
+    let mut rows = call.worker.context.replica.reader.list_at(range, kept);
+    let mut found = None;
     let read = rows.read(Detail::Whole, &mut |row| {
         let fields = row.fields();
         found = Some((fields.create, Found::of(fields.value, value)));

@@ -66,7 +66,8 @@ impl Answers {
         memory: Option<Share>,
         joins: bool,
     ) -> Self {
-        let (is_stream, responses) = (route.is_stream(), JsonResponses::new(route.method.response));
+        let is_stream = route.is_stream();
+        let responses = JsonResponses::new(route.method.response);
         Self {
             is_stream,
             is_inside_message: false,
@@ -86,7 +87,8 @@ impl Answers {
             self.in_turn = 0;
             yield_now().await;
         }
-        let (mut json, mut joined) = (Vec::new(), None);
+        let mut json = Vec::new();
+        let mut joined = None;
         let mut has_begun = self.is_inside_message;
         let is_last = loop {
             match self.responses.write(&mut json)? {

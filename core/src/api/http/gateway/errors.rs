@@ -31,12 +31,14 @@ fn http_status(code: Code) -> StatusCode {
 
 /// The body of a unary call's error, or the last line of a stream.
 pub(super) fn json(status: &Status, is_stream: bool) -> String {
-    let (code, message) = (status.code() as i32, Value::from(status.message()));
+    let code = status.code() as i32;
+    let message = Value::from(status.message());
     if !is_stream {
         return format!(r#"{{"code":{code},"message":{message},"error":{message}}}"#);
     }
     let http = http_status(status.code());
-    let (number, text) = (http.as_u16(), http.canonical_reason().unwrap_or_default());
+    let number = http.as_u16();
+    let text = http.canonical_reason().unwrap_or_default();
     let older = format!(r#""grpc_code":{code},"http_code":{number},"http_status":"{text}""#);
     format!("{{\"error\":{{\"code\":{code},\"message\":{message},{older}}}}}\n")
 }

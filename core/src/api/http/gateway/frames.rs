@@ -56,7 +56,8 @@ impl Frames {
                 self.bytes.advance(cursor.position() as usize);
                 continue;
             };
-            let (opcode, len) = (open.opcode, open.left.min(self.bytes.len() as u64));
+            let opcode = open.opcode;
+            let len = open.left.min(self.bytes.len() as u64);
             if len < open.left && (len == 0 || matches!(opcode, OpCode::Control(_))) {
                 return None;
             }
@@ -101,7 +102,9 @@ mod tests {
     #[test]
     fn frames_are_the_same_for_every_length_of_reads() {
         for len in 1..=BYTES.len() {
-            let (mut frames, mut data, mut others) = (Frames::default(), Vec::new(), Vec::new());
+            let mut frames = Frames::default();
+            let mut data = Vec::new();
+            let mut others = Vec::new();
             for read in BYTES.chunks(len) {
                 frames.push(read);
                 while let Some(received) = frames.take() {

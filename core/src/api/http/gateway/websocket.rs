@@ -111,7 +111,8 @@ async fn receive(
     requests: mpsc::Sender<Bytes>,
     writer: &Writer,
 ) -> io::Result<()> {
-    let (mut frames, mut buffer) = (Frames::default(), vec![0; READ_BYTES]);
+    let mut frames = Frames::default();
+    let mut buffer = vec![0; READ_BYTES];
     let code = loop {
         match frames.take() {
             // A call that takes no further request has dropped the receiver.

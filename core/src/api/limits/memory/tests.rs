@@ -116,7 +116,8 @@ async fn freed_memory_goes_to_a_waiting_call_and_a_cancelled_one_keeps_none() {
 #[tokio::test(start_paused = true)]
 async fn a_wait_ends_after_two_minutes_and_needs_only_the_memory_that_blocks_it() {
     let budget = Budget::new(TOTAL);
-    let [greedy, other] = [client(), client()];
+    let greedy = client();
+    let other = client();
     let held = filled(budget.share(Held::Responses, &greedy));
     assert!(!budget.needs_memory_of(&greedy, true), "no call waits");
     let began = Instant::now();

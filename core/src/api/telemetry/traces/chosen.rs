@@ -179,7 +179,8 @@ impl Traces {
     /// A call that is not finite has ended. This never waits.
     pub fn long_call_ended(&self, record: &Arc<CallRecord>, code: Code) {
         if record.trace.is_some_and(|ids| ids.is_sampled) {
-            let (record, ended_us) = (Arc::clone(record), clock::monotonic_us());
+            let record = Arc::clone(record);
+            let ended_us = clock::monotonic_us();
             self.offer(Part::LongCall { record, code, ended_us }, 1);
         }
     }
@@ -244,10 +245,12 @@ impl Traces {
 /// Logs a call that has ended. If it has a trace, a search for the id finds it.
 pub fn log(record: &CallRecord, code: Code) {
     if tracing::enabled!(tracing::Level::DEBUG) {
-        let (method, client) = (record.rpc.rpc.method, record.connection.shown_client());
+        let method = record.rpc.rpc.method;
+        let client = record.connection.shown_client();
         let address = record.connection.has_identity().then_some(record.connection.address);
         let address = address.map(display);
-        let (took_us, trace) = (record.took_us(), record.trace.as_ref().map(display));
+        let took_us = record.took_us();
+        let trace = record.trace.as_ref().map(display);
         tracing::debug!(method, %client, address, took_us, ?code, trace, "a call has ended");
     }
 }

@@ -47,7 +47,8 @@ impl Exporter {
         let mut maker = Spans::new();
         while let Some(parts) = self.batch().await {
             maker.follow_clock();
-            let (mut spans, taken) = (Vec::new(), parts.len());
+            let mut spans = Vec::new();
+            let taken = parts.len();
             for part in parts {
                 if matches!(part, Part::Call { .. }) {
                     traces.taken();

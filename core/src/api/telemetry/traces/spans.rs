@@ -117,8 +117,10 @@ impl Spans {
             let since = u64::try_from(at + self.ahead_us).unwrap_or_default();
             UNIX_EPOCH + Duration::from_micros(since)
         });
-        let (trace, span) = (TraceId::from_bytes(ids.trace), SpanId::from_bytes(ids.span));
-        let (flags, state) = (TraceFlags::SAMPLED, TraceState::NONE);
+        let trace = TraceId::from_bytes(ids.trace);
+        let span = SpanId::from_bytes(ids.span);
+        let flags = TraceFlags::SAMPLED;
+        let state = TraceState::NONE;
         SpanData {
             span_context: SpanContext::new(trace, span, flags, false, state),
             parent_span_id: ids.parent.map_or(SpanId::INVALID, SpanId::from_bytes),

@@ -141,7 +141,8 @@ fn without_traces_a_call_has_only_the_id_of_its_client() {
 #[test]
 fn clients_cannot_demand_as_many_traces_as_they_want() {
     let (traces, _outgoing, metrics) = traces(true, 0);
-    let (headers, rpc) = (headers(SAMPLED), rpc(&metrics, "/etcdserverpb.KV/Put").rpc);
+    let headers = headers(SAMPLED);
+    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").rpc;
     let since = clock::monotonic_ms();
     let sampled = (0..3000).filter(|_| traces.ids(&headers, rpc).unwrap().is_sampled).count();
     let seconds = 2 + (clock::monotonic_ms() - since) / 1000;

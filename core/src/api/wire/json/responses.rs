@@ -162,7 +162,8 @@ struct Entry<'b> {
 /// Reads a field up to its bytes. Returns it, its varint, and the length of its bytes.
 fn head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<(&'static Field, u64, usize)> {
     let (tag, wire_type) = decode_key(bytes).ok()?;
-    let (field, number) = (schema.by_number(tag)?, decode_varint(bytes).ok()?);
+    let field = schema.by_number(tag)?;
+    let number = decode_varint(bytes).ok()?;
     let has_bytes = matches!(field.kind, Kind::String | Kind::Bytes | Kind::Message(_));
     match (wire_type, has_bytes) {
         (WireType::Varint, false) => Some((field, number, 0)),
@@ -178,14 +179,16 @@ fn entry<'b>(schema: &'static Schema, rest: &mut &'b [u8]) -> Option<Entry<'b>> 
 
 /// Writes a whole message.
 fn message(schema: &'static Schema, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    let (mut object, mut rest) = (Object::begin(out), bytes);
+    let mut object = Object::begin(out);
+    let mut rest = bytes;
     if std::iter::from_fn(|| entry(schema, &mut rest)).is_sorted_by_key(|it| it.field.index) {
         rest = bytes;
         while !rest.is_empty() {
             object.field(entry(schema, &mut rest)?, out)?;
         }
     } else {
-        let (mut entries, mut rest) = (Vec::new(), bytes);
+        let mut entries = Vec::new();
+        let mut rest = bytes;
         while !rest.is_empty() {
             entries.push(entry(schema, &mut rest)?);
         }

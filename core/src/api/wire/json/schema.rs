@@ -46,7 +46,8 @@ pub(super) enum Kind {
 static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(metastore_messages::DESCRIPTORS);
     let pool = pool.expect("the build has written valid descriptors (tested)");
-    let (mut methods, mut known) = (HashMap::new(), HashMap::new());
+    let mut methods = HashMap::new();
+    let mut known = HashMap::new();
     for service in pool.services() {
         for method in service.methods() {
             let [request, response] =

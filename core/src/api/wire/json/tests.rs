@@ -24,7 +24,8 @@ fn reference(name: &str, message: &impl Message, has_proto_names: bool) -> Value
 
 fn requests(path: &str, json: &[u8], read_len: usize) -> Result<Vec<Bytes>, tonic::Status> {
     let schema = Method::find(path).unwrap().request;
-    let (mut requests, mut all) = (JsonRequests::new(schema, 1 << 20, IfEmpty::Nothing), vec![]);
+    let mut requests = JsonRequests::new(schema, 1 << 20, IfEmpty::Nothing);
+    let mut all = vec![];
     for read in json.chunks(read_len) {
         requests.push(read);
         while let Some(message) = requests.take_message()? {
@@ -91,7 +92,8 @@ proptest! {
     ) {
         let prefix = [&[0][..], &(txn.encoded_len() as u32).to_be_bytes()].concat();
         let mut responses = JsonResponses::new(Method::find(TXN).unwrap().response);
-        let (mut json, mut ends) = (Vec::new(), 0);
+        let mut json = Vec::new();
+        let mut ends = 0;
         for frame in [prefix, txn.encode_to_vec()].concat().chunks(frame_len) {
             responses.push(frame);
             loop {

@@ -44,7 +44,8 @@ impl<'de> Visitor<'de> for Object<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         // One bit for each field. No message has more than 64 (tested).
-        let (mut seen, mut chosen) = (0_u64, 0_u64);
+        let mut seen = 0_u64;
+        let mut chosen = 0_u64;
         let repeats =
             |bits: &mut u64, at: usize| std::mem::replace(bits, *bits | 1 << at) & 1 << at != 0;
         while let Some(known) = map.next_key_seed(Name(self.schema))? {
@@ -139,7 +140,8 @@ impl Value<'_> {
         let text = joined.as_deref().unwrap_or(text);
         let digits = text.trim_end_matches('=').len();
         self.begin_bytes(digits * 3 / 4);
-        let (start, out) = (self.out.len(), &mut *self.out);
+        let start = self.out.len();
+        let out = &mut *self.out;
         let decodes = |alphabet: &GeneralPurpose| {
             out.truncate(start);
             alphabet.decode_vec(text, out).is_ok()

@@ -62,7 +62,8 @@ fn kv_len(event: &Event) -> usize {
 }
 
 fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
-    let (len, kv_len) = (event_len(event, with_previous), kv_len(event));
+    let len = event_len(event, with_previous);
+    let kv_len = kv_len(event);
     let previous = event.previous.as_ref().filter(|_| with_previous);
     put_head(out, EVENTS_TAG, len);
     match &event.version {

@@ -155,7 +155,8 @@ pub(super) fn whole(
     (len, longest): (usize, usize),
     memory: Share,
 ) -> EncodedResponse {
-    let (mut events, spec) = (events.clone(), spec.clone());
+    let mut events = events.clone();
+    let spec = spec.clone();
     let next = move |bytes| {
         if !events.has_more() {
             return Ok(None);

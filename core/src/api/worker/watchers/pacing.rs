@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn only_streams_that_resume_during_a_scan_or_its_pause_wait() {
-        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let mut pacing = Pacing::default();
+        let now = Instant::now();
         let ms = Duration::from_millis;
         let held = |pacing: &Pacing| [0, 1, 2].map(|stream| pacing.holds(StreamId(stream)));
         pacing.resumed(StreamId(0), false);

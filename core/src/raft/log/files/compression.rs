@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn only_large_entries_within_the_bound_are_compressed() {
-        let (min, max) = (ENTRY_BYTES_MIN, RECORD_BYTES_MAX);
+        let min = ENTRY_BYTES_MIN;
+        let max = RECORD_BYTES_MAX;
         for (length, is_compressed) in
             [(min - 1, false), (min, true), (max, true), (max + 1, false)]
         {
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn entries_that_do_not_shrink_are_seldom_tried_until_one_does() {
-        let (mut compressor, mut random) = (Compressor::default(), vec![0; 4096]);
+        let mut compressor = Compressor::default();
+        let mut random = vec![0; 4096];
         StdRng::seed_from_u64(1).fill_bytes(&mut random);
         assert_eq!(compress(&mut compressor, &random), None);
         assert!(compress(&mut compressor, &[7; 4096]).is_some(), "a single one costs no other");

@@ -266,7 +266,8 @@ impl World {
     fn lose_pages(&mut self, active: u64, rng: &mut StdRng) {
         let path =
             |number: u64| self.directory.path().join("log").join(format!("{number:010}.log"));
-        let (newest, before) = (path(active), path(active - 1));
+        let newest = path(active);
+        let before = path(active - 1);
         let header = &fs::read(&newest).unwrap()[..Header::BYTES];
         let is_new = self.durable.get(&inode(&newest)).is_none_or(|old| !old.starts_with(header));
         if is_new && before.exists() && rng.random() {

@@ -229,7 +229,8 @@ fn segments_that_are_not_needed_are_used_again() {
     log.retirer.flush().unwrap();
     assert!((30..=50).contains(&gone), "{gone}");
     assert_eq!(entries(&log), list(gone + 1, 100, 1));
-    let (kept, spares) = (dir.files("log").len(), dir.files("spare").len());
+    let kept = dir.files("log").len();
+    let spares = dir.files("spare").len();
     assert!(kept < files && spares > 0);
 
     // Records of their earlier use never come back, at any length of the log.
@@ -452,7 +453,8 @@ fn a_compressed_record_is_torn_at_the_end_of_the_log_and_damaged_before_it() {
         let log = if decompresses { log.decompress().unwrap() } else { log };
         let [damaged, torn] = [19, 20].map(|index| log.contents.index.find(index).unwrap().0);
         assert_eq!(damaged, torn, "both are in the newest segment");
-        let (path, end) = (dir.newest(), log.active.end() as usize);
+        let path = dir.newest();
+        let end = log.active.end() as usize;
         drop(log);
         let whole = fs::read(&path).unwrap();
         let flipped = |offset: usize| {

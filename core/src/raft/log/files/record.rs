@@ -216,7 +216,8 @@ impl Record<'_> {
         let is_last = flag(rest.try_get_u8().ok()?.into())?;
         let hard_state = take_hard_state(&mut rest)?;
         let first = rest.try_get_u64().ok()?;
-        let (mut entries, mut left) = (Vec::new(), compression::RECORD_BYTES_MAX);
+        let mut entries = Vec::new();
+        let mut left = compression::RECORD_BYTES_MAX;
         while rest.has_remaining() {
             let index = first.checked_add(entries.len() as u64)?;
             entries.push(take_entry(index, &mut rest, &mut left)?);

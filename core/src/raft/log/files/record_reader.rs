@@ -47,7 +47,8 @@ impl RecordReader {
     /// The next record; `None` at the first offset without a whole one. A record begins right after
     /// the one before it, or at the next page.
     pub(super) fn next(&mut self) -> io::Result<Option<FoundRecord>> {
-        let (end, page) = (self.offset, self.offset.next_multiple_of(PAGE_BYTES));
+        let end = self.offset;
+        let page = self.offset.next_multiple_of(PAGE_BYTES);
         let mut found = self.read()?;
         if found.is_none() && page > end {
             let position = self.reader.stream_position()?;

@@ -123,7 +123,8 @@ impl Contents {
         record: &Record<'_>,
     ) -> Result<(), String> {
         if let Some(&LogEntry { index, .. }) = record.entries.first() {
-            let (base, last) = (self.terms.base().index, self.terms.last().index);
+            let base = self.terms.base().index;
+            let last = self.terms.last().index;
             if index <= base || index > last + 1 {
                 return Err(format!(
                     "entry {index} does not fit to a log that begins behind entry {base} and ends \

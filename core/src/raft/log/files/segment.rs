@@ -152,7 +152,8 @@ impl Segment {
         {
             take(offset, &record).map_err(|why| self.damaged(offset, &why))?;
             self.advance(offset, &head, &record);
-            (is_full, durable_end) = (record.is_last, head.link.durable_end);
+            is_full = record.is_last;
+            durable_end = head.link.durable_end;
         }
         let synced = self.rewrite_from(&file, durable_end).and_then(|()| file.sync_data());
         synced.map_err(|error| io_fault(&self.path, "sync", &error))?;

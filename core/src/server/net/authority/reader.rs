@@ -124,7 +124,9 @@ mod tests {
 
     /// What h2 reads, five bytes at a time, and whether the rewriter is still there.
     async fn read(sent: &[u8]) -> (Vec<u8>, bool) {
-        let (mut reader, mut all, mut part) = (AnyAuthority::new(sent, 1000), Vec::new(), [0; 5]);
+        let mut reader = AnyAuthority::new(sent, 1000);
+        let mut all = Vec::new();
+        let mut part = [0; 5];
         while let count @ 1.. = reader.read(&mut part).await.unwrap() {
             all.extend_from_slice(&part[..count]);
         }

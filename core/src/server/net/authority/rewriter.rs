@@ -65,7 +65,8 @@ struct Block<'f> {
 impl Rewriter {
     /// `header_bytes_max` limits a header block, both as it is sent and decoded.
     pub fn new(header_bytes_max: usize) -> Self {
-        let (mode, input) = (Mode::Preface(PREFACE), BytesMut::new());
+        let mode = Mode::Preface(PREFACE);
+        let input = BytesMut::new();
         Self { mode, input, passing: 0, held: 0, header_bytes_max }
     }
 
@@ -214,11 +215,14 @@ fn take_frame<'f>(frames: &mut &'f [u8]) -> Option<(Head, &'f [u8])> {
 /// HEADERS like `first` but without padding, and as many CONTINUATION frames as `payload` needs.
 fn frames(first: Head, mut payload: &[u8]) -> Bytes {
     let mut output = Vec::with_capacity(payload.len() + Head::BYTES);
-    let (mut kind, mut flags) = (HEADERS, first.flags & (END_STREAM | PRIORITY));
+    let mut kind = HEADERS;
+    let mut flags = first.flags & (END_STREAM | PRIORITY);
     while let Some((part, rest @ [_, ..])) = payload.split_at_checked(PAYLOAD_MAX) {
         Head { length: part.len(), kind, flags, ..first }.write(&mut output);
         output.extend_from_slice(part);
-        (kind, flags, payload) = (CONTINUATION, 0, rest);
+        kind = CONTINUATION;
+        flags = 0;
+        payload = rest;
     }
     Head { length: payload.len(), kind, flags: flags | END_HEADERS, ..first }.write(&mut output);
     output.extend_from_slice(payload);
@@ -253,7 +257,8 @@ mod tests {
     /// The output, and whether the rewriter is done. Neither depends on how the input is cut.
     fn run(input: &[u8]) -> (Vec<u8>, bool) {
         let [whole, others @ ..] = [input.len(), 1, 7, 8192].map(|size| {
-            let (mut rewriter, mut output) = (Rewriter::new(LIMIT), Vec::new());
+            let mut rewriter = Rewriter::new(LIMIT);
+            let mut output = Vec::new();
             for part in input.chunks(size) {
                 rewriter.push(part);
                 output.extend(std::iter::from_fn(|| rewriter.pull()).flatten());
@@ -289,7 +294,8 @@ mod tests {
 
     #[test]
     fn padding_goes_and_priority_and_the_end_of_the_stream_stay() {
-        let (priority, flags) = (&b"\x80\0\0\0\x10"[..], END_STREAM | PRIORITY);
+        let priority = &b"\x80\0\0\0\x10"[..];
+        let flags = END_STREAM | PRIORITY;
         let input = opened(&[
             frame(HEADERS, flags | PADDED, 1, &[&[2], priority, &BAD[..3], &[0, 0]].concat()),
             frame(CONTINUATION, 0, 1, &[]),

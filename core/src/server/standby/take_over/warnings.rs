@@ -139,7 +139,8 @@ fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Dir
     for revision in record.others(last) {
         let key = reader.key_written_at(revision)?;
         if let Some(key) = key.filter(|key| !record.unanswered.contains(&key_hash(key))) {
-            (count, newest) = (count + 1, Some((revision, key)));
+            count += 1;
+            newest = Some((revision, key));
         }
     }
     let seconds = u64::try_from(record.age_ms / 1000).unwrap_or(0);

@@ -150,7 +150,8 @@ impl<'i> Bolt<'i> {
         if value.len() < BUCKET_HEADER_LEN {
             return Err(self.damaged_at(page, "a bucket is shorter than its header"));
         }
-        let (root, _sequence) = (value.get_u64_le(), value.get_u64_le());
+        let root = value.get_u64_le();
+        let _sequence = value.get_u64_le();
         let mut plain = |row: Row| match row.is_bucket {
             true => Err(self.damaged_at(row.page, "a row of etcd is marked as a bucket")),
             false => visit(row),
@@ -210,7 +211,8 @@ struct Walk<'w> {
 
 impl Walk<'_> {
     fn page(&mut self, parent: u64, id: u64) -> Result<(), Fault> {
-        let (bolt, pages) = (self.bolt, self.bolt.meta.pages);
+        let bolt = self.bolt;
+        let pages = self.bolt.meta.pages;
         if !(FIRST_PAGE..pages).contains(&id) {
             let what = format!("it points to page {id}, and the file has {pages} pages");
             return Err(bolt.damaged_at(parent, what));

@@ -50,7 +50,8 @@ pub(super) fn visit_changes(
     compacted: i64,
     visit: &mut dyn FnMut(Change) -> Result<(), Fault>,
 ) -> Result<Visited, Fault> {
-    let (mut last, mut bump) = (Revision::default(), None);
+    let mut last = Revision::default();
+    let mut bump = None;
     bolt.rows(BUCKET_KEY, &mut |Row { page, page_bytes, key, value, .. }| {
         let position = decode_position(&key).filter(|(at, _)| *at > last);
         let (at, is_delete) =
@@ -81,7 +82,8 @@ pub(super) fn visit_changes(
 pub(super) fn decode_position(key: &[u8]) -> Option<(Revision, bool)> {
     let (main, [REVISION_SEPARATOR, rest @ ..]) = key.split_at_checked(8)? else { return None };
     let (sub, mark @ ([] | [TOMBSTONE])) = rest.split_at_checked(8)? else { return None };
-    let (main, sub) = (decode_number(main)?, decode_number(sub)?);
+    let main = decode_number(main)?;
+    let sub = decode_number(sub)?;
     let is_possible = [main, sub].iter().all(|it| (0..=REVISION_MAX).contains(it));
     is_possible.then_some((Revision::new(main, sub), !mark.is_empty()))
 }

@@ -26,7 +26,8 @@ pub fn check_hash(input: &dyn Input, len: u64, name: &str) -> Result<(), Fault> 
     let read =
         |buffer: &mut [u8], at| input.read_at(buffer, at).map_err(|it| unreadable(name, at, &it));
     let end = len - HASH_LEN as u64;
-    let (mut hash, mut buffer) = (Context::new(&SHA256), Vec::new());
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = Vec::new();
     for offset in (0..end).step_by(READ_BYTES as usize) {
         buffer.resize(READ_BYTES.min(end - offset) as usize, 0);
         read(&mut buffer, offset)?;

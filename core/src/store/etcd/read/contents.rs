@@ -50,7 +50,8 @@ impl Contents {
         contents.leases = leases(bolt)?;
         contents.members = members::in_database(bolt);
         contents.auth = users::read(bolt)?;
-        let (compacted, mut reported) = (contents.compacted, 0);
+        let compacted = contents.compacted;
+        let mut reported = 0;
         let Visited { last, bump } = visit_changes(bolt, compacted, &mut |change| {
             contents.change_bytes += change.bytes();
             if change.at.main >= compacted {

@@ -79,6 +79,7 @@ fn alarm(key: &[u8]) -> Option<AlarmKind> {
 fn member(json: &[u8]) -> Option<Member> {
     let MemberRow { id, name, peer_urls, client_urls, is_learner } =
         serde_json::from_slice(json).ok()?;
-    let (peer_urls, client_urls) = (peer_urls.unwrap_or_default(), client_urls.unwrap_or_default());
+    let peer_urls = peer_urls.unwrap_or_default();
+    let client_urls = client_urls.unwrap_or_default();
     Some(Member { id, name, peer_urls, client_urls, is_learner, is_joining: false, incarnation: 0 })
 }

@@ -69,7 +69,9 @@ struct Import<'i, 'e> {
 
 impl Import<'_, '_> {
     fn write_changes(&mut self, progress: &dyn Fn(u64)) -> Result<(), Fault> {
-        let (mut group, mut done, mut page_bytes) = (Vec::<Change>::new(), 0, 0);
+        let mut group = Vec::<Change>::new();
+        let mut done = 0;
+        let mut page_bytes = 0;
         visit_changes(self.bolt, self.contents.compacted, &mut |change| {
             done += change.bytes();
             if group.last().is_none_or(|last| last.page != change.page) {
@@ -152,7 +154,8 @@ impl Import<'_, '_> {
             Some(old) if is_delete => writer.remove(kv.key, old),
             // A delete at the compacted revision outlives the version that it ended.
             None if is_delete => {
-                let (key, ended) = (kv.key, None);
+                let key = kv.key;
+                let ended = None;
                 let event = LoggedEvent { at, key, is_delete, dead_rows, dead_bytes, ended };
                 return Ok(vec![Mutation::LogEvent(event)]);
             }
@@ -179,8 +182,8 @@ impl Import<'_, '_> {
     }
 
     fn finish(mut self, compacted: i64) -> Result<(), Fault> {
-        let (Contents { revision, leases, auth, .. }, engine) =
-            (self.contents, self.store.engine());
+        let Contents { revision, leases, auth, .. } = self.contents;
+        let engine = self.store.engine();
         if counts::write_chunks(engine)? != self.totals.live_rows {
             return Err(self.bolt.damaged("a key is created twice, without a delete in between"));
         }

@@ -33,7 +33,8 @@ impl Meta {
         if !is_whole {
             return Err("the checksum of its first page does not match");
         }
-        let (version, page_size) = (fields.get_u32_le(), u64::from(fields.get_u32_le()));
+        let version = fields.get_u32_le();
+        let page_size = u64::from(fields.get_u32_le());
         if version != VERSION || !PAGE_SIZES.contains(&page_size) {
             return Err("its version of bbolt or its page size is unknown");
         }
@@ -56,8 +57,10 @@ pub(super) struct Header {
 impl Header {
     pub(super) fn decode(page: &[u8]) -> Result<Self, &'static str> {
         let mut fields = page.get(..PAGE_HEADER_LEN).ok_or("it is shorter than its header")?;
-        let (id, flags) = (fields.get_u64_le(), fields.get_u16_le());
-        let (count, overflow) = (fields.get_u16_le().into(), fields.get_u32_le().into());
+        let id = fields.get_u64_le();
+        let flags = fields.get_u16_le();
+        let count = fields.get_u16_le().into();
+        let overflow = fields.get_u32_le().into();
         match flags {
             PAGE_LEAF => Ok(Self { id, is_leaf: true, count, overflow }),
             PAGE_BRANCH if count > 0 => Ok(Self { id, is_leaf: false, count, overflow }),
@@ -84,7 +87,8 @@ pub(super) fn elements(
         let fields = page.get(start..start + ELEMENT_LEN);
         let mut fields = fields.ok_or("it has more elements than fit into it")?;
         let flags = if header.is_leaf { fields.get_u32_le() } else { 0 };
-        let (distance, key_len) = (fields.get_u32_le() as usize, fields.get_u32_le() as usize);
+        let distance = fields.get_u32_le() as usize;
+        let key_len = fields.get_u32_le() as usize;
         if start.checked_add(distance) != Some(next) {
             return Err("an element does not point at its key");
         }

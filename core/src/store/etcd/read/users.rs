@@ -28,7 +28,9 @@ pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
 /// No rows if there are neither users nor roles: such a store stays at the first feature level.
 pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     let switch = switch(bolt)?;
-    let (mut rows, mut roles, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let mut rows = Vec::new();
+    let mut roles = BTreeSet::new();
+    let mut bytes = 0;
     for bucket in [BUCKET_ROLES, BUCKET_USERS] {
         bolt.rows(bucket, &mut |bolt::Row { page, key, value, .. }| {
             bytes += key.len() + value.len();

@@ -120,7 +120,8 @@ impl Tail {
             if word == 0 {
                 return if offset == 0 && !is_last { Err(at("is missing")) } else { Ok(()) };
             }
-            let (len, padding) = (word & (u64::MAX >> 8), (word >> 63) * ((word >> 56) & 7));
+            let len = word & (u64::MAX >> 8);
+            let padding = (word >> 63) * ((word >> 56) & 7);
             if len > RECORD_BYTES_MAX {
                 return Err(at("has an impossible length"));
             }

@@ -74,7 +74,8 @@ impl<'r> SnapshotFile<'r> {
 
     pub fn contents(&self) -> Exported {
         let StateRow { revision, compacted, totals, .. } = self.state;
-        let (keys, bytes) = (totals.live_rows.unsigned_abs(), self.extent.bytes());
+        let keys = totals.live_rows.unsigned_abs();
+        let bytes = self.extent.bytes();
         Exported { revision, compacted, keys, rows: self.rows, bytes: bytes + HASH_LEN as u64 }
     }
 
@@ -112,7 +113,9 @@ impl<'r> SnapshotFile<'r> {
         mut pages: Pages<'_>,
         check: &mut dyn FnMut() -> Result<(), WriteError>,
     ) -> Result<(Extent, u64), WriteError> {
-        let (reads, mut roots, mut rows) = (self.reads, Vec::new(), 0);
+        let reads = self.reads;
+        let mut roots = Vec::new();
+        let mut rows = 0;
         for name in BUCKETS {
             let mut tree = Tree::new(&mut pages, 0);
             match name {

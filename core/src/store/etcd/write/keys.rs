@@ -36,7 +36,8 @@ pub(super) fn sort(
     scratch: &Path,
     supervisor: &mut dyn Supervisor,
 ) -> Result<Runs, WriteError> {
-    let (mut sorter, mut head) = (Sorter::new(scratch, MEMORY_BYTES, supervisor), BytesMut::new());
+    let mut sorter = Sorter::new(scratch, MEMORY_BYTES, supervisor);
+    let mut head = BytesMut::new();
     let mut add = |Entry { row, is_tombstone, .. }: Entry<'_>| {
         if Fields::decode(row.fields).is_none() {
             return Err(damaged_row(Column::Latest, row.key).into());
@@ -85,7 +86,8 @@ fn add(
     body: &mut Body<'_>,
     tree: &mut Tree<'_, '_>,
 ) -> Result<(), WriteError> {
-    let (key, [kind]) = (revision_key(at), body.take()?);
+    let key = revision_key(at);
+    let [kind] = body.take()?;
     if kind == PUT_APART {
         let mut numbers = &body.take::<APART_LEN>()?[..];
         let value = Apart { len: numbers.get_u32() as usize, crc: numbers.get_u32() };

@@ -187,10 +187,12 @@ mod tests {
     type Record = (Revision, Vec<u8>);
 
     fn sort(records: &[Record], memory: usize, free: u64) -> Result<Vec<Record>, WriteError> {
-        let (directory, mut free) = (tempfile::tempdir().unwrap(), Free(free));
+        let directory = tempfile::tempdir().unwrap();
+        let mut free = Free(free);
         let mut sorter = Sorter::new(directory.path(), memory, &mut free);
         records.iter().try_for_each(|(at, body)| sorter.add(*at, &[body]))?;
-        let (runs, mut found) = (sorter.finish()?, Vec::new());
+        let runs = sorter.finish()?;
+        let mut found = Vec::new();
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "the file has no name");
         runs.merge(&mut |_, _unread| Ok(()))?;
         runs.merge(&mut |at, body| {

@@ -82,7 +82,8 @@ impl<'o> Pages<'o> {
         len: usize,
         fill: Fill<'_>,
     ) -> Result<u64, WriteError> {
-        let (id, pages) = (self.next, (PAGE_HEADER_LEN + len).div_ceil(PAGE_BYTES));
+        let id = self.next;
+        let pages = (PAGE_HEADER_LEN + len).div_ceil(PAGE_BYTES);
         self.next += pages as u64;
         let Some(out) = &mut self.out else { return Ok(id) };
         out(&id.to_le_bytes())?;
@@ -155,7 +156,8 @@ impl<'t, 'o> Tree<'t, 'o> {
                 key.len()
             ))));
         }
-        let (row_len, room) = (ELEMENT_LEN + key.len() + len, LEAF_BYTES - PAGE_HEADER_LEN);
+        let row_len = ELEMENT_LEN + key.len() + len;
+        let room = LEAF_BYTES - PAGE_HEADER_LEN;
         if self.leaf_len > 0 && self.leaf_len + row_len > room {
             self.close_leaf(&mut |_put| Ok(()))?;
         }
@@ -264,7 +266,9 @@ mod tests {
     fn walk(file: &[u8], page: u64, depth: usize, leaves: &mut Vec<usize>) -> u64 {
         let mut bytes = &file[page as usize * PAGE_BYTES..];
         assert_eq!(bytes.get_u64_le(), page);
-        let (flags, count, _) = (bytes.get_u16_le(), bytes.get_u16_le(), bytes.get_u32_le());
+        let flags = bytes.get_u16_le();
+        let count = bytes.get_u16_le();
+        let _overflow = bytes.get_u32_le();
         if flags == PAGE_LEAF {
             leaves.push(depth);
             return 1;
@@ -277,7 +281,8 @@ mod tests {
     #[test]
     fn no_branch_has_one_child_and_all_leaves_have_one_depth() {
         for rows in [0, 1, 2, 100, 101, 102, 103, 201, 202, 10_101, 10_102, 10_202] {
-            let (extent, mut file) = (build(&mut Pages::counted(), rows), Vec::new());
+            let extent = build(&mut Pages::counted(), rows);
+            let mut file = Vec::new();
             let mut put = |bytes: &[u8]| {
                 file.extend_from_slice(bytes);
                 Ok(())

@@ -33,8 +33,10 @@ impl<'r> Live<'r> {
             return self.open(order, range);
         };
         let revision = StateRow::read(reads)?.revision;
-        let (range, rest) = (range.clone(), Some(range.clone()));
-        let (piece, lowest) = (None, None);
+        let rest = Some(range.clone());
+        let range = range.clone();
+        let piece = None;
+        let lowest = None;
         let mut pieces = Pieces { live: self, gaps, revision, order, range, piece, lowest, rest };
         pieces.find_row()?;
         Ok(Box::new(pieces))
@@ -122,7 +124,8 @@ impl Cursor for Pieces<'_> {
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        (self.piece, self.lowest) = (None, None);
+        self.piece = None;
+        self.lowest = None;
         self.rest = match self.order {
             Order::Ascending => from(&self.range, &Bytes::copy_from_slice(key)),
             Order::Descending => below(&self.range, &successor(key)),

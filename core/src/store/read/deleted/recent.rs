@@ -33,7 +33,9 @@ pub(in crate::store::read) fn history<'r>(
     let to = range.end().map(|key| codec::escape_key_start(key));
     let source =
         KeySource::History(reads.cursor_in(order, Column::History, &from, to.as_deref())?);
-    let (range, moves, next_try) = (range.clone(), 0, FIRST_TRY);
+    let range = range.clone();
+    let moves = 0;
+    let next_try = FIRST_TRY;
     Ok(Box::new(Recent { reads, order, range, before, newest, source, moves, next_try }))
 }
 
@@ -85,7 +87,9 @@ impl Recent<'_> {
         let from = encode_position(self.before);
         let to = encode_position(Revision::start_of(self.newest + 1));
         let mut events = self.reads.cursor(Column::Events, &from, Some(&to))?;
-        let (mut rows, mut bytes, mut left) = (Vec::new(), 0, most);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut left = most;
         while let Some((at, row)) = events.row() {
             if left == 0 || bytes > ROWS_BYTES_MAX {
                 return Ok(None);

@@ -62,7 +62,9 @@ impl Fixture {
         if is_delete || ended.is_none() {
             self.add(&Mutation::LogBirth { at, key: key.clone(), born: !is_delete });
         }
-        let (key, dead_rows, dead_bytes) = (key.clone(), 0, 0);
+        let key = key.clone();
+        let dead_rows = 0;
+        let dead_bytes = 0;
         let event = LoggedEvent { at, key, is_delete, dead_rows, dead_bytes, ended };
         self.add(&Mutation::LogEvent(event));
     }
@@ -82,9 +84,10 @@ impl Fixture {
     }
 
     fn write(&mut self) {
-        let (store, revision) = (&self.store, self.next.main);
-        let (mut batch, changes) =
-            (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
+        let store = &self.store;
+        let revision = self.next.main;
+        let mut batch = std::mem::take(&mut self.batch);
+        let changes = std::mem::take(&mut self.changes);
         store.counts().put_changes(&changes, &mut batch);
         batch.set_state(&Machine { revision, ..Machine::default() }, Applied { index: 1, term: 1 });
         store.engine().write(&batch).unwrap();
@@ -211,7 +214,8 @@ fn every_snapshot_has_its_keys_whatever_is_tracked_or_written_later() {
     let mut moments: Vec<(Box<dyn Reads>, i64, BTreeSet<Bytes>)> = Vec::new();
     let gaps_met = Cell::new(0);
     for _round in 0..120 {
-        let (first, most) = (random.random_range(0..KEYS), [3, 600][random.random_range(0..2)]);
+        let first = random.random_range(0..KEYS);
+        let most = [3, 600][random.random_range(0..2)];
         let run = first..first + random.random_range(1..most);
         run.clone().for_each(|number| fixture.put(key("k", number)));
         if random.random_bool(0.8) {
@@ -244,7 +248,8 @@ fn every_snapshot_has_its_keys_whatever_is_tracked_or_written_later() {
 #[test]
 fn more_deletes_than_borders_can_mark_leave_a_gap_and_hide_no_key() {
     let fixture = Fixture::new();
-    let (gaps, reads) = (fixture.store.counts().gaps(), fixture.store.engine().newest());
+    let gaps = fixture.store.counts().gaps();
+    let reads = fixture.store.engine().newest();
     let mut batch = Batch::default();
     let version = Version::encode(2, Revision::start_of(2), 1, b"v", 0);
     batch.add(&Mutation::SetLive { key: Bytes::from("b/live"), version });

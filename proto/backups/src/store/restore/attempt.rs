@@ -244,7 +244,8 @@ impl<'a> Attempt<'a> {
     ) -> Result<()> {
         let until = self.restore.until;
         let last_revision = if let Until::Revision(revision) = until { revision } else { i64::MAX };
-        let (mut position, mut revision) = (manifest.position(), manifest.name.revision);
+        let mut position = manifest.position();
+        let mut revision = manifest.name.revision;
         let (_, links) =
             plan.links.split_at(plan.links.partition_point(|it| it.last <= position.index));
         let unread = links.slice(usize::from(next.is_some())..links.len());

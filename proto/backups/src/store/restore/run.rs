@@ -42,7 +42,8 @@ impl Restore<'_> {
             if is_settled {
                 return Err(failure);
             }
-            (catalog, earlier) = (listed, Some(failure));
+            catalog = listed;
+            earlier = Some(failure);
         }
         let message = "retention keeps deleting what the restore needs: allow the restore to \
             write below the prefix, or stop the sidecars";

@@ -135,7 +135,8 @@ impl Mock {
 
     pub fn set(&self, fault: Fault) {
         let mut state = self.state.lock();
-        (state.fault, state.hits) = (fault, 0);
+        state.fault = fault;
+        state.hits = 0;
     }
 
     pub fn set_skew(&self, seconds: i64) {
@@ -234,7 +235,8 @@ impl Mock {
 
     /// One request on each connection.
     fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
-        let (mut reader, mut head) = (BufReader::new(stream), String::new());
+        let mut reader = BufReader::new(stream);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
         let [method, target, ..] = head.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
@@ -343,7 +345,8 @@ impl State {
         {
             return page;
         }
-        let (mut listed, mut folders) = (String::new(), BTreeSet::new());
+        let mut listed = String::new();
+        let mut folders = BTreeSet::new();
         for (name, (bytes, unix_ms)) in
             self.objects.iter().filter(|(name, _)| name.as_str() > after)
         {

@@ -193,7 +193,8 @@ impl ClientHistory {
 
     /// The first watch that delivers a revision passes it to the model.
     fn follow(&mut self, events: &[Event]) -> Verdict {
-        let (revision, known) = (revision_of(&events[0]), self.model.revision());
+        let revision = revision_of(&events[0]);
+        let known = self.model.revision();
         if revision <= known {
             return Ok(());
         }

@@ -62,7 +62,8 @@ impl Stream {
         same("the compacted revision that a watch is told", &compacted, &model.compacted)?;
         let next = self.next;
         require(next < compacted, || format!("{next} is not compacted, {compacted} is"))?;
-        (self.next, self.complete) = (compacted, compacted);
+        self.next = compacted;
+        self.complete = compacted;
         Ok(())
     }
 }

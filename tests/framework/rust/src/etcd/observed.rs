@@ -37,8 +37,11 @@ impl Data {
         // A standby refuses linearizable reads.
         let at = |revision| pb::RangeRequest { revision, serializable: true, ..everything() };
         let hashed = client.hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap();
-        let (newest, compacted) = (revision(&hashed.header), hashed.compact_revision);
-        let (mut keys, mut hashes, oldest) = (Vec::new(), vec![hashed.hash], compacted.max(1));
+        let newest = revision(&hashed.header);
+        let compacted = hashed.compact_revision;
+        let mut keys = Vec::new();
+        let mut hashes = vec![hashed.hash];
+        let oldest = compacted.max(1);
         for revision in (oldest..newest).step_by(37).chain([newest]) {
             let range = client.range(at(revision)).await;
             keys.extend(range.unwrap().kvs);
@@ -51,7 +54,8 @@ impl Data {
             let gone = at(compacted - 1);
             assert_eq!(client.range(gone).await.unwrap_err().code(), Code::OutOfRange);
         }
-        let (leases, events) = (leases(client).await, events(client, oldest, newest).await);
+        let leases = leases(client).await;
+        let events = events(client, oldest, newest).await;
         Self { revisions: (newest, compacted), keys, hashes, leases, events }
     }
 
@@ -87,7 +91,8 @@ async fn leases(client: &Client) -> BTreeMap<i64, (i64, Vec<Bytes>)> {
 
 async fn events(client: &Client, start_revision: i64, newest: i64) -> Vec<Event> {
     let create = pb::WatchCreateRequest { start_revision, prev_kv: true, ..watch_everything() };
-    let (mut watching, mut events) = (Watching::one(client, create).await, Vec::<Event>::new());
+    let mut watching = Watching::one(client, create).await;
+    let mut events = Vec::<Event>::new();
     while events.last().is_none_or(|event| event.kv.as_ref().unwrap().mod_revision < newest) {
         let response = watching.next().await;
         assert!(!response.canceled, "{response:?}");
@@ -109,7 +114,8 @@ impl Users {
     pub async fn of(client: &Client) -> Self {
         let mut root = as_root(client).await;
         let status = root.auth_status(pb::AuthStatusRequest {}).await.unwrap().into_inner();
-        let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
+        let mut users = BTreeMap::new();
+        let mut roles = BTreeMap::new();
         for role in root.role_list(pb::AuthRoleListRequest {}).await.unwrap().into_inner().roles {
             let found = root.role_get(pb::AuthRoleGetRequest { role: role.clone() }).await;
             roles.insert(role, found.unwrap().into_inner().perm);

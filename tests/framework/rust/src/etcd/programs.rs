@@ -57,13 +57,15 @@ impl Programs {
 
     /// `tools` is a folder in `tests/tools`.
     pub fn of(tools: &str) -> Option<Self> {
-        let (etcdctl, bbolt) = (build("etcd")?.join("etcdctl"), build("bbolt")?.join("bbolt"));
+        let etcdctl = build("etcd")?.join("etcdctl");
+        let bbolt = build("bbolt")?.join("bbolt");
         Some(Self { version: build(tools)?, etcdctl, bbolt })
     }
 
     /// `etcdctl snapshot save`. `user` is `name:password`, or empty.
     pub async fn save(&self, url: &str, user: &str, file: &Path) {
-        let (endpoints, user) = (format!("--endpoints={url}"), format!("--user={user}"));
+        let endpoints = format!("--endpoints={url}");
+        let user = format!("--user={user}");
         let patient = "--dial-timeout=30s";
         run(&self.etcdctl, &[&endpoints, &user, &patient, &"snapshot", &"save", &file]).await;
     }
@@ -88,8 +90,9 @@ impl Programs {
 
     /// The same, as etcd recommends it for Kubernetes.
     pub async fn restore_with_bump(&self, file: &Path, data: &Path) {
-        let (etcdutl, bump, mark) =
-            (self.version.join("etcdutl"), "--bump-revision=1000", "--mark-compacted");
+        let etcdutl = self.version.join("etcdutl");
+        let bump = "--bump-revision=1000";
+        let mark = "--mark-compacted";
         run(&etcdutl, &[&"snapshot", &"restore", &file, &"--data-dir", &data, &bump, &mark]).await;
     }
 
@@ -106,7 +109,8 @@ impl Programs {
     pub fn launch_with(&self, data: &Path, flags: impl IntoIterator<Item = String>) -> Process {
         let own = [format!("--data-dir={}", data.display()), "--bcrypt-cost=4".to_owned()];
         let arguments: Vec<_> = own.into_iter().chain(flags).collect();
-        let (etcd, output) = (self.version.join("etcd"), data.with_extension("output"));
+        let etcd = self.version.join("etcd");
+        let output = data.with_extension("output");
         let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
         Process::start_with(&etcd, &arguments, &output, &[])
     }

@@ -148,7 +148,8 @@ pub fn text(path: &Path) -> &str {
 pub fn files_below(path: &Path) -> BTreeMap<PathBuf, (u32, std::time::SystemTime)> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(path).unwrap().map(Result::unwrap) {
-        let (path, about) = (entry.path(), entry.metadata().unwrap());
+        let path = entry.path();
+        let about = entry.metadata().unwrap();
         if about.is_dir() {
             files.extend(files_below(&path));
         }

@@ -71,7 +71,8 @@ impl<'w> Workload<'w> {
                     client.txn(txn(operations)).await.unwrap();
                 }
                 15..17 => {
-                    let (create, remove) = (self.put(key.clone()).op(), delete(&key).op());
+                    let create = self.put(key.clone()).op();
+                    let remove = delete(&key).op();
                     client.txn(branches([missing(key)], [create], [remove])).await.unwrap();
                 }
                 17..19 => {
@@ -119,7 +120,9 @@ impl<'w> Workload<'w> {
     pub async fn change_users(&mut self) {
         let mut auth = AuthClient::new(self.client.channel());
         let mut pick = |all: &[&str]| (*all.choose(self.random).unwrap()).to_owned();
-        let (user, role, password) = (pick(&USERS), pick(&ROLES), pick(&PASSWORDS));
+        let user = pick(&USERS);
+        let role = pick(&ROLES);
+        let password = pick(&PASSWORDS);
         let outcome = match self.random.random_range(0..20) {
             0..4 => {
                 let no_password = self.random.random_ratio(1, 4);

@@ -96,7 +96,8 @@ impl Mix {
         }
         let index = self.rng.random_range(0..KEYS.len());
         let other = (index + self.rng.random_range(1..KEYS.len())) % KEYS.len();
-        let (name, other) = (KEYS[index], KEYS[other]);
+        let name = KEYS[index];
+        let other = KEYS[other];
         let prev_kv = self.rng.random_bool(0.3);
         match self.rng.random_range(0..100) {
             0..40 => Request::Write(Write::Put(pb::PutRequest { prev_kv, ..put(name, value) })),

@@ -35,7 +35,8 @@ struct Sandbox {
 impl Sandbox {
     fn new() -> Self {
         let temporary = tempfile::Builder::new().prefix("ms-").tempdir().expect("a directory");
-        let (data, output) = (temporary.path().join("data"), temporary.path().join("output"));
+        let data = temporary.path().join("data");
+        let output = temporary.path().join("output");
         Self { data, output, _temporary: temporary }
     }
 }
@@ -93,7 +94,8 @@ impl Core {
     /// A core on an empty directory, in a shell that has run `prelude`. Does not wait until it
     /// serves.
     pub fn launch_after(prelude: &str, variables: &[(&str, &str)]) -> Self {
-        let (sandbox, port) = (Sandbox::new(), free_port());
+        let sandbox = Sandbox::new();
+        let port = free_port();
         let variables = core_variables(&sandbox.data, port, variables);
         let command = format!("{prelude} && exec '{}'", core_binary().display());
         let shell = Path::new("/bin/sh");
@@ -297,7 +299,8 @@ impl Sidecar {
 
     /// The same with the sidecar of another commit.
     pub fn launch_program(program: &Path, data: &Path, variables: &[(&str, &str)]) -> Self {
-        let (sandbox, port) = (Sandbox::new(), free_port());
+        let sandbox = Sandbox::new();
+        let port = free_port();
         let listen = format!("127.0.0.1:{port}");
         let data = data.to_string_lossy().into_owned();
         let own = [("METASTORE_DATA_DIR", data.as_str()), ("METASTORE_SIDECAR_LISTEN", &listen)];

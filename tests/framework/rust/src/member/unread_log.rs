@@ -17,7 +17,8 @@ pub struct UnreadLog {
 impl UnreadLog {
     pub fn full() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let (path, flags) = (dir.path().join("pipe"), OFlags::NONBLOCK.bits().cast_signed());
+        let path = dir.path().join("pipe");
+        let flags = OFlags::NONBLOCK.bits().cast_signed();
         mkfifoat(CWD, &path, Mode::RWXU).expect("a pipe");
         let pipe = File::options().read(true).write(true).custom_flags(flags).open(path);
         let mut pipe = pipe.expect("the pipe opens");

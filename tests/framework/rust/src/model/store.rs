@@ -182,7 +182,8 @@ impl Model {
     }
 
     fn event(&self, change: &Change, prev_kv: bool) -> mvccpb::Event {
-        let (key, mod_revision) = (change.key.clone(), change.main);
+        let key = change.key.clone();
+        let mod_revision = change.main;
         let tombstone = Kv { key: key.clone(), mod_revision, ..Kv::default() };
         let is_delete = change.written.is_none();
         let kv = change.written.clone().unwrap_or(tombstone);
@@ -231,7 +232,8 @@ impl Model {
     }
 
     fn check_revision(&self, asked: i64) -> Result<(), Rejection> {
-        let (compacted, current) = (self.compacted, self.revision());
+        let compacted = self.compacted;
+        let current = self.revision();
         if asked > current {
             return Err(Rejection::FutureRevision { asked, current });
         }
@@ -248,7 +250,8 @@ impl Model {
                 Operation::Range(range)
                     if range.revision < 0 && range.revision < self.compacted =>
                 {
-                    let (asked, compacted) = (range.revision, self.compacted);
+                    let asked = range.revision;
+                    let compacted = self.compacted;
                     return Err(Rejection::Compacted { asked, compacted });
                 }
                 Operation::Range(range) => self.check_revision(range.revision)?,
@@ -261,7 +264,8 @@ impl Model {
     }
 
     fn compact(&mut self, revision: i64) -> Result<ClientResponse, Rejection> {
-        let (compacted, current) = (self.compacted, self.revision());
+        let compacted = self.compacted;
+        let current = self.revision();
         if revision <= compacted {
             return Err(Rejection::Compacted { asked: revision, compacted });
         }

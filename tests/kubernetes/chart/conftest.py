@@ -1,9 +1,11 @@
-"""METASTORE_REQUIRE_ALL turns a skipped test into a failure. --sample thins out the largest matrices."""
+"""Provides Helm to the chart's tests, and marks the sample of their cases that the gate runs."""
 
 import collections
 import os
+from pathlib import Path
 
 import pytest
+from framework import tools
 
 from kubernetes.chart.helm import KUBES
 
@@ -17,31 +19,44 @@ NEVER_SAMPLED = {
 }
 
 
-def pytest_addoption(parser):
-    sample = "every fifth case with Helm 3, and of tests with many cases; whole renders for two versions of Kubernetes"
-    parser.addoption("--sample", action="store_true", help=sample)
+@pytest.fixture(scope="package", autouse=True)
+def helm_on_path():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", str(tools.helm()), prepend=os.pathsep)
+        # Helm ends long before it needs its garbage collector, which takes a fifth of its time.
+        patch.setenv("GOGC", "off")
+        yield
 
 
-def pytest_collection_modifyitems(config, items):
-    if not config.getoption("--sample", False):
-        return
-    cases = collections.Counter(item.function for item in items)
-    seen, kept, dropped = collections.Counter(), [], []
-    for item in items:
-        case = item.callspec.params if hasattr(item, "callspec") else {}
+def case_of(item):
+    return item.callspec.params if hasattr(item, "callspec") else {}
+
+
+def is_rare_spelling(item):
+    """The gate tries most spellings of test_amounts.py only as texts, which reach the chart unchanged, with Helm 4."""
+    case = case_of(item)
+    if "spelling" not in case or case["spelling"] in item.module.COMMON:
+        return False
+    return (case["helm"], case["way"]) != ("helm4", "--set-string")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """The gate runs every fifth case with Helm 3, and every fifth of a test with many cases.
+
+    It checks whole renders only for the oldest and the newest Kubernetes.
+    """
+    # pytest also passes the tests of other folders.
+    ours = [item for item in items if item.path.parent == Path(__file__).parent and not is_rare_spelling(item)]
+    cases = collections.Counter(item.function for item in ours)
+    seen = collections.Counter()
+    for item in ours:
+        case = case_of(item)
         is_whole_render = item.path.name == "test_renders.py"
         is_dropped = is_whole_render and case.get("kube") in KUBES[1:-1]
         has_many = cases[item.function] > MANY_CASES and not is_whole_render and item.originalname not in NEVER_SAMPLED
         if case.get("helm") == "helm3" or has_many:
             is_dropped |= seen[item.function] % 5 != 0
             seen[item.function] += 1
-        (dropped if is_dropped else kept).append(item)
-    config.hook.pytest_deselected(items=dropped)
-    items[:] = kept
-
-
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item, call):
-    report = (yield).get_result()
-    if report.skipped and os.environ.get("METASTORE_REQUIRE_ALL"):
-        report.outcome, report.longrepr = "failed", f"METASTORE_REQUIRE_ALL: {call.excinfo.value}"
+        if not is_dropped:
+            item.add_marker(pytest.mark.gate)

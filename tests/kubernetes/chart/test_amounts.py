@@ -2,12 +2,11 @@
 
 The values come from the schema, so a new one is tested without a change here. The chart reports all reasons at once.
 Each case therefore gives one spelling to all values, removes those that are refused, and checks the others.
-METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN name the programs whose `validate` judges the settings.
+The programs' `validate` judges the settings.
 """
 
 import functools
 import json
-import os
 import re
 import shlex
 import subprocess
@@ -22,7 +21,7 @@ from kubernetes.chart.helm import HELMS, flat, release
 from kubernetes.chart.test_environment import ROWS
 from kubernetes.chart.values_yaml import CHART, read
 
-# The spellings of the first list are tried in every way also with --sample.
+# The gate also tries the spellings of the first list in every way.
 COMMON = ["1G", "200,000", "1000000"]
 SPELLINGS = [
     *COMMON,
@@ -182,12 +181,9 @@ def is_meant(rendered: str, typed: str, octal: bool = False) -> bool:
     return found == meant or (is_huge and (float(found) == float(meant) or found == 2**63 - 1 < meant))
 
 
-@pytest.fixture(scope="module")
-def programs() -> list[str]:
-    found = [os.environ.get(f"METASTORE_{it}_BIN", "") for it in ("CORE", "SIDECAR")]
-    if not all(found):
-        pytest.skip("set METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN")
-    return found
+@pytest.fixture
+def binaries(core_binary: Path, sidecar_binary: Path) -> list[str]:
+    return [str(core_binary), str(sidecar_binary)]
 
 
 def environment(objects: dict[str, dict], directory: Path) -> dict[str, str]:
@@ -296,18 +292,12 @@ def is_possible(text: str, way: str) -> bool:
     return way.startswith("--") or text != "0200"
 
 
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """With --sample, most spellings are only tried as texts, which reach the chart unchanged, and with one Helm."""
-    if "spelling" not in metafunc.fixturenames:
-        return
-    cases = [(helm, way, it) for helm in HELMS for way in WAYS for it in SPELLINGS if is_possible(it, way)]
-    if metafunc.config.getoption("--sample"):
-        cases = [(helm, way, it) for helm, way, it in cases if it in COMMON or (helm, way) == ("helm4", "--set-string")]
-    metafunc.parametrize(("helm", "way", "spelling"), cases)
-
-
-def test_a_spelling_keeps_its_meaning_or_is_refused_by_name(programs, helm, way, spelling, tmp_path):
-    check(programs, helm, way, dict.fromkeys(PLACES, spelling), tmp_path)
+@pytest.mark.parametrize(
+    ("helm", "way", "spelling"),
+    [(helm, way, it) for helm in HELMS for way in WAYS for it in SPELLINGS if is_possible(it, way)],
+)
+def test_a_spelling_keeps_its_meaning_or_is_refused_by_name(binaries, helm, way, spelling, tmp_path):
+    check(binaries, helm, way, dict.fromkeys(PLACES, spelling), tmp_path)
 
 
 def beside(bound: str, step: int) -> str:
@@ -317,19 +307,19 @@ def beside(bound: str, step: int) -> str:
 
 
 @pytest.mark.parametrize(("bound", "step"), [("least", -1), ("least", 0), ("most", 0), ("most", 1)])
-def test_a_range_is_that_of_the_programs(programs, bound, step, tmp_path):
+def test_a_range_is_that_of_the_programs(binaries, bound, step, tmp_path):
     ranges = {place: place.schema["amount"] for place in PLACES if place.name in VARIABLES and "amount" in place.schema}
     typed = {place: beside(amount[bound], step) for place, amount in ranges.items()}
-    check(programs, "helm4", "--set-string", typed, tmp_path)
+    check(binaries, "helm4", "--set-string", typed, tmp_path)
 
 
 @pytest.mark.parametrize("helm", HELMS)
-def test_usual_sizes_and_counts_are_accepted(programs, helm, tmp_path):
+def test_usual_sizes_and_counts_are_accepted(binaries, helm, tmp_path):
     for text, fields in [("1G", ("bytes", "bytesPerSecond")), ("200_000", ("bytes", "bytesPerSecond", "keys", "qps"))]:
         typed = {place: text for place in PLACES if place.field in fields}
         objects, refused = render(helm, "--set", typed)
         assert not refused
-        check_settings(programs, objects, typed, tmp_path)
+        check_settings(binaries, objects, typed, tmp_path)
 
 
 BRACES = [

@@ -5,7 +5,8 @@ import re
 import pytest
 import yaml
 
-from kubernetes.chart.helm import HELMS, Release, release
+from kubernetes.chart.helm import HELMS, Release, notes, release
+from kubernetes.chart.running import memory_needed_mib
 from kubernetes.chart.samples import OF_KIND, another
 from kubernetes.chart.values_yaml import CHART, read
 
@@ -49,9 +50,13 @@ def test_core_reads_none_of_the_sidecars_settings():
     assert read == {"listen", "health.readiness_mode", "compaction"}
 
 
-def test_memory_is_judged_by_cores_own_number():
-    core = re.search(r"MEMORY_BESIDES: u64 = (\d+) \* MIB;", (ROOT / "core" / "src" / "store" / "engine" / "budget.rs").read_text())
-    assert str(int(core[1]) << 20) in (CHART / "templates" / "NOTES.txt").read_text()
+def test_memory_is_judged_by_cores_own_number(core_binary, tmp_path):
+    def notes_with(limit: int) -> str:
+        return notes(release({"core": {"blockCacheBytes": "300MiB", "resources": {"limits": {"memory": str(limit)}}}}))
+
+    needed = memory_needed_mib(core_binary, tmp_path, "300MiB")
+    assert f"Set core.resources.limits.memory to {needed}Mi or more" in notes_with((needed << 20) - 1)
+    assert "core.resources.limits.memory" not in notes_with(needed << 20)
 
 
 @pytest.mark.parametrize("name", ROWS)

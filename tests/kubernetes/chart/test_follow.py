@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from kubernetes.chart.helm import notes, reasons, release, rendered, value_set
+from kubernetes.chart.running import refusal_of_a_standby
 from kubernetes.chart.test_backup import access, added_egress, source_of
 from kubernetes.chart.test_quorum import in_cluster
 from kubernetes.chart.test_values import merged
@@ -85,9 +86,12 @@ def test_the_tunnel_of_a_mesh_leads_only_to_listed_peers(peers: list[dict]) -> N
     assert [it["to"] for it in tunnels] == ([peers] if peers else [])
 
 
+REFUSAL = "this cluster is a read-only standby, and"
+
+
 @pytest.mark.parametrize(
     ("error", "calls"),
-    [("this cluster is a read-only standby, and", ["get", "get"]), ("no leader", ["get", "endpoint"])],
+    [(REFUSAL, ["get", "get"]), ("no leader", ["get", "endpoint"])],
 )
 def test_helm_test_only_reads_at_a_standby_that_refuses_writes(error: str, calls: list[str], tmp_path: Path) -> None:
     (script,) = release(ALL).one("Pod")["spec"]["containers"][0]["args"]
@@ -99,7 +103,10 @@ def test_helm_test_only_reads_at_a_standby_that_refuses_writes(error: str, calls
     done = subprocess.run(["sh", "-ceu", prelude + script], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert (tmp_path / "calls").read_text().splitlines() == [f"secret {it}" for it in calls]
     assert (done.returncode == 0) == ("passed: " in done.stdout) == ("standby" in error)
-    assert "this cluster is a read-only standby" in (CHART.parents[1] / "core/src/rpc/status.rs").read_text()
+
+
+def test_a_standby_refuses_a_read_with_the_words_that_helm_test_expects(core_binary: Path, tmp_path: Path) -> None:
+    assert REFUSAL in refusal_of_a_standby(core_binary, tmp_path)
 
 
 REFUSED = [

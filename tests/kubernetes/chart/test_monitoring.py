@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from kubernetes.chart.helm import release, rendered, value_set
+from kubernetes.chart.running import exported_series
 from kubernetes.chart.values_yaml import CHART
 
 ROOT = CHART.parents[1]
@@ -35,39 +36,32 @@ def series(expression: str) -> set[str]:
     return set(re.findall(r"\b((?:etcd|metastore|grpc|process)_\w+)\s*(?=[{\[])", without_strings))
 
 
-def source(part: str) -> str:
-    return "\n".join(path.read_text() for path in sorted((ROOT / part / "src").rglob("*.rs")))
+def series_of_target(target: dict) -> set[str]:
+    return series(target["expr"].replace("$namespace", "n").replace("$pod", "p"))
 
 
-CORE, SIDECAR = source("core"), source("sidecar")
+@pytest.fixture(scope="session")
+def exported(core_binary, sidecar_binary, tmp_path_factory):
+    """The names of the series that the running programs export."""
+    read = [series(rule["expr"]) for rule in rules(ALL)]
+    read += [series_of_target(target) for panel in panels() for target in panel["targets"]]
+    return exported_series(core_binary, sidecar_binary, tmp_path_factory.mktemp("series"), set().union(*read))
 
 
-def exists(name: str) -> bool:
-    """Whether one of the programs registers the series."""
-    name = re.sub(r"_(bucket|count|sum)$", "", name)
-    if name.startswith("process_"):
-        return "ProcessCollector" in CORE
-    if name.startswith("metastore_backup_"):
-        own = name.removeprefix("metastore_backup_").removesuffix("_timestamp_seconds")
-        return f'"{own}"' in (ROOT / "sidecar" / "src" / "backup" / "metrics.rs").read_text()
-    own = name.removeprefix("metastore_sidecar_")
-    return f'"{own}"' in SIDECAR if own != name else f'"{name}"' in CORE + SIDECAR
-
-
-def test_every_alert_parses_and_reads_series_that_exist():
+def test_every_alert_parses_and_reads_series_that_exist(exported):
     names = [it["alert"] for it in rules(ALL)]
     assert names == [it["alert"] for it in ALERTS]
     for rule in rules(ALL):
         read = series(rule["expr"])
         assert read, rule["alert"]
-        assert not [name for name in read if not exists(name)], rule["alert"]
+        assert not read - exported, rule["alert"]
 
 
-def test_a_series_that_does_not_exist_is_noticed():
-    assert not exists("etcd_server_dreams_total")
-    assert not exists("metastore_sidecar_dreams")
-    assert exists("etcd_disk_wal_fsync_duration_seconds_bucket")
-    assert exists("metastore_sidecar_compaction_runs_total")
+def test_a_series_that_does_not_exist_is_noticed(exported):
+    assert "etcd_server_dreams_total" not in exported
+    assert "metastore_sidecar_dreams" not in exported
+    assert "etcd_disk_wal_fsync_duration_seconds_bucket" in exported
+    assert "metastore_sidecar_compaction_runs_total" in exported
 
 
 # A collapsed row has its panels inside.
@@ -79,10 +73,10 @@ def panels() -> list[dict]:
 
 
 @pytest.mark.parametrize("panel", panels(), ids=lambda panel: panel["title"])
-def test_every_panel_reads_series_that_exist(panel):
+def test_every_panel_reads_series_that_exist(panel, exported):
     for target in panel["targets"]:
-        read = series(target["expr"].replace("$namespace", "n").replace("$pod", "p"))
-        assert read and all(exists(name) for name in read), target["expr"]
+        read = series_of_target(target)
+        assert read and not read - exported, target["expr"]
 
 
 def test_panels_do_not_overlap():
@@ -195,7 +189,7 @@ def test_alerts_fire_and_only_when_they_should(promtool, tmp_path):
     whole = rules(ALL)
     bare = [{key: part for key, part in rule.items() if key != "annotations"} for rule in whole]
     groups = {"whole.yaml": whole}
-    cases = (ROOT / "tests" / "pod" / "alerts.test.yaml").read_text()
+    cases = (ROOT / "tests" / "kubernetes" / "chart" / "alerts.test.yaml").read_text()
     suite, files = yaml.safe_load(cases), []
     # Evaluating every rule in every case takes minutes. Only MetastoreFinding depends on other rules.
     for number, case in enumerate(suite["tests"]):

@@ -1,11 +1,11 @@
 """The pod has the probes, the order and the volumes that docs/operations/monitoring.md describes."""
 
 import re
-import tomllib
 
 import pytest
 import yaml
 
+from framework.commands import command
 from kubernetes.chart.helm import KUBES, VERSION, release
 from kubernetes.chart.values_yaml import CHART
 
@@ -226,9 +226,9 @@ def test_the_chart_overrides_what_the_image_sets_for_a_container_alone():
     assert {name.replace("_DEFAULT", "") for name in of_the_image} <= set(release().variables())
 
 
-def test_the_chart_and_the_images_have_the_version_of_the_programs():
+def test_the_chart_and_the_images_have_the_version_of_the_programs(core_binary, sidecar_binary):
     root = CHART.parents[1]
-    version = tomllib.loads((root / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    (version,) = {command(program, "--version").split()[1] for program in (core_binary, sidecar_binary)}
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert (chart["version"], chart["appVersion"]) == (version, version)
     assert f"\nARG VERSION={version}\n" in (root / "Dockerfile").read_text()

@@ -1,10 +1,16 @@
-"""Makes helm/tools/values_yaml.py importable for the tests and the scenarios."""
+"""Loads helm/tools/values_yaml.py, which is outside the folders that the tests can import."""
 
-import sys
-from pathlib import Path
+import importlib.util
 
-sys.path.append(str(Path(__file__).resolve().parents[3] / "helm"))
+from framework.machine import ROOT
 
-from tools.values_yaml import CHART, Value, defaults_text, read, readme, schema_text
+_spec = importlib.util.spec_from_file_location("values_yaml", ROOT / "helm/tools/values_yaml.py")
+_tool = importlib.util.module_from_spec(_spec)
+_spec.loader.exec_module(_tool)
 
-__all__ = ["CHART", "Value", "defaults_text", "read", "readme", "schema_text"]
+CHART = _tool.CHART
+Value = _tool.Value
+defaults_text = _tool.defaults_text
+read = _tool.read
+readme = _tool.readme
+schema_text = _tool.schema_text

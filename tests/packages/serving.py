@@ -7,7 +7,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import time
 import tomllib
 import urllib.error
@@ -15,9 +14,8 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests/clients/etcdctl"))
-from servers import free_port  # noqa: E402
+from framework.machine import ROOT
+from framework.ports import free_port
 
 NAMES = ("metastore-core", "metastore-sidecar")
 PACKED = (*NAMES, "metastore-migrate")
@@ -34,12 +32,8 @@ def run(*words: object, environment: dict[str, str] | None = None, directory: Pa
     return done.stdout
 
 
-def skip(name: str, why: str) -> None:
-    print(f"!!!! SKIPPED dist::{name}: {why} !!!!", file=sys.stderr)
-    assert not os.environ.get("METASTORE_REQUIRE_ALL"), "nothing may be skipped"
-
-
 def until(is_done: Callable[[], object], what: Callable[[], str]) -> None:
+    """Unlike `framework.waiting.until`, it fails at the first error, because a program that is ready must respond."""
     deadline = time.monotonic() + SECONDS
     while not is_done():
         assert time.monotonic() < deadline, what()

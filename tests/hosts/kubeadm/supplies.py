@@ -5,11 +5,11 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from framework import archives
+from framework import archives, tools
 from framework.commands import command
 from framework.machine import ROOT
 
-from hosts.stage import BUILD_SECONDS, Programs, installed_by
+from hosts.stage import BUILD_SECONDS, Programs
 
 # A pull of a missing image fails at once, on the node's own loopback.
 KUBERNETES_REGISTRY = "localhost/kubernetes"
@@ -21,10 +21,6 @@ BUILT = "localhost/metastore-etcd:test"
 LOADER = Path("/lib64/ld-linux-x86-64.so.2")
 
 
-def tool(name: str) -> Path:
-    return installed_by("tests/tools/build", name)
-
-
 @dataclass(frozen=True)
 class Kubernetes:
     version: str
@@ -34,7 +30,7 @@ class Kubernetes:
     @functools.cached_property
     def programs(self) -> Path:
         packages = [f"kubernetes-{it}={self.version}" for it in ("server", "node", "client")]
-        return installed_by(".ci/conda", "--no-deps", *packages) / "bin"
+        return tools.installed_by(".ci/conda", "--no-deps", *packages) / "bin"
 
     def write_images(self, directory: Path) -> None:
         """Under the names that kubeadm expects. Those of the addons, which never run, are given to the sandbox's."""
@@ -42,7 +38,7 @@ class Kubernetes:
         names = command(self.programs / "kubeadm", *listing, f"--image-repository={KUBERNETES_REGISTRY}").split()
         by_program = {it.rpartition("/")[2].partition(":")[0]: it for it in names}
         for program in ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd"):
-            source = tool(self.etcd) if program == "etcd" else self.programs
+            source = tools.built(self.etcd) if program == "etcd" else self.programs
             files = {f"bin/{program}": source / program, str(LOADER.relative_to("/")): LOADER}
             archives.write(directory / f"{program}.tar", [by_program.pop(program)], files)
         # Before an upgrade, kubeadm runs `pause -v` as a Job.
@@ -65,13 +61,13 @@ def shared(programs: Programs) -> dict[str, Path]:
     """What the nodes can read, by its directory there."""
     command(ROOT / ".ci/need", "busybox")
     images = programs.work / "images"
-    directories = {"/opt/images": images, "/opt/packages": programs.packages, "/opt/crictl": tool("crictl")}
-    directories["/opt/etcd"] = programs.etcd_tools
+    directories = {"/opt/images": images, "/opt/packages": programs.packages, "/opt/crictl": tools.built("crictl")}
+    directories["/opt/etcd"] = tools.built("etcd")
     for release in (OLD, NEW):
         (images / release.version).mkdir(parents=True)
         release.write_images(images / release.version)
-        directories |= {f"/opt/{release.version}": release.programs, f"/opt/{release.etcd}": tool(release.etcd)}
-    own = {"ETCD_TOOLS": str(programs.etcd_tools), "ARCHIVES": str(images)}
+        directories |= {f"/opt/{release.version}": release.programs, f"/opt/{release.etcd}": tools.built(release.etcd)}
+    own = {"ETCD_TOOLS": str(tools.built("etcd")), "ARCHIVES": str(images)}
     command(
         ROOT / "tests/framework/images/build", programs.directory, variables=os.environ | own, timeout=BUILD_SECONDS
     )

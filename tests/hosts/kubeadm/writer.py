@@ -17,6 +17,7 @@ from collections import Counter
 from pathlib import Path
 
 from framework.waiting import until
+from kubernetes.apiserver.api import Api, Refused
 
 from hosts.kubeadm import node
 from hosts.kubeadm.cluster import KUBECTL, Cluster
@@ -79,9 +80,6 @@ def _data(name: str) -> dict[str, str]:
 
 
 def _write(keys: Path, address: str) -> None:
-    # Only this process has tests/kubernetes/pod in its path.
-    from kubernetes.apiserver.api import Api, Refused
-
     api = Api(6443, keys, "admin", address)
     for number in itertools.count():
         name = f"written-{os.getpid()}-{address}-{number}"

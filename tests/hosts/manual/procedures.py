@@ -12,6 +12,8 @@ from hosts.manual.member import Member, hashes
 from hosts.manual.steps import Step
 from hosts.stage import Stage
 
+SETTINGS = "/etc/default/metastore"
+UNITS = ("metastore-core", "metastore-sidecar")
 ETCD = "etcd.service runs etcd"
 IN_PLACE = "etcd.service runs metastore-core"
 OWN_UNITS = "metastore-core.service runs metastore-core"
@@ -45,6 +47,14 @@ ETCD_ELECTION_TIMEOUT=3000
 
 def configure_etcd(member: Member, settings: str) -> None:
     member.host.run("cat >>/etc/default/etcd", stdin=settings)
+
+
+def installed(stage: Stage, is_careless: bool = False) -> Member:
+    member = Member.downloaded(stage, is_careless)
+    member.run("apt-get install etcd-client")
+    member.follow(steps.INSTALL_DEB)
+    assert [member.unit(it) for it in UNITS] == ["inactive"] * 2, "an installation starts nothing"
+    return member
 
 
 def debian_etcd(stage: Stage, count: int = 1, is_careless: bool = False, **options: object) -> list[Member]:

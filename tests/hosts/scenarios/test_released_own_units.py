@@ -1,5 +1,6 @@
 """From Debian's etcd to metastore's own units, and out again, with the blocks of 0.3.0."""
 
+import pytest
 from framework.waiting import throughout, until
 
 from hosts.manual import procedures, steps
@@ -16,12 +17,12 @@ from hosts.manual.procedures import (
     write,
 )
 from hosts.manual.tls import MUTUAL_TLS, ROOT_LOGIN, secure_with_a_lease, serve_tls
-from hosts.registry import scenario
 from hosts.stage import Stage
 
+pytestmark = pytest.mark.extended
 
-@scenario()
-def the_blocks_of_0_3_0_move_in_purge_and_move_out(stage: Stage) -> None:
+
+def test_the_blocks_of_0_3_0_move_in_purge_and_move_out(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     serve_tls(stage, member)
     member.run("systemctl restart etcd")
@@ -44,8 +45,7 @@ def the_blocks_of_0_3_0_move_in_purge_and_move_out(stage: Stage) -> None:
     assert member.unit("metastore-core") == "inactive"
 
 
-@scenario()
-def own_units_survive_a_careless_reader(stage: Stage) -> None:
+def test_own_units_survive_a_careless_reader(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, is_careless=True)
     member.follow(steps.REHEARSE)
     for step in MOVE_IN[1:]:
@@ -68,8 +68,7 @@ def own_units_survive_a_careless_reader(stage: Stage) -> None:
     member.is_refused(steps.UNDO_MOVE)
 
 
-@scenario()
-def three_members_move_in_and_out(stage: Stage) -> None:
+def test_three_members_move_in_and_out(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     assert all(it.count(": ok\n") == 3 for it in together(members, steps.CHECK_PORTS))
     before = members[0].contents()
@@ -93,8 +92,7 @@ def three_members_move_in_and_out(stage: Stage) -> None:
     procedures.paste_again(members, *MOVE_OUT)
 
 
-@scenario()
-def three_members_keep_their_keys_users_and_leases(stage: Stage) -> None:
+def test_three_members_keep_their_keys_users_and_leases(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     lease = secure_with_a_lease(stage, members)
     for member in members:
@@ -112,8 +110,7 @@ def three_members_keep_their_keys_users_and_leases(stage: Stage) -> None:
     assert "invalid user ID or password" in members[0].run("! ETCDCTL_PASSWORD=wrong etcdctl get a 2>&1")
 
 
-@scenario()
-def a_conversion_on_two_hosts_creates_no_second_store(stage: Stage) -> None:
+def test_a_conversion_on_two_hosts_creates_no_second_store(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     before = members[0].contents()
     together(members, steps.MOVE_IN_PREPARE)
@@ -132,8 +129,7 @@ def a_conversion_on_two_hosts_creates_no_second_store(stage: Stage) -> None:
     expect(members, ETCD, before)
 
 
-@scenario()
-def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
+def test_one_of_three_members_does_not_start_alone(stage: Stage) -> None:
     first, *others = debian_etcd(stage, 3)
     # As with kubeadm: etcd ignores the list once it has data.
     configure_etcd(first, "ETCD_INITIAL_CLUSTER=host-a=http://host-a:2380\n")
@@ -156,8 +152,7 @@ def one_of_three_members_does_not_start_alone(stage: Stage) -> None:
     expect([first], OWN_UNITS, before)
 
 
-@scenario()
-def one_slip_in_moving_out_loses_nothing(stage: Stage) -> None:
+def test_one_slip_in_moving_out_loses_nothing(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     names = {steps.MEMBERS: procedures.listed(members)}
     procedures.move_in(members)
@@ -186,8 +181,7 @@ def one_slip_in_moving_out_loses_nothing(stage: Stage) -> None:
     procedures.move_out(members)
 
 
-@scenario()
-def members_that_restore_different_exports_form_no_cluster(stage: Stage) -> None:
+def test_members_that_restore_different_exports_form_no_cluster(stage: Stage) -> None:
     first, second = members = debian_etcd(stage, 2)
     names = {steps.MEMBERS: procedures.listed(members)}
     procedures.move_in(members)
@@ -204,8 +198,7 @@ def members_that_restore_different_exports_form_no_cluster(stage: Stage) -> None
     until(lambda: "cluster ID mismatch" in first.run("journalctl --unit=etcd"), "the members refuse each other")
 
 
-@scenario()
-def flags_and_yaml_files_name_the_data_directory(stage: Stage) -> None:
+def test_flags_and_yaml_files_name_the_data_directory(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, plain=["/srv/by-flag", "/var/lib/metastore"])
     # A stale copy remains in the default directory.
     member.run("chown metastore: /var/lib/metastore; systemctl stop etcd; cp -a /var/lib/etcd/default/. /srv/by-flag")

@@ -2,19 +2,20 @@
 
 import re
 
+import pytest
 from framework.pages import filled
 from framework.waiting import until
 
 from hosts.manual import procedures, steps
-from hosts.registry import scenario
-from hosts.scenarios.units import SETTINGS, installed
+from hosts.manual.procedures import SETTINGS, installed
 from hosts.stage import Stage
+
+pytestmark = pytest.mark.extended
 
 OLD = "http://old-a:2379,http://old-b:2379,http://old-c:2379"
 
 
-@scenario()
-def a_standby_takes_over_from_three_members(stage: Stage) -> None:
+def test_a_standby_takes_over_from_three_members(stage: Stage) -> None:
     old = procedures.debian_etcd(stage, 3)
     new = installed(stage)
     urls = ",".join(f"http://{it.host.name}:2379" for it in old)

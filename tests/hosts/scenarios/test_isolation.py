@@ -6,14 +6,16 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from framework import cgroups
 from framework.machine import CACHE
 from framework.waiting import until
 
 from hosts.machine import roots
 from hosts.machine.host import PYTHON_VARIABLES
-from hosts.registry import scenario
 from hosts.stage import OFFERED, Stage
+
+pytestmark = pytest.mark.extended
 
 # What systemd, Docker or kubelet set on a machine that is theirs.
 SETTINGS = (
@@ -44,8 +46,7 @@ def namespaces_in_use() -> set[str]:
     return found
 
 
-@scenario()
-def hosts_reach_only_each_other(stage: Stage) -> None:
+def test_hosts_reach_only_each_other(stage: Stage) -> None:
     before = settings()
     first = stage.host()
     second = stage.host()
@@ -69,8 +70,7 @@ def hosts_reach_only_each_other(stage: Stage) -> None:
     assert second.attempt("systemctl is-active listener.socket").status
 
 
-@scenario()
-def hosts_end_with_their_owner(stage: Stage) -> None:
+def test_hosts_end_with_their_owner(stage: Stage) -> None:
     words = [sys.executable, "-c", OWNER, roots.root(stage.release, offered=OFFERED)]
     variables = PYTHON_VARIABLES | {"METASTORE_CACHE": str(CACHE)}
     with subprocess.Popen(words, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as owner:

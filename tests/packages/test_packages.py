@@ -1,73 +1,39 @@
-"""The archive and the .deb: what they have, that their units start a store, and what dpkg does with the data."""
+"""The archive and the .deb: what they contain, that their units start a store, and what dpkg does with the data.
+
+If METASTORE_PACKAGES_DIR names the packages, these tests require no compiled programs.
+"""
 
 import os
 import re
 import shlex
-import shutil
 import stat
 import subprocess
 from pathlib import Path
 
-import notices
-from serving import NAMES, PACKED, ROOT, Store, run, skip
+import pytest
+from framework.machine import ROOT
+
+from packages import notices
+from packages.packing import ARCH, one, packed
+from packages.serving import NAMES, PACKED, Store, run
 
 # The tools of dpkg and of systemd are here.
 PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin"
-ARCH, OTHER_ARCH = ("arm64", "amd64") if os.uname().machine == "aarch64" else ("amd64", "arm64")
 
 
-def pack(programs: Path, dist: Path) -> None:
-    said = run("make", "-C", ROOT, "dist", f"PROGRAMS={programs}", f"DIST={dist}", "LEVEL=1")
-    assert re.search(r"need glibc 2\.\d+ or later", said), said
+@pytest.fixture
+def dist(request):
+    return packed(request)
 
 
-def check_the_packing(work: Path) -> None:
-    """With small programs in place of ours, because this packs three times."""
-    programs = work / "programs"
-    programs.mkdir(parents=True)
-    for name in PACKED:
-        shutil.copy("/bin/echo", programs / name)
-    sums = []
-    for number, mask in enumerate((0o022, 0o077)):
-        before = os.umask(mask)
-        pack(programs, work / str(number))
-        os.umask(before)
-        sums.append(one(work / str(number), "*.sha256").read_text())
-        for name in PACKED:
-            os.utime(programs / name, (1, 1))
-    assert sums[0] == sums[1], f"the same programs give other packages: {sums}"
-
-    def check_refused(reason: str, *variables: str) -> None:
-        words = ["make", "-C", str(ROOT), "dist", f"PROGRAMS={programs}", f"DIST={work / 'refused'}", *variables]
-        refused = subprocess.run(words, capture_output=True, text=True)
-        assert refused.returncode != 0 and reason in refused.stderr, refused
-        assert not (work / "refused").exists()
-
-    check_refused("use ARCH=amd64 or ARCH=arm64", "ARCH=riscv64")
-    check_refused(f"is not a program for {OTHER_ARCH}", f"ARCH={OTHER_ARCH}")
-    # This program needs libraries for compression.
-    shutil.copy("/usr/bin/dpkg-deb", programs / NAMES[0])
-    check_refused("libz.so.1")
-    print("make dist: the same programs give the same bytes; another library or architecture is refused")
-
-
-def check(dist: Path, work: Path) -> None:
-    run(ROOT / ".ci/need", "systemd-analyze", "systemd-sysusers")
+def test_the_checksums_cover_both_packages(dist):
     checked = run("sha256sum", "--check", one(dist, f"*-{ARCH}.sha256"), directory=dist)
     assert checked.count(": OK") == 2, checked
-    check_the_archive(one(dist, f"*-{ARCH}.tar.gz"), work / "archive")
-    if os.geteuid() == 0:
-        check_the_deb(one(dist, f"*_{ARCH}.deb"), work / "deb")
-    else:
-        skip("deb", "dpkg needs root to give the data directory to its user")
 
 
-def one(directory: Path, pattern: str) -> Path:
-    [path] = directory.glob(pattern)
-    return path
-
-
-def check_the_archive(archive: Path, work: Path) -> None:
+def test_the_units_of_the_archive_start_a_store(dist, work):
+    run(ROOT / ".ci/need", "systemd-analyze")
+    archive = one(dist, f"*-{ARCH}.tar.gz")
     root = work / "root"
     prefix = root / "usr/local"
     prefix.mkdir(parents=True)
@@ -76,7 +42,6 @@ def check_the_archive(archive: Path, work: Path) -> None:
     store = Store(work / "store", work / "data", prefix / "share/metastore/metastore.env")
     with store.running(commands_of_units(root, prefix)):
         store.check_serving()
-    print("the archive: its units are valid, and their programs say READY=1, serve a put and are healthy")
 
 
 def check_the_files(prefix: Path, zsh: str, licence: str) -> None:
@@ -141,7 +106,10 @@ def owner_and_mode(path: Path) -> tuple[int, int, int]:
     return found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)
 
 
-def check_the_deb(deb: Path, work: Path) -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="dpkg needs root to give the data directory to its user")
+def test_the_data_of_the_deb_outlives_an_upgrade_a_removal_and_a_purge(dist, work):
+    run(ROOT / ".ci/need", "systemd-analyze", "systemd-sysusers")
+    deb = one(dist, f"*_{ARCH}.deb")
     host = Debian(work)
     data, settings = host.root / "var/lib/metastore", host.root / "etc/default/metastore"
     # Debian 10 has only libgcc1.
@@ -175,4 +143,3 @@ def check_the_deb(deb: Path, work: Path) -> None:
     assert host.user() == (user, group)
     with store.running(commands):
         assert store.get() == "after the upgrade"
-    print("the .deb: the same, and its data outlives an upgrade, a removal and a purge")

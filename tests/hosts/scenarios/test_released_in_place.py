@@ -1,10 +1,13 @@
 """Core in etcd's unit, and from there back to etcd or on to the own units, with the blocks of 0.3.0."""
 
+import pytest
+
 from hosts.manual import procedures, steps
 from hosts.manual.faults import DROP_IN_FILE
 from hosts.manual.procedures import ETCD, GO_BACK, IN_PLACE, debian_etcd, expect, together, write
-from hosts.registry import scenario
 from hosts.stage import Stage
+
+pytestmark = pytest.mark.extended
 
 # As the manual of 0.2.0 has them, with Debian's directory. Hosts still run with this drop-in.
 RELEASED_DROP_IN = """[Service]
@@ -35,8 +38,7 @@ def there_and_back_twice(members: procedures.Members) -> None:
     expect(members, ETCD, before)
 
 
-@scenario()
-def one_member_is_replaced_by_a_careless_reader(stage: Stage) -> None:
+def test_one_member_is_replaced_by_a_careless_reader(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, is_careless=True, plain=["/srv/etcd"])
     # A mount point cannot be moved. A stale copy remains in the default directory.
     member.run("systemctl stop etcd; cp -a /var/lib/etcd/default/. /srv/etcd")
@@ -49,8 +51,7 @@ def one_member_is_replaced_by_a_careless_reader(stage: Stage) -> None:
     procedures.paste_again(members, steps.UNDO_REPLACE, steps.UNDO_MOVE, *GO_BACK)
 
 
-@scenario()
-def three_members_are_replaced(stage: Stage) -> None:
+def test_three_members_are_replaced(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     members[0].host.put(DROP_IN_FILE, steps.DROP_IN_TEXT.text())
     assert "single member" in members[0].is_refused(steps.REPLACE_ONE)
@@ -61,15 +62,13 @@ def three_members_are_replaced(stage: Stage) -> None:
     procedures.reboot(members)
 
 
-@scenario()
-def the_steps_for_several_members_survive_a_careless_reader(stage: Stage) -> None:
+def test_the_steps_for_several_members_survive_a_careless_reader(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, is_careless=True)
     member.host.put(DROP_IN_FILE, steps.DROP_IN_TEXT.text())
     procedures.leave_etcd(members, IN_PLACE, *procedures.REPLACE_SEVERAL)
 
 
-@scenario()
-def the_released_drop_in_works_and_leads_to_the_own_units(stage: Stage) -> None:
+def test_the_released_drop_in_works_and_leads_to_the_own_units(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     before = member.contents()
     member.host.put(DROP_IN_FILE, RELEASED_DROP_IN)

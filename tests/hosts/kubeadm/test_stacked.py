@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from framework.pages import Page, filled
 from framework.waiting import until
 
@@ -13,8 +14,9 @@ from hosts.machine.host import Host
 from hosts.manual.member import removal
 from hosts.manual.migration import PROGRAM, Move, Operator
 from hosts.manual.moves import TO_ETCD, UNDO_START, UNDO_STOP
-from hosts.registry import scenario
 from hosts.stage import Stage
+
+pytestmark = [pytest.mark.extended, pytest.mark.named]
 
 PAGE = Page("deploy/kubeadm.md")
 _BLOCKS = PAGE.blocks("Replace stacked etcd")
@@ -34,8 +36,7 @@ mv etcd.yaml kube-apiserver.yaml manifests/
 """
 
 
-@scenario("named")
-def kubeadm_replaces_etcd(stage: Stage) -> None:
+def test_kubeadm_replaces_etcd(stage: Stage) -> None:
     cluster = Cluster(stage, supplies.OLD)
     cluster.grow()
     with Writer(cluster) as writer:
@@ -75,8 +76,7 @@ def kubeadm_replaces_etcd(stage: Stage) -> None:
     remove_a_lost_member(cluster)
 
 
-@scenario("named")
-def kubeadm_grows_from_one_node(stage: Stage) -> None:
+def test_kubeadm_grows_from_one_node(stage: Stage) -> None:
     cluster = Cluster(stage, supplies.OLD)
     first = cluster.first
     with Writer(cluster) as writer:

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from framework.waiting import until
 
 from hosts.manual import moves, procedures, steps
@@ -18,14 +19,24 @@ from hosts.manual.moves import (
     move,
     operator,
 )
-from hosts.manual.procedures import ETCD, OWN_UNITS, Members, configure_etcd, debian_etcd, expect, together, write
-from hosts.registry import scenario
-from hosts.scenarios.units import SETTINGS, installed
+from hosts.manual.procedures import (
+    ETCD,
+    OWN_UNITS,
+    SETTINGS,
+    Members,
+    configure_etcd,
+    debian_etcd,
+    expect,
+    installed,
+    together,
+    write,
+)
 from hosts.stage import Stage
 
+pytestmark = pytest.mark.extended
 
-@scenario()
-def a_separate_log_moves_in_and_out(stage: Stage) -> None:
+
+def test_a_separate_log_moves_in_and_out(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, plain=["/srv/wal"])
     # A stale copy remains in the data directory.
     member.run("systemctl stop etcd; cp -a /var/lib/etcd/default/member/wal /srv/wal/etcd; chmod 755 /srv/wal")
@@ -67,16 +78,14 @@ def expect_leases(members: Members, server: str) -> None:
     assert not members[0].run("etcdctl get lease-2")
 
 
-@scenario()
-def leases_expire_while_etcd_is_being_stopped(stage: Stage) -> None:
+def test_leases_expire_while_etcd_is_being_stopped(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     grant_expiring_leases(members[0])
     operator(members).move(TO_OWN_UNITS)
     expect_leases(members, OWN_UNITS)
 
 
-@scenario()
-def a_leader_without_its_followers_logs_revocations(stage: Stage) -> None:
+def test_a_leader_without_its_followers_logs_revocations(stage: Stage) -> None:
     """It can never commit them. The blocks of 0.3.0 convert that leader's data."""
     members = debian_etcd(stage, 3)
     grant_expiring_leases(members[0])
@@ -92,8 +101,7 @@ def a_leader_without_its_followers_logs_revocations(stage: Stage) -> None:
     expect_leases(members, OWN_UNITS)
 
 
-@scenario()
-def a_store_on_etcds_disk_survives_the_purge(stage: Stage) -> None:
+def test_a_store_on_etcds_disk_survives_the_purge(stage: Stage) -> None:
     [member] = members = debian_etcd(stage, plain=["/srv/disk"])
     member.run("""
         systemctl stop etcd
@@ -131,8 +139,7 @@ def add_member(stage: Stage, first: Member) -> Member:
     return new
 
 
-@scenario()
-def an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
+def test_an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
     [first] = members = debian_etcd(stage)
     # It listens only on its network address.
     first.exports["ETCDCTL_ENDPOINTS"] = f"http://{first.host.address}:2379"
@@ -166,8 +173,7 @@ def an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
     hands.is_refused(second.host, steps.CANCEL.text(), "etcd runs on host-a")
 
 
-@scenario()
-def a_member_without_peers_does_not_count_as_stopped(stage: Stage) -> None:
+def test_a_member_without_peers_does_not_count_as_stopped(stage: Stage) -> None:
     first, *others = members = debian_etcd(stage, 3)
     move(members, TO_OWN_UNITS)
     hands = operator(members)
@@ -179,16 +185,14 @@ def a_member_without_peers_does_not_count_as_stopped(stage: Stage) -> None:
     hands.is_refused(others[0].host, UNDO_DISCARDING, "its port 2379 accepts clients")
 
 
-@scenario()
-def five_members_move_in_and_out(stage: Stage) -> None:
+def test_five_members_move_in_and_out(stage: Stage) -> None:
     members = debian_etcd(stage, 5)
     move(members, TO_OWN_UNITS)
     write(members, "b")
     move(members, TO_ETCD)
 
 
-@scenario()
-def a_log_in_the_data_directory_and_an_unknown_directive_are_no_obstacle(stage: Stage) -> None:
+def test_a_log_in_the_data_directory_and_an_unknown_directive_are_no_obstacle(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     member.run("systemctl stop etcd; cd /var/lib/etcd/default; mv member/wal .")
     configure_etcd(member, "ETCD_WAL_DIR=/var/lib/etcd/default/wal\n")
@@ -209,8 +213,7 @@ def a_log_in_the_data_directory_and_an_unknown_directive_are_no_obstacle(stage: 
     move(members, TO_ETCD)
 
 
-@scenario()
-def the_rehearsal_lists_all_problems_at_once(stage: Stage) -> None:
+def test_the_rehearsal_lists_all_problems_at_once(stage: Stage) -> None:
     first, *_others = members = debian_etcd(stage, 3)
     stale = procedures.listed(members).replace("host-c", "host-d")
     for member in members[:2]:
@@ -233,8 +236,7 @@ def the_rehearsal_lists_all_problems_at_once(stage: Stage) -> None:
     move(members, TO_OWN_UNITS)
 
 
-@scenario()
-def a_killed_conversion_of_0_3_0_does_not_block_the_next_attempt(stage: Stage) -> None:
+def test_a_killed_conversion_of_0_3_0_does_not_block_the_next_attempt(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     before = member.contents()
     for undo in (steps.UNDO_MOVE.text(), UNDO_STOP + UNDO_START):

@@ -2,27 +2,19 @@
 
 import re
 
+import pytest
 from framework.pages import filled
 from framework.waiting import throughout, until
 
 from hosts.manual import moves, procedures, steps
 from hosts.manual.member import Member
-from hosts.manual.procedures import OWN_UNITS
-from hosts.registry import scenario
+from hosts.manual.procedures import OWN_UNITS, SETTINGS, UNITS, installed
 from hosts.stage import Stage
 
-SETTINGS = "/etc/default/metastore"
-UNITS = ("metastore-core", "metastore-sidecar")
+pytestmark = pytest.mark.extended
+
 # Longer than the units' RestartSec.
 RESTART_SECONDS = 8
-
-
-def installed(stage: Stage, is_careless: bool = False) -> Member:
-    member = Member.downloaded(stage, is_careless)
-    member.run("apt-get install etcd-client")
-    member.follow(steps.INSTALL_DEB)
-    assert [member.unit(it) for it in UNITS] == ["inactive"] * 2, "an installation starts nothing"
-    return member
 
 
 def started(stage: Stage, is_careless: bool = False) -> Member:
@@ -42,8 +34,7 @@ def expect_greeting(member: Member) -> None:
     until(lambda: member.run("curl --silent --fail http://127.0.0.1:2381/"), "the status page responds")
 
 
-@scenario()
-def the_data_outlives_the_package(stage: Stage) -> None:
+def test_the_data_outlives_the_package(stage: Stage) -> None:
     member = started(stage, is_careless=True)
     expect_greeting(member)
     member.is_refused(steps.BOOTSTRAP)
@@ -65,8 +56,7 @@ def the_data_outlives_the_package(stage: Stage) -> None:
     expect_greeting(member)
 
 
-@scenario()
-def the_archive_installs_and_upgrades(stage: Stage) -> None:
+def test_the_archive_installs_and_upgrades(stage: Stage) -> None:
     member = Member.downloaded(stage)
     member.follow(steps.INSTALL_ETCD)
     member.run("etcdctl put a old; etcdctl put greeting hello")
@@ -81,8 +71,7 @@ def the_archive_installs_and_upgrades(stage: Stage) -> None:
     expect_greeting(member)
 
 
-@scenario()
-def a_new_cluster_survives_power_cuts(stage: Stage) -> None:
+def test_a_new_cluster_survives_power_cuts(stage: Stage) -> None:
     members = [installed(stage, is_careless=number == 0) for number in range(3)]
     for member, name in zip(members, "abc", strict=True):
         own = {"NAME=a": f"NAME={name}", "host-a:2379": f"host-{name}:2379"}
@@ -103,8 +92,7 @@ def a_new_cluster_survives_power_cuts(stage: Stage) -> None:
     procedures.expect(members, OWN_UNITS, contents)
 
 
-@scenario()
-def settings_are_reloaded_and_only_crashes_restart(stage: Stage) -> None:
+def test_settings_are_reloaded_and_only_crashes_restart(stage: Stage) -> None:
     member = started(stage)
     process = member.unit("metastore-core", "MainPID")
     status = member.run(f"cat /proc/{process}/status")
@@ -136,8 +124,7 @@ def settings_are_reloaded_and_only_crashes_restart(stage: Stage) -> None:
     stays_down("metastore-core", "65")
 
 
-@scenario()
-def validate_leads_to_the_settings_of_the_units(stage: Stage) -> None:
+def test_validate_leads_to_the_settings_of_the_units(stage: Stage) -> None:
     member = installed(stage)
     assert "0 errors" in member.follow(steps.VALIDATE)
     add_setting(member, "METASTORE_QUOTA_BACKEND_BYTES=lots")
@@ -150,8 +137,7 @@ def validate_leads_to_the_settings_of_the_units(stage: Stage) -> None:
         assert done.status == 64 and '"lots"' in done.output, f"{command}: {done}"
 
 
-@scenario()
-def validate_agrees_with_the_sandbox(stage: Stage) -> None:
+def test_validate_agrees_with_the_sandbox(stage: Stage) -> None:
     member = started(stage)
     for parent in "/srv /opt /var/backups /home /root /run/user /tmp /var/tmp /usr/local /etc /boot".split():
         directory = f"{parent}/backups"
@@ -168,8 +154,7 @@ def validate_agrees_with_the_sandbox(stage: Stage) -> None:
             assert member.run(f"find {directory} -type f") == ""
 
 
-@scenario()
-def backups_reach_a_directory(stage: Stage) -> None:
+def test_backups_reach_a_directory(stage: Stage) -> None:
     member = started(stage, is_careless=True)
     member.follow(steps.BACK_UP_TO_DIRECTORY)
     member.follow(steps.RUN_COMMANDS)

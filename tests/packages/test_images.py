@@ -1,17 +1,24 @@
 """Core's images in place of etcd's, with the commands that compose files and manifests have.
 
-Each container has only its own loopback. etcdctl runs inside it.
+Each container has only its own loopback. etcdctl runs inside it. The tests require root. The Dockerfile compiles the
+programs, unless `--prebuilt` selects those of METASTORE_CORE_BIN.
 """
 
 import contextlib
 import json
 import os
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import notices
-from serving import ROOT, run, until
+import pytest
+from framework.machine import ROOT
+
+from packages import notices
+from packages.serving import run, until
+
+pytestmark = pytest.mark.extended
 
 STORAGE_DRIVER = ROOT / "tests/framework/images/storage-driver"
 CONTAINERS_CONF = """[containers]
@@ -27,6 +34,17 @@ FLAGS = ["--name", "one", "--data-dir=/store", "--listen-client-urls", URL, "--a
 VARIABLES = ["--env=ETCD_DATA_DIR=/store", f"--env=ETCD_LISTEN_CLIENT_URLS={URL}"]
 VARIABLES += [f"--env=ETCD_ADVERTISE_CLIENT_URLS={URL}"]
 DEFAULT_URL = "http://127.0.0.1:2379"
+OWNERS = {ETCD: 0, CORE: 65532}
+# The arguments of `podman run`, before and after the image.
+SHAPES = {
+    "command": ([], ["etcd", *FLAGS]),
+    "command_with_a_path": ([], ["/usr/local/bin/etcd", *FLAGS]),
+    "command_of_a_manifest": (["--entrypoint", json.dumps(["etcd", *FLAGS])], []),
+    "only_variables": (VARIABLES, []),
+    "no_settings": ([], []),
+}
+# Where an image without settings has its volume, and the data directory in that volume.
+DEFAULT_DATA = {CORE: ("/var/lib/metastore", "data"), ETCD: ("/var/lib/etcd", "default.etcd")}
 
 
 class Podman:
@@ -53,43 +71,41 @@ class Podman:
             self("rm", "--force", "--ignore", "--volumes", "--time=0", "store")
 
 
-def check(programs: str, work: Path) -> None:
+@pytest.fixture(scope="module")
+def podman(request, etcd_tools):
+    """Its storage contains both images."""
     run(ROOT / ".ci/need", "podman", "runc")
-    tools = Path(run(ROOT / "tests/tools/build").strip())
-    variables = {"ETCD_TOOLS": str(tools), "PROFILE": "quick"}
-    archives = Path(
-        run(ROOT / "tests/framework/images/build", *filter(None, [programs]), environment=variables).splitlines()[-1]
-    )
-    podman = Podman(work)
-    for part in ("core", "etcd"):
-        podman("load", "--quiet", "--input", archives / f"{part}.tar")
-    for image in (CORE, ETCD):
-        check_the_notices(podman, image)
-
-    # What it is, the arguments of `run`, where the volume is, the data directory in it, and the URL.
-    manifest = ["--entrypoint", json.dumps(["etcd", *FLAGS])]
-    shapes = [
-        ("command: etcd …", lambda image: [image, "etcd", *FLAGS], "/store", ".", URL),
-        ("command: /usr/local/bin/etcd …", lambda image: [image, "/usr/local/bin/etcd", *FLAGS], "/store", ".", URL),
-        ("a manifest's command", lambda image: [*manifest, image], "/store", ".", URL),
-        ("only ETCD_ variables", lambda image: [*VARIABLES, image], "/store", ".", URL),
-    ]
-    bare = {CORE: ("/var/lib/metastore", "data"), ETCD: ("/var/lib/etcd", "default.etcd")}
-    for image, owner in [(ETCD, 0), (CORE, 65532)]:
-        # Only the image for etcd's place has etcdctl.
-        mounts = [f"--volume={tools}/etcdctl:/usr/local/bin/etcdctl:ro"] if image == CORE else []
-        every = [*shapes, ("no settings", lambda image: [image], *bare[image], DEFAULT_URL)]
-        for number, (what, arguments, mount, data, url) in enumerate(every):
-            volume = work / f"volume-{owner}-{number}"
-            volume.mkdir(mode=0o700)
-            os.chown(volume, owner, owner)
-            with podman.container(f"--volume={volume}:{mount}", *mounts, *arguments(image)):
-                check_serving(podman, url)
-            assert (volume / data / "IDENTITY").exists(), f"{image}, {what}: the data is not in the volume"
-            print(f"{image}, {what}: serves a put, and its data is in the volume")
+    programs = [request.getfixturevalue("programs")] if request.config.getoption("--prebuilt", False) else []
+    variables = {"ETCD_TOOLS": str(etcd_tools), "PROFILE": "quick"}
+    archives = Path(run(ROOT / "tests/framework/images/build", *programs, environment=variables).splitlines()[-1])
+    # podman refuses a long path for --runroot.
+    with tempfile.TemporaryDirectory(prefix="podman-") as directory:
+        podman = Podman(Path(directory))
+        for part in ("core", "etcd"):
+            podman("load", "--quiet", "--input", archives / f"{part}.tar")
+        yield podman
 
 
-def check_the_notices(podman: Podman, image: str) -> None:
+@pytest.fixture(params=[ETCD, CORE], ids=["etcd", "core"])
+def image(request):
+    return request.param
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_an_image_serves_and_keeps_its_data_in_the_volume(podman, image, shape, etcd_tools, work):
+    before, after = SHAPES[shape]
+    mount, data, url = (*DEFAULT_DATA[image], DEFAULT_URL) if shape == "no_settings" else ("/store", ".", URL)
+    # Only the image for etcd's place has etcdctl.
+    mounts = [f"--volume={etcd_tools}/etcdctl:/usr/local/bin/etcdctl:ro"] if image == CORE else []
+    volume = work / "volume"
+    volume.mkdir(mode=0o700)
+    os.chown(volume, OWNERS[image], OWNERS[image])
+    with podman.container(f"--volume={volume}:{mount}", *mounts, *before, image, *after):
+        check_serving(podman, url)
+    assert (volume / data / "IDENTITY").exists(), "the data is not in the volume"
+
+
+def test_the_notices_of_an_image_cover_its_program(podman, image):
     root = Path(podman("image", "mount", image).strip())
     try:
         documents = root / "usr/share/doc/metastore"

@@ -1,12 +1,16 @@
-"""Finds the shell blocks for hosts that no scenario runs, and those that are programs."""
+"""Finds the shell blocks for hosts that no scenario runs, and those that are programs. It requires no root."""
 
+import os
 import re
 from pathlib import Path
 
+import pytest
 from framework.pages import Page
 
 from hosts.manual import steps
 from hosts.manual.steps import BACK, BACKUP, COMPOSE, DEBIAN, HOSTS, INSTALL, MIGRATE, NO_OUTAGE, OWN, REPLACE, Step
+
+pytestmark = pytest.mark.skipif(bool(os.environ.get("PAGES")), reason="PAGES names another manual than ours")
 
 SHELLS = ("sh", "bash", "shell", "console", "")
 FOR_SYSTEMD = (INSTALL, HOSTS, MIGRATE, OWN, REPLACE, NO_OUTAGE, BACK, DEBIAN)
@@ -23,23 +27,20 @@ LEFT_OUT = {
 }
 
 
-def problems() -> list[str]:
-    return _unused() + _programs()
-
-
-def _programs() -> list[str]:
+def test_no_block_for_hosts_is_a_program():
     """Decisions belong in metastore-migrate, where tests reach them, and not in the manual."""
-    return [
+    problems = [
         f'docs/{page}: a block of "{it.heading}" defines a function, or has more than {LINES_MAX} lines'
         for page in (*FOR_SYSTEMD, "deploy/kubeadm.md")
         for it in Page(page).all_blocks()
         if it.text.count("\n") > LINES_MAX or FUNCTION.search(it.text)
     ]
+    assert not problems, "\n".join(problems)
 
 
-def _unused() -> list[str]:
+def test_a_scenario_runs_every_block_for_hosts():
     here = Path(__file__).parent
-    files = [here / "procedures.py", here / "moves.py", *here.parent.glob("scenarios/*.py")]
+    files = [here / "procedures.py", here / "moves.py", *here.parent.glob("scenarios/test_*.py")]
     users = "".join(it.read_text() for it in files)
     used = [getattr(steps, it) for it in set(re.findall(r"\bsteps\.([A-Z_]+)\b", users))]
     used = [step for it in used for step in (it if isinstance(it, list) else [it]) if isinstance(step, Step)]
@@ -49,7 +50,7 @@ def _unused() -> list[str]:
     for page in (*FOR_SYSTEMD, COMPOSE, BACKUP):
         headings = [it.heading for it in Page(page).all_blocks() if it.language in SHELLS]
         found |= {(page, heading, headings[:at].count(heading)) for at, heading in enumerate(headings)}
-    return [
+    problems = [
         f'docs/{page}: block {number + 1} of "{heading}" {problem}'
         for blocks, problem in (
             (found - known, "is run by no scenario; add it to tests/hosts/manual/steps.py, or to LEFT_OUT"),
@@ -57,3 +58,4 @@ def _unused() -> list[str]:
         )
         for page, heading, number in sorted(blocks)
     ]
+    assert not problems, "\n".join(problems)

@@ -1,5 +1,7 @@
 """The routes for systemd, in both directions, with and without mistakes (own-units.md, replace.md and go-back.md)."""
 
+import pytest
+
 from hosts.machine.host import Host
 from hosts.manual import faults, moves, procedures, steps
 from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
@@ -15,12 +17,10 @@ from hosts.manual.moves import (
 )
 from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, debian_etcd, expect, together, write
 from hosts.manual.tls import MUTUAL_TLS, ROOT_LOGIN, secure_with_a_lease, serve_tls
-from hosts.registry import scenario
 from hosts.stage import Stage
 
 
-@scenario("always")
-def debian_moves_in_purges_and_moves_out(stage: Stage) -> None:
+def test_debian_moves_in_purges_and_moves_out(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     serve_tls(stage, member)
     member.run("systemctl restart etcd")
@@ -70,13 +70,13 @@ def there_and_back_with_mistakes(members: Members, blocks: Move) -> None:
     assert "put" in members[1].host.attempt(kept).output, "the discarded write is in left.*"
 
 
-@scenario()
-def mistakes_with_the_own_units_lose_nothing(stage: Stage) -> None:
+@pytest.mark.extended
+def test_mistakes_with_the_own_units_lose_nothing(stage: Stage) -> None:
     there_and_back_with_mistakes(debian_etcd(stage, 3), TO_OWN_UNITS)
 
 
-@scenario()
-def mistakes_with_etcds_unit_lose_nothing(stage: Stage) -> None:
+@pytest.mark.extended
+def test_mistakes_with_etcds_unit_lose_nothing(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     there_and_back_with_mistakes(members, TO_ETCDS_UNIT)
     move(members, TO_ETCDS_UNIT)
@@ -111,8 +111,8 @@ def write_without_the_converter(members: Members, blocks: Move, unit: str) -> No
     expect(members, moves.SERVERS[blocks], contents)
 
 
-@scenario()
-def a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
+@pytest.mark.extended
+def test_a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
     write_without_the_converter(members, TO_OWN_UNITS, "etcd")
@@ -147,8 +147,8 @@ def a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
     expect(members, ETCD, contents)
 
 
-@scenario()
-def three_members_keep_their_certificates_users_and_leases(stage: Stage) -> None:
+@pytest.mark.extended
+def test_three_members_keep_their_certificates_users_and_leases(stage: Stage) -> None:
     members = debian_etcd(stage, 3)
     lease = secure_with_a_lease(stage, members)
     assert "ETCDCTL_USER" in operator(members).attempt(members[0].host, TO_OWN_UNITS.prepare).errors
@@ -168,8 +168,8 @@ def three_members_keep_their_certificates_users_and_leases(stage: Stage) -> None
     assert "leased" in members[0].run(f"etcdctl lease timetolive {lease} --keys")
 
 
-@scenario()
-def hosts_that_moved_with_the_blocks_of_0_3_0_go_back(stage: Stage) -> None:
+@pytest.mark.extended
+def test_hosts_that_moved_with_the_blocks_of_0_3_0_go_back(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     for released, server in [(procedures.move_in, OWN_UNITS), (procedures.replace_in_place, IN_PLACE)]:
         before = member.contents()
@@ -182,8 +182,8 @@ def hosts_that_moved_with_the_blocks_of_0_3_0_go_back(stage: Stage) -> None:
         move(members, TO_ETCD)
 
 
-@scenario()
-def the_rehearsal_stops_on_a_host_that_lacks_something(stage: Stage) -> None:
+@pytest.mark.extended
+def test_the_rehearsal_stops_on_a_host_that_lacks_something(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
 
     def check(blocks: Move, *lacking: faults.Fault) -> None:

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 
+import pytest
 from framework.waiting import until
 
 from hosts.manual import steps
@@ -18,8 +19,9 @@ from hosts.manual.moves import (
     operator,
 )
 from hosts.manual.procedures import ETCD, OWN_UNITS, Members, debian_etcd, expect, write
-from hosts.registry import scenario
 from hosts.stage import Stage
+
+pytestmark = pytest.mark.extended
 
 # Holds the restore of a snapshot for as long as /root/held exists.
 HOLDING_ETCDCTL = """#!/bin/sh
@@ -31,8 +33,7 @@ exec "/usr/bin/${0##*/}" "$@"
 """
 
 
-@scenario()
-def an_undo_during_the_first_copy_loses_no_write(stage: Stage) -> None:
+def test_an_undo_during_the_first_copy_loses_no_write(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
     move(members, TO_OWN_UNITS)
@@ -58,8 +59,7 @@ def move_and_write(members: Members, blocks: Move) -> str:
     return members[0].contents()
 
 
-@scenario()
-def a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
+def test_a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
     contents = move_and_write(members, TO_ETCDS_UNIT)
@@ -84,8 +84,7 @@ def a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
     expect(members, ETCD, contents)
 
 
-@scenario()
-def a_host_that_a_move_out_has_skipped_follows_it(stage: Stage) -> None:
+def test_a_host_that_a_move_out_has_skipped_follows_it(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
     contents = move_and_write(members, TO_OWN_UNITS)
@@ -106,8 +105,7 @@ def begin_to_move_out(members: Members) -> None:
     operator(members).run(TO_ETCD.stop, members[0].host)
 
 
-@scenario()
-def a_host_that_is_moving_out_follows_an_undo(stage: Stage) -> None:
+def test_a_host_that_is_moving_out_follows_an_undo(stage: Stage) -> None:
     first, *others = members = debian_etcd(stage, 3)
     hands = operator(members)
     for blocks in (TO_OWN_UNITS, TO_ETCDS_UNIT):
@@ -122,8 +120,7 @@ def a_host_that_is_moving_out_follows_an_undo(stage: Stage) -> None:
     assert "on this host: metastore-migrate undo start" in first.run(f"{PROGRAM} status")
 
 
-@scenario()
-def a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
+def test_a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
     first, converter, last = members = debian_etcd(stage, 3)
     hands = operator(members)
     move(members, TO_OWN_UNITS)
@@ -146,8 +143,7 @@ def a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
     assert first.run(f"cat {RECORD}") == recorded, "all hosts must agree on the converter"
 
 
-@scenario()
-def an_undo_stops_metastore_on_a_read_only_disk(stage: Stage) -> None:
+def test_an_undo_stops_metastore_on_a_read_only_disk(stage: Stage) -> None:
     [member] = members = debian_etcd(stage)
     for blocks in (TO_OWN_UNITS, TO_ETCDS_UNIT):
         before = member.contents()

@@ -2,10 +2,11 @@
 
 import os
 import re
-from pathlib import Path
 
-from packages import ARCH
-from serving import ROOT, VERSION, run
+from framework.machine import ROOT
+
+from packages.packing import ARCH
+from packages.serving import VERSION, run
 
 REGISTRY = "registry.example.org/team"
 BUILDAH = '#!/bin/sh\necho "$*" >>"$0.log"\n'
@@ -14,8 +15,7 @@ IDENTIFIER = r"(0|[1-9]\d*|\d*[A-Za-z-][\w-]*)"
 FOR_KUBEADM = re.compile(rf"etcd:3\.\d+\.\d+-metastore(\.{IDENTIFIER})+")
 
 
-def check(work: Path) -> None:
-    work.mkdir()
+def test_a_release_builds_and_pushes_each_name(work):
     (work / "buildah").write_text(BUILDAH)
     (work / "buildah").chmod(0o755)
     variables = {"PATH": f"{work}:{os.environ['PATH']}", "REGISTRY": REGISTRY, "ARCH": ARCH}

@@ -2,14 +2,17 @@
 
 import os
 
+import pytest
+from framework import tools
 from framework.commands import Failed, command
 from framework.machine import ROOT, Unavailable
 from framework.waiting import until
 
 from hosts.manual import steps
 from hosts.manual.member import Member, hashes
-from hosts.registry import scenario
-from hosts.stage import BUILD_SECONDS, Stage, installed_by
+from hosts.stage import BUILD_SECONDS, Stage
+
+pytestmark = pytest.mark.extended
 
 COMPOSE = "docker-compose=5.5.1"
 ETCD_IMAGE = "etcd:test"
@@ -37,14 +40,15 @@ docker tag localhost/metastore-etcd:test {steps.IMAGE}
 
 def with_docker(stage: Stage) -> Member:
     try:
-        compose = installed_by(".ci/conda", COMPOSE)
+        compose = tools.installed_by(".ci/conda", COMPOSE)
     except Failed as error:
         raise Unavailable(f"Compose comes from conda-forge: {error}") from error
+    etcd_tools = tools.built("etcd")
     archives = stage.network.directory / "images"
     archives.mkdir()
-    variables = os.environ | {"ETCD_TOOLS": str(stage.programs.etcd_tools), "ARCHIVES": str(archives)}
+    variables = os.environ | {"ETCD_TOOLS": str(etcd_tools), "ARCHIVES": str(archives)}
     command(ROOT / "tests/framework/images/build", stage.programs.directory, variables=variables, timeout=BUILD_SECONDS)
-    shared = {"/opt/compose": compose, "/opt/etcd": stage.programs.etcd_tools, "/opt/images": archives}
+    shared = {"/opt/compose": compose, "/opt/etcd": etcd_tools, "/opt/images": archives}
     # Debian 13 has the client in a package of its own.
     packages = ["docker.io", "busybox-static", *(["docker-cli"] if stage.release != "bookworm" else [])]
     host = stage.host(packages, shared=shared, plain=["/var/lib/docker", "/var/lib/containerd"])
@@ -57,8 +61,7 @@ def with_docker(stage: Stage) -> Member:
     return Member(host, is_careless=True)
 
 
-@scenario()
-def compose_moves_in_and_goes_back(stage: Stage) -> None:
+def test_compose_moves_in_and_goes_back(stage: Stage) -> None:
     member = with_docker(stage)
 
     def use(image: str, data: str = "/etcd-data") -> None:

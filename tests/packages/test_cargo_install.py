@@ -1,13 +1,21 @@
-"""`cargo install --git`, as docs/deploy/install.md has it, from this repository's last commit."""
+"""`cargo install --git`, as in docs/deploy/install.md, from the last commit.
+
+It reuses CARGO_TARGET_DIR. PROFILE names another Cargo profile than `quick`.
+"""
 
 import os
 import subprocess
-from pathlib import Path
 
-from serving import NAMES, ROOT, Store, run
+import pytest
+from framework.machine import ROOT
+
+from packages.serving import NAMES, Store, run
+
+pytestmark = pytest.mark.extended
 
 
-def check(profile: str, work: Path) -> None:
+def test_cargo_installs_programs_that_name_their_commit_and_serve(work):
+    profile = os.environ.get("PROFILE") or "quick"
     assert "ROCKSDB_LIB_DIR" in os.environ, "run `. .ci/release-env` first, or cargo compiles RocksDB again"
     commit = run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
     command = ["cargo", "install", "--locked", "--git", ROOT.as_uri(), "--rev", commit, "--profile", profile]
@@ -21,4 +29,3 @@ def check(profile: str, work: Path) -> None:
     store = Store(work / "store", work / "data")
     with store.running([[str(it)] for it in programs]):
         store.check_serving()
-    print(f"cargo install: both programs name {commit[:12]}, serve a put and are healthy")

@@ -1,11 +1,14 @@
 """The move of kubeadm-standby.md, while a client writes through all three API servers."""
 
+import pytest
+
 from hosts.kubeadm import certificates, node, supplies
 from hosts.kubeadm.cluster import Cluster
 from hosts.kubeadm.reader import Reader, missing
 from hosts.kubeadm.writer import Writer
-from hosts.registry import scenario
 from hosts.stage import Stage
+
+pytestmark = [pytest.mark.extended, pytest.mark.named]
 
 CLIENT_PORT = 2479
 PEER_PORT = 2480
@@ -13,8 +16,7 @@ PEER_PORT = 2480
 PAUSE_SECONDS = 20
 
 
-@scenario("named")
-def kubeadm_moves_without_an_outage(stage: Stage) -> None:
+def test_kubeadm_moves_without_an_outage(stage: Stage) -> None:
     cluster = Cluster(stage, supplies.OLD)
     cluster.grow()
     for host in cluster.nodes:

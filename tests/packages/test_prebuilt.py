@@ -3,16 +3,18 @@
 import os
 from pathlib import Path
 
-from serving import ROOT, run, skip
+import pytest
+from framework.machine import ROOT
+
+from packages.serving import run
 
 BASE = "localhost/base:test"
 PROGRAMS = {"core": "metastore-core", "sidecar": "metastore-sidecar", "etcd": "metastore-core"}
 
 
-def check(work: Path) -> None:
-    if os.geteuid() != 0:
-        skip("prebuilt", "buildah needs root here")
-        return
+@pytest.mark.skipif(os.geteuid() != 0, reason="buildah needs root here")
+@pytest.mark.parametrize("target", PROGRAMS)
+def test_a_prebuilt_target_builds_from_its_program_alone(target, work):
     run(ROOT / ".ci/need", "buildah")
     buildah = ["buildah", f"--root={work}/storage", f"--runroot={work}/run", "--storage-driver=vfs"]
 
@@ -27,12 +29,11 @@ def check(work: Path) -> None:
 
     options = ["--isolation=chroot", "--pull-never", f"--file={ROOT}/Dockerfile"]
     options += [f"--build-arg={name}={BASE}" for name in ("BASE_IMAGE", "ETCD_IMAGE")]
-    for target, program in PROGRAMS.items():
-        context = work / target
-        context.mkdir()
-        (context / program).write_text(target)
-        run(*buildah, "build", *options, f"--target={target}-prebuilt", f"--tag=localhost/{target}", context)
-        container = run(*buildah, "from", "--pull-never", f"localhost/{target}").strip()
-        copied = Path(run(*buildah, "mount", container).strip()) / "usr/local/bin" / program
-        assert copied.read_text() == target and os.access(copied, os.X_OK), f"{target}-prebuilt lacks {program}"
-    print("the -prebuilt targets: each builds from its program alone")
+    program = PROGRAMS[target]
+    context = work / target
+    context.mkdir()
+    (context / program).write_text(target)
+    run(*buildah, "build", *options, f"--target={target}-prebuilt", f"--tag=localhost/{target}", context)
+    container = run(*buildah, "from", "--pull-never", f"localhost/{target}").strip()
+    copied = Path(run(*buildah, "mount", container).strip()) / "usr/local/bin" / program
+    assert copied.read_text() == target and os.access(copied, os.X_OK), f"{target}-prebuilt lacks {program}"

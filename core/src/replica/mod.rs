@@ -44,7 +44,7 @@ pub use status::delays::Late;
 pub use status::quotas::Sum;
 pub use status::reservations::{Level, Measured, SpaceReservations};
 pub use status::scale::Drain;
-pub use status::{MemberState, MemberStatus, Operation, Phase, Unfit, Withheld};
+pub use status::{MemberState, MemberStatus, Operation, Phase, Unfit, Waiting, Withheld};
 pub use step::job::Job;
 pub use step::replica::Replica;
 pub use timing::stages::Replicated;

@@ -1,10 +1,12 @@
 //! Facts that follow from a single response of core.
 
-use metastore_messages::admin::{AlarmKind, ClusterMember, ObserveResponse, Phase, Process, Role};
+use metastore_messages::admin::{
+    AlarmKind, ClusterMember, Consensus, ObserveResponse, Phase, Process, Role,
+};
 use metastore_messages::words::{bytes, count, id};
 
-/// The beginning of a member's `waits_for` if it is unreachable.
-pub const NO_CONNECTION: &str = "a connection";
+use crate::earlier_releases;
+
 /// Members that run have contact every 2 s.
 const SILENCE_LONG_MS: u64 = 10_000;
 
@@ -35,13 +37,32 @@ pub fn phase_in_words(response: &ObserveResponse) -> String {
         Phase::Draining => "draining".to_owned(),
         Phase::Faulted => format!("stopped by a fault: {}", process.fault),
     };
-    // Core may wait for other members at its first start, and for a leader after the replay.
-    let may_wait = matches!(process.phase(), Phase::Starting | Phase::Opening | Phase::Replaying);
-    if may_wait && !waits_for.is_empty() {
+    if may_wait(process.phase()) && !waits_for.is_empty() {
         format!("{words}, and waits: {waits_for}")
     } else {
         words
     }
+}
+
+/// Core may wait for other members at its first start, and for a leader after the replay.
+fn may_wait(phase: Phase) -> bool {
+    matches!(phase, Phase::Starting | Phase::Opening | Phase::Replaying)
+}
+
+/// Whether core is a pod that waits without data.
+pub fn has_no_data(response: &ObserveResponse) -> bool {
+    let Some(consensus) = &response.consensus else { return false };
+    let by_text = || earlier_releases::has_no_data(&consensus.waits_for);
+    may_wait(phase(response)) && consensus.has_no_data.unwrap_or_else(by_text)
+}
+
+/// Whether core has no data, and waits because this pod may have some and does not respond.
+pub fn waits_for_silent_pod(consensus: &Consensus, pod: &str) -> bool {
+    // A core that sets `has_no_data` also lists the pods.
+    if consensus.has_no_data.is_none() {
+        return earlier_releases::names_silent_pod(&consensus.waits_for, pod);
+    }
+    consensus.silent_pods.iter().any(|silent| silent == pod)
 }
 
 pub fn alarm_name(kind: AlarmKind) -> &'static str {
@@ -137,7 +158,11 @@ pub fn unreachable_voters(members: &[ClusterMember]) -> Vec<String> {
 
 /// Why core has no connection to a member.
 pub fn connection_failure(member: &ClusterMember) -> Option<&str> {
-    Some(member.waits_for.strip_prefix(NO_CONNECTION)?.trim_start_matches([':', ' ']))
+    match member.is_disconnected {
+        Some(true) => Some(&member.connection_failure),
+        Some(false) => None,
+        None => earlier_releases::connection_failure(&member.waits_for),
+    }
 }
 
 /// Whether a member is silent, or core has no connection to it.

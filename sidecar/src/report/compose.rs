@@ -24,7 +24,7 @@ use crate::findings::Diagnosis;
 use crate::health::checks::meaning;
 use crate::health::observation::Observation;
 use crate::health::response::{
-    alarm_name, phase_in_words, role_in_words, unreachable_voters, voters,
+    alarm_name, has_no_data, phase_in_words, role_in_words, unreachable_voters, voters,
 };
 use crate::health::verdict::{self, Verdict};
 use crate::tunable::Tunable;
@@ -193,6 +193,7 @@ fn core(response: &ObserveResponse) -> Option<Core> {
     Some(Core {
         version: process.version.clone(),
         phase: phase_in_words(response),
+        has_no_data: has_no_data(response),
         uptime_ms: process.uptime_ms,
         pid: process.pid,
         boot_id: words::id(process.boot_id),

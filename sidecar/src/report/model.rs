@@ -188,6 +188,10 @@ pub struct ClusterMember {
     pub version: Option<String>,
     /// What the member waits for; `null` if it does not wait.
     pub waits_for: Option<String>,
+    /// Why the reporting member has no connection to this one; `null` if it has one. It is absent
+    /// up to 0.3.0.
+    #[serde(default)]
+    pub connection_failure: Option<String>,
     /// The duration of the newest sync of its log.
     #[serde(default)]
     pub sync_us: Option<u64>,
@@ -284,6 +288,9 @@ pub struct Core {
     pub version: String,
     /// In words, with the progress of a replay or the fault.
     pub phase: String,
+    /// Whether core is a pod that waits without data. It is absent up to 0.3.0.
+    #[serde(default)]
+    pub has_no_data: bool,
     pub uptime_ms: u64,
     pub pid: u32,
     pub boot_id: String,

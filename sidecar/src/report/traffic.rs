@@ -9,8 +9,9 @@ use super::model::{
     Client, ClusterMember, Event, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
 };
 use super::rows::Level;
+use crate::earlier_releases;
 use crate::findings::Finding;
-use crate::health::response::NO_CONNECTION;
+use crate::health::response::connection_failure;
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;
@@ -74,6 +75,7 @@ pub(super) fn cluster(response: &pb::ObserveResponse, findings: &[Finding]) -> V
         contact_age_ms: member.contact_age_ms,
         version: known(&member.version),
         waits_for: known(&member.waits_for),
+        connection_failure: connection_failure(member).map(str::to_owned),
         sync_us: member.sync_us,
         round_trip_us: member.round_trip_us,
         applied_index: member.applied_index,
@@ -218,10 +220,13 @@ fn member_in_words(member: &ClusterMember) -> Line {
     let contact = member.contact_age_ms;
     let is_silent = contact.is_some_and(|age| age > SILENT_MS) || member.role == "not started";
     let status = match &member.waits_for {
-        Some(missing) => Some(match missing.strip_prefix(NO_CONNECTION) {
-            Some(why) => format!("unreachable{why}"),
-            None => format!("needs {missing}"),
-        }),
+        Some(missing) => {
+            let by_text = || earlier_releases::connection_failure(missing);
+            Some(match member.connection_failure.as_deref().or_else(by_text) {
+                Some(why) => format!("unreachable: {why}"),
+                None => format!("needs {missing}"),
+            })
+        }
         None if member.role == "not started" => None,
         None if is_silent => Some("unreachable".to_owned()),
         None => Some(if member.has_problem { "see the findings" } else { "ok" }.to_owned()),

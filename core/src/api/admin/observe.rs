@@ -101,6 +101,7 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
     };
     let members = status.members();
     let member = members.iter().find(|member| member.id == process.member_id);
+    let waiting = status.state().waiting.clone();
     pb::Consensus {
         cluster_id: process.cluster_id,
         member_id: process.member_id,
@@ -117,7 +118,9 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
         voluntary_transfer: None,
         read_failure: String::new(),
         accept_failure: String::new(),
-        waits_for: status.state().waiting.clone(),
+        waits_for: waiting.reason,
+        has_no_data: Some(waiting.has_no_data),
+        silent_pods: waiting.silent_pods,
         leader_commit_index: status.leader_commit_index(),
         unfit: match status.unfit() {
             Some(why) => why.to_string(),

@@ -85,6 +85,7 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
         let is_own = member.id == context.identity.member_id;
         let version = || peer.as_ref().map(|peer| peer.version()).unwrap_or_default();
         let contact_at = peer.as_ref().map_or(0, |peer| peer.contact_at());
+        let connection_failure = peer.as_deref().and_then(connection_failure);
         pb::ClusterMember {
             id: member.id,
             name: member.name.clone(),
@@ -92,7 +93,9 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
             lag: if member.id == leader { Some(0) } else { progress.map(|it| it.lag) },
             contact_age_ms: (contact_at > 0).then(|| (now_ms - contact_at).max(0).unsigned_abs()),
             version: if is_own { env!("CARGO_PKG_VERSION").to_owned() } else { version() },
-            waits_for: waits_for(peer.as_deref(), progress),
+            waits_for: waits_for(connection_failure.as_deref(), progress),
+            is_disconnected: Some(connection_failure.is_some()),
+            connection_failure: connection_failure.unwrap_or_default(),
             ..if is_own {
                 own_state(context, now_ms)
             } else {
@@ -176,10 +179,15 @@ pub(super) fn unknown_priority_names(context: &Context) -> Option<String> {
     })
 }
 
-/// What a member waits for; empty: nothing. `peer` is `None` for this member itself.
-fn waits_for(peer: Option<&Peer>, progress: Option<&Progress>) -> String {
-    if let Some(why) = peer.and_then(Peer::trouble) {
-        return format!("a connection: {}", shortened(&why));
+fn connection_failure(peer: &Peer) -> Option<String> {
+    peer.trouble().map(|why| shortened(&why))
+}
+
+/// What a member waits for; empty: nothing.
+fn waits_for(connection_failure: Option<&str>, progress: Option<&Progress>) -> String {
+    if let Some(why) = connection_failure {
+        // Released sidecars recognize an unreachable member by these two words.
+        return format!("a connection: {why}");
     }
     let is_behind = progress.is_some_and(|it| it.is_behind);
     if is_behind { BEHIND.to_owned() } else { String::new() }
@@ -196,6 +204,7 @@ mod tests {
         assert_eq!(waits_for(None, Some(&behind)), BEHIND);
         assert_eq!(waits_for(None, Some(&Progress { is_behind: false, ..behind })), "");
         let added = Peers::default().follow([(2, Vec::new())].into(), true);
-        assert!(waits_for(Some(&added[0]), Some(&behind)).starts_with("a connection: "));
+        let failure = connection_failure(&added[0]);
+        assert!(waits_for(failure.as_deref(), Some(&behind)).starts_with("a connection: "));
     }
 }

@@ -33,8 +33,10 @@ mod sent_snapshots;
 mod sidecar;
 mod state;
 mod stored_log;
+mod waiting;
 
 pub use fitness::{Unfit, Withheld};
 pub use liveness::Operation;
 pub use numbers::MemberStatus;
 pub use state::{MemberState, Phase};
+pub use waiting::Waiting;

@@ -23,8 +23,9 @@ impl MemberStatus {
         self.process.replay_total.store(total, Ordering::Relaxed);
     }
 
+    /// An empty text ends the wait.
     pub fn set_waiting(&self, what: &str) {
-        self.update(|state| what.clone_into(&mut state.waiting));
+        self.update(|state| state.waiting = what.to_owned().into());
     }
 
     /// Why the data of this member must not get into a backup or a client's snapshot.

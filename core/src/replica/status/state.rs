@@ -10,6 +10,7 @@ use metastore_domain::role::{self, HandOver, Standby, TakeOver};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::waiting::Waiting;
 use crate::raft::Role;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -34,7 +35,7 @@ pub struct MemberState {
     /// Why the process stops. It is empty while the process goes on.
     pub fault: String,
     /// What the process waits for before it can serve, for example other members.
-    pub waiting: String,
+    pub waiting: Waiting,
     /// The bytes of memory that the process may have, or 0 if there is no limit.
     pub memory_limit: u64,
 

@@ -41,7 +41,7 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             Phase::Serving if status.state().is_catching_up() => "catching up with the leader",
             Phase::Serving | Phase::Draining | Phase::Faulted => return,
         };
-        let text = match status.state().waiting.clone() {
+        let text = match status.state().waiting.reason.clone() {
             reason if reason.is_empty() => step.to_owned(),
             reason => format!("waiting: {}", harmless(&reason)),
         };

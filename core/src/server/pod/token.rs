@@ -18,7 +18,7 @@ use metastore_settings::{RestoreSettings, Settings};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::replica::MemberStatus;
+use crate::replica::{MemberStatus, Waiting};
 use crate::store::directory::{Directory, Name};
 
 /// The pause after a failure to record the token doubles between these two.
@@ -32,8 +32,8 @@ const NO_EFFECT: &str = "METASTORE_RESTORE_FROM has no further effect, because t
 pub(crate) fn claim<'s>(
     settings: &'s Settings,
     directory: &Directory,
-) -> Result<&'s RestoreSettings, String> {
-    let token = Token::of(settings).ok_or("METASTORE_RESTORE_FROM is not set")?;
+) -> Result<&'s RestoreSettings, Waiting> {
+    let token = Token::of(settings).ok_or("METASTORE_RESTORE_FROM is not set".to_owned())?;
     token.claim(directory).map(|()| token.restore)
 }
 
@@ -71,20 +71,20 @@ impl<'a> Token<'a> {
         Some(Self { settings, restore: settings.pod.as_ref()?.restore.as_ref()? })
     }
 
-    fn claim(&self, directory: &Directory) -> Result<(), String> {
+    fn claim(&self, directory: &Directory) -> Result<(), Waiting> {
         let unrecorded = |error| self.unrecorded(&error);
         let repository = self.repository().map_err(unrecorded)?;
         let claim = directory.record(Name::RestoreToken);
         let is_claimed = claim.text().is_some_and(|text| text == self.restore.token);
         match repository.used_token(&self.restore.token).map_err(unrecorded)? {
             Some(_) if is_claimed => Ok(()),
-            Some(UsedToken { used_ms, used_by }) => Err(format!(
-                "no pod has data, and the restore token {:?} has been used by {used_by} at {}; to \
+            Some(UsedToken { used_ms, used_by }) => Err(Waiting::no_pod_has_data(&format!(
+                "the restore token {:?} has been used by {used_by} at {}; to \
                  restore, check the source and set a new token; to begin with an empty store, remove \
                  the source: docs/operations/restore.md#restore-with-the-chart",
                 self.restore.token,
                 shown_time(used_ms)
-            )),
+            ))),
             None => {
                 claim.write(&self.restore.token).map_err(|fault| fault.to_string())?;
                 self.put(&repository).map_err(unrecorded)
@@ -121,11 +121,12 @@ impl<'a> Token<'a> {
         Ok(source.parent().filter(|_| !is_prefix).unwrap_or(source))
     }
 
-    fn unrecorded(&self, error: &metastore_backups::Error) -> String {
+    fn unrecorded(&self, error: &metastore_backups::Error) -> Waiting {
         let remedy = match self.settings.backup.url {
             Some(_) => "this pod must read and write at METASTORE_BACKUP_URL",
             None => "this pod must write beside the source, or at a METASTORE_BACKUP_URL",
         };
         format!("the restore token cannot be recorded, so nothing is restored: {error}; {remedy}")
+            .into()
     }
 }

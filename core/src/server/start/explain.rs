@@ -1,21 +1,18 @@
-//! What a start would do, and the words for its warnings, refusals and waits.
+//! What a start would do, and the words for its warnings and refusals.
 
 use metastore_domain::Fault;
-use metastore_domain::cluster::siblings::{Replicas, Siblings};
-use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, StartStep, Wait};
+use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, StartStep};
 use metastore_messages::data_dir::{foreign, unconverted};
 use metastore_settings::{Finding, Settings, harmless, omitted_peers};
 
 use super::facts;
-use crate::server::cluster::bootstrap::Responses;
-use crate::server::cluster::{force, leaving, restored};
-use crate::server::pod::discovery::{described, with_replicas};
+use crate::server::cluster::{force, leaving};
 use crate::store::directory::{Name, cluster_id};
 use crate::store::snapshot::flushed_revision;
 
 const CHANGED: &str = "its files have changed while core read them; start core again";
-const NOTHING_TO_PROMOTE: &str = "no pod has data, and METASTORE_FOLLOW_PROMOTE allows no empty \
-    cluster; give pod 0 the standby's volume, or remove that setting";
+pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no empty cluster; \
+    give pod 0 the standby's volume, or remove that setting";
 
 /// The steps that a start would take now, up to the first one that needs other members' answers.
 /// Only reads. Before a forced recovery it asks the object store.
@@ -100,7 +97,9 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
             "it has no member's data, but a complete snapshot in incoming; to begin with an empty \
              store, move incoming away"
         }
-        Refusal::OnlyJoins if settings.follow.promote.is_some() => NOTHING_TO_PROMOTE,
+        Refusal::OnlyJoins if settings.follow.promote.is_some() => {
+            &format!("no pod has data, and {NOTHING_TO_PROMOTE}")
+        }
         Refusal::OnlyJoins if !settings.follow.urls.is_empty() => {
             "it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the \
              volume mounted? To make a new copy of the source, set it to new"
@@ -113,65 +112,6 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
     Fault::corrupt(format!("{}: {why}", path.display()))
 }
 
-fn beside_etcd(settings: &Settings) -> String {
+pub(super) fn beside_etcd(settings: &Settings) -> String {
     unconverted(&settings.member.data_dir).map(|found| found.to_string()).unwrap_or_default()
-}
-
-/// What the start waits for. `responses` are those of the listed members.
-pub(super) fn wait(
-    settings: &Settings,
-    facts: &Facts,
-    responses: &Responses,
-    why: &Wait,
-) -> String {
-    let unasked = (Replicas::Configured(0), Siblings::new());
-    let (replicas, siblings) = facts.known.siblings.as_ref().unwrap_or(&unasked);
-    let restored = "this pod was restored, and all others must run without data";
-    let of_pod = |without_data: &str, why: &str| {
-        format!("{}: {why}", if facts.disk.is_restored { restored } else { without_data })
-    };
-    match (why, &settings.pod) {
-        (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()),
-        (Wait::BesideEtcd, _) => beside_etcd(settings),
-        (Wait::OnlyJoins, _) if settings.follow.promote.is_some() => NOTHING_TO_PROMOTE.to_owned(),
-        (Wait::Copy, pod) => {
-            let listed = facts.known.listed.iter().flat_map(|it| it.members.first());
-            let first = pod.as_ref().map(|it| it.name_of(0));
-            let first = first.or(listed.map(|it| it.0.clone()).next()).unwrap_or_default();
-            format!("no member has data, and {first} copies the source; see its log")
-        }
-        (Wait::OnlyJoins, _) if !settings.follow.urls.is_empty() => {
-            "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new \
-             one; to make a new copy of the source, set it to new on all members"
-                .to_owned()
-        }
-        (Wait::OnlyJoins, _) => {
-            "no listed member has a cluster, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
-                .to_owned()
-        }
-        (_, None) => restored::explain(settings, siblings),
-        (Wait::KnownCluster, _) => {
-            "this pod has no data, and no pod of the cluster that it was joining responds; scale the \
-             StatefulSet up again, or delete this pod's claim to begin with an empty store"
-                .to_owned()
-        }
-        (Wait::WithData(members), Some(pod)) => format!(
-            "{restored}: the data of {} may be newer; copy it, and then delete their claims and pods",
-            members.iter().map(|at| pod.name_of(*at)).collect::<Vec<_>>().join(", ")
-        ),
-        (Wait::Silent(silent), Some(pod)) => {
-            let empty = "this pod has no data, and these pods may have some";
-            of_pod(empty, &described(pod, silent, siblings))
-        }
-        (Wait::Replicas(why), _) => {
-            of_pod("this pod has no data, and cannot tell whether other pods have", why)
-        }
-        (Wait::Cluster, Some(pod)) => {
-            let why = "this pod has no data, and no other pod has a cluster yet";
-            with_replicas(why.to_owned(), pod, replicas)
-        }
-        (Wait::Restore, Some(pod)) => {
-            format!("no pod has data, and {} restores it; see its log", pod.name_of(0))
-        }
-    }
 }

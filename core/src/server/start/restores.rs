@@ -10,7 +10,7 @@ use metastore_domain::cluster::start::StartStep;
 use metastore_messages::words::bytes;
 use tokio::time::Instant;
 
-use crate::replica::Phase;
+use crate::replica::{Phase, Waiting};
 use crate::restore::backup::Command;
 use crate::restore::{self, Progress, Request, RestoreSource, Restored, Stage};
 use crate::server::open::Opening;
@@ -29,8 +29,12 @@ const PAUSE_FACTOR: u32 = 9;
 #[derive(Default)]
 pub(super) struct Attempts {
     pause: Duration,
-    /// When the last one failed, and why.
-    failure: Option<(Instant, String)>,
+    last_failure: Option<Failure>,
+}
+
+struct Failure {
+    at: Instant,
+    waiting: Waiting,
 }
 
 impl Attempts {
@@ -39,11 +43,13 @@ impl Attempts {
         &mut self,
         opening: &Opening,
         step: &StartStep,
-    ) -> Result<Option<String>, Fault> {
+    ) -> Result<Option<Waiting>, Fault> {
         let status = &opening.status;
         let began = Instant::now();
-        if let Some((_, why)) = self.failure.as_ref().filter(|it| it.0.elapsed() < self.pause) {
-            return Ok(Some(why.clone()));
+        if let Some(failure) = &self.last_failure
+            && failure.at.elapsed() < self.pause
+        {
+            return Ok(Some(failure.waiting.clone()));
         }
         let attempt = match step {
             StartStep::Copy => copy,
@@ -69,24 +75,25 @@ impl Attempts {
                 }
                 status.set_waiting("");
             }
-            Err(why) => {
+            Err(waiting) => {
                 self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
                 if *step == StartStep::Copy {
                     let by_cost = PAUSE_MAX_CHEAP.max(PAUSE_FACTOR * began.elapsed());
                     self.pause = self.pause.min(by_cost);
                 }
-                tracing::error!(retry_seconds = self.pause.as_secs(), "{why}");
-                self.failure = Some((Instant::now(), why));
+                tracing::error!(retry_seconds = self.pause.as_secs(), "{}", waiting.reason);
+                self.last_failure = Some(Failure { at: Instant::now(), waiting });
             }
         }
         Ok(None)
     }
 }
 
-// The three attempts block. Their error is a sentence for the operator.
+// The three attempts block. After an error, the start waits and shows the reason.
 
-fn restore_from(opening: &Opening) -> Result<Restored, String> {
-    opening.status.set_waiting("no pod has data, and this one records the restore token");
+fn restore_from(opening: &Opening) -> Result<Restored, Waiting> {
+    let waiting = Waiting::no_pod_has_data("this one records the restore token");
+    opening.status.update(|state| state.waiting = waiting);
     let restore = token::claim(&opening.settings, &opening.directory)?;
     let from = restore.from.clone();
     let until = restore.to;
@@ -95,21 +102,21 @@ fn restore_from(opening: &Opening) -> Result<Restored, String> {
     let source = RestoreSource { until, identity_file, ..source(opening, from) };
     let bump_revision = Some(restore.bump_revision).filter(|it| *it != restore::BUMP_REVISION);
     run(opening, &Request { source, bump_revision, follows: false })
-        .map_err(|fault| format!("the restore has failed: {fault}"))
+        .map_err(|fault| format!("the restore has failed: {fault}").into())
 }
 
-fn copy(opening: &Opening) -> Result<Restored, String> {
+fn copy(opening: &Opening) -> Result<Restored, Waiting> {
     let from = opening.settings.follow.urls.join(",");
     tracing::info!(from, "no member has data, so this one copies the source");
     run(opening, &Request { source: source(opening, from), bump_revision: None, follows: true })
-        .map_err(|fault| format!("the first copy of the source has failed: {fault}"))
+        .map_err(|fault| format!("the first copy of the source has failed: {fault}").into())
 }
 
-fn promote(opening: &Opening) -> Result<Restored, String> {
+fn promote(opening: &Opening) -> Result<Restored, Waiting> {
     let from = Aside::of(opening.directory.path()).path().display().to_string();
     tracing::warn!("this pod promotes the standby's data to a new cluster that accepts writes");
     run(opening, &Request { source: source(opening, from), bump_revision: None, follows: false })
-        .map_err(|fault| format!("the promotion has failed: {fault}"))
+        .map_err(|fault| format!("the promotion has failed: {fault}").into())
 }
 
 fn source(opening: &Opening, location: String) -> RestoreSource {

@@ -10,10 +10,10 @@ use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
 
 use super::restores::Attempts;
-use super::{explain, facts};
+use super::{explain, facts, waits};
 use crate::disk::write_probe;
 use crate::format1;
-use crate::replica::Phase;
+use crate::replica::{Phase, Waiting};
 use crate::server::cluster::bootstrap::{self, Responses};
 use crate::server::cluster::{force, join, repair, restored, resync};
 use crate::server::limits;
@@ -98,7 +98,7 @@ impl Start {
         match step {
             StartStep::Refuse(refusal) => return Err(explain::fault(settings, *refusal)),
             StartStep::Wait(why) => {
-                self.wait(explain::wait(settings, facts, &self.responses, why)).await;
+                self.wait(waits::describe(settings, facts, &self.responses, why)).await;
             }
             StartStep::Listen => self.listen(&facts.disk).await?,
             StartStep::AskForQuorum => {
@@ -200,13 +200,14 @@ impl Start {
         if settings.pod.is_some() && error.lacks_space {
             rejoin::free_space(Aside::of(&settings.member.data_dir)).await;
         }
-        self.wait(why).await;
+        self.wait(why.into()).await;
     }
 
     /// Says on the page what the start waits for, and in the log if that has changed.
-    async fn wait(&mut self, reason: String) {
+    async fn wait(&mut self, waiting: Waiting) {
+        let reason = waiting.reason.clone();
         // Set in every round, because an attempt to join overwrites the text.
-        self.opening.status.set_waiting(&reason);
+        self.opening.status.update(|state| state.waiting = waiting);
         if reason != self.logged {
             tracing::info!(reason, "the first start waits");
             self.logged = reason;

@@ -3,7 +3,7 @@
 use metastore_messages::admin::ObserveResponse;
 use metastore_settings::PodSettings;
 
-use crate::health::response::is_unreachable;
+use crate::health::response::{is_unreachable, waits_for_silent_pod};
 
 /// The pods with lower ordinals for which a core without a leader waits. The StatefulSet controller
 /// replaces them only after this pod is ready.
@@ -11,10 +11,9 @@ pub(super) fn awaited(pod: &PodSettings, response: &ObserveResponse) -> Vec<Stri
     let Some(consensus) = response.consensus.as_ref().filter(|it| it.leader_id == 0) else {
         return Vec::new();
     };
-    // Core without data lists the pods that do not answer. Any other wait is not their fault.
-    let silent = consensus.waits_for.split_once("these pods may have some").map_or("", |it| it.1);
     let is_awaited = |name: &String| match consensus.members.as_slice() {
-        [] => silent.contains(&format!("{name} (")),
+        // Any other wait of a core without data is not the fault of these pods.
+        [] => waits_for_silent_pod(consensus, name),
         members => members.iter().any(|it| it.name == *name && is_unreachable(it)),
     };
     // In this order, the StatefulSet controller creates each pod from the new template.
@@ -69,6 +68,15 @@ mod tests {
         };
         assert_eq!(names("these pods may have some: a-1 (connection refused)"), ["a-1"]);
         assert!(names("a-1 (the leader) does not reach the new member").is_empty());
+
+        let consensus = Consensus {
+            waits_for: "these pods may have some: a-1 (the words do not count)".to_owned(),
+            has_no_data: Some(true),
+            silent_pods: vec!["a-0".to_owned(), "a-3".to_owned()],
+            ..Consensus::default()
+        };
+        let response = ObserveResponse { consensus: Some(consensus), ..Default::default() };
+        assert_eq!(awaited(&pod, &response), ["a-0"]);
     }
 
     #[test]

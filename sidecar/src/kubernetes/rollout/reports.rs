@@ -9,13 +9,12 @@ use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
 use super::policy::{Report, Voter};
+use crate::earlier_releases;
 use crate::report::may_stop::MayStop;
 
 /// The sidecar answers from memory.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_MAX: usize = 4 << 20;
-/// Core's reasons for a wait without data. With any other reason, a pod counts as having data.
-const WITHOUT_DATA: [&str; 2] = ["this pod has no data", "no pod has data"];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -43,6 +42,14 @@ struct Heard {
 #[derive(Deserialize)]
 struct Core {
     phase: String,
+    /// Sidecars up to 0.3.0 do not report it.
+    has_no_data: Option<bool>,
+}
+
+impl Core {
+    fn has_no_data(&self) -> bool {
+        self.has_no_data.unwrap_or_else(|| earlier_releases::has_no_data(&self.phase))
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -74,19 +81,74 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
     }
     let unreachable = quorum.map(|it| it.unreachable).unwrap_or_default();
     let voters = cluster.iter().filter(|it| it.role != "learner");
-    let voter = |it: &Member| Voter {
-        name: it.name.clone(),
-        is_reachable: !unreachable.contains(&it.name),
+    let voter = |member: &Member| Voter {
+        name: member.name.clone(),
+        is_reachable: !unreachable.contains(&member.name),
     };
-    let waits_without_data = |core: Core| WITHOUT_DATA.iter().any(|it| core.phase.contains(it));
     // With the readiness mode `local`, the probe passes without a leader.
     let passes = probes.iter().any(|it| it.name == "readiness" && it.passes);
     Some(Report {
         is_ready: passes && member.leader_id.is_some(),
-        is_empty: cluster.is_empty() && core.is_some_and(waits_without_data),
+        is_empty: cluster.is_empty() && core.is_some_and(|core| core.has_no_data()),
         leads: (member.role == "leader").then_some(member.term),
         members: cluster.len(),
         voters: voters.map(voter).collect(),
         impaired: may_stop.map(|it| it.impaired),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const OLD_WAIT: &str =
+        "starting, and waits: this pod has no data, and no other pod has a cluster";
+
+    fn is_empty(core: &Value) -> bool {
+        let report = json!({ "heard": { "is_current": true }, "core": core });
+        parse("a-0", &report.to_string()).unwrap().is_empty
+    }
+
+    #[test]
+    fn the_field_says_whether_a_pod_has_data_whatever_the_words() {
+        assert!(is_empty(&json!({ "phase": "starting", "has_no_data": true })));
+        assert!(!is_empty(&json!({ "phase": OLD_WAIT, "has_no_data": false })));
+    }
+
+    #[test]
+    fn without_the_field_the_words_of_an_earlier_release_count() {
+        assert!(is_empty(&json!({ "phase": OLD_WAIT })));
+        assert!(!is_empty(&json!({ "phase": "opening the store" })));
+        assert!(!is_empty(&Value::Null));
+    }
+
+    #[test]
+    fn a_member_reports_its_role_and_the_voters_that_it_reaches() {
+        let report = json!({
+            "heard": { "is_current": true },
+            "probes": [{ "name": "readiness", "passes": true }],
+            "member": { "name": "a-0", "role": "leader", "term": 4, "leader_id": "1f" },
+            "cluster": [
+                { "name": "a-0", "role": "leader" },
+                { "name": "a-1", "role": "voter" },
+                { "name": "a-2", "role": "learner" },
+            ],
+            "quorum": { "unreachable": ["a-1"] },
+        })
+        .to_string();
+        let parsed = parse("a-0", &report).unwrap();
+        assert!(parsed.is_ready && !parsed.is_empty);
+        assert_eq!((parsed.leads, parsed.members), (Some(4), 3));
+        let voters: Vec<_> = parsed.voters.iter().map(|it| (&*it.name, it.is_reachable)).collect();
+        assert_eq!(voters, [("a-0", true), ("a-1", false)]);
+        assert!(parse("a-1", &report).is_none(), "another pod has the address");
+    }
+
+    #[test]
+    fn a_stale_or_unreadable_report_is_none() {
+        assert!(parse("a-0", r#"{ "heard": { "is_current": false } }"#).is_none());
+        assert!(parse("a-0", "<html>").is_none());
+    }
 }

@@ -72,4 +72,8 @@ async fn a_pod_that_waits_for_pods_with_an_old_template_names_the_command() {
         (page.body.contains(command) && sidecar.output().contains(command)).then_some(())
     })
     .await;
+    // A rollout controller decides by this key whether it may delete the pod.
+    let report = sidecar.probe("/report.json").await.body;
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["core"]["has_no_data"], true, "{report}");
 }

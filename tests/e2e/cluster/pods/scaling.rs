@@ -59,6 +59,8 @@ async fn without_the_api_no_member_changes_and_the_leader_catches_up_later() {
     assert_eq!(listed.members.len(), 5);
     let report = set.pods[&0].sidecar.probe("/report.json").await.body;
     assert!(report.contains("the Kubernetes API does not answer"), "{report}");
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["core"]["has_no_data"], false, "{report}");
     set.scale(3).await;
     assert_eq!(set.settled(3).await, ids[..3]);
 }

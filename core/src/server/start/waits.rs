@@ -1,0 +1,148 @@
+//! What a start waits for, in words and as the facts by which the sidecar decides.
+
+use metastore_domain::cluster::siblings::{Replicas, Siblings};
+use metastore_domain::cluster::start::{Facts, Wait};
+use metastore_settings::{PodSettings, Settings};
+
+use super::explain::{NOTHING_TO_PROMOTE, beside_etcd};
+use crate::replica::Waiting;
+use crate::server::cluster::bootstrap::Responses;
+use crate::server::cluster::restored;
+use crate::server::pod::discovery::{described, with_replicas};
+
+const RESTORED: &str = "this pod was restored, and all others must run without data";
+
+/// `responses` are those of the listed members.
+pub(super) fn describe(
+    settings: &Settings,
+    facts: &Facts,
+    responses: &Responses,
+    why: &Wait,
+) -> Waiting {
+    let unasked = (Replicas::Configured(0), Siblings::new());
+    let (replicas, siblings) = facts.known.siblings.as_ref().unwrap_or(&unasked);
+    let is_restored = facts.disk.is_restored;
+    match (why, &settings.pod) {
+        (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()).into(),
+        (Wait::BesideEtcd, _) => beside_etcd(settings).into(),
+        (Wait::OnlyJoins, _) => only_joins(settings),
+        (Wait::Copy, _) => {
+            let first = first_member(settings, facts);
+            format!("no member has data, and {first} copies the source; see its log").into()
+        }
+        (_, None) => restored::explain(settings, siblings).into(),
+        (Wait::KnownCluster, _) => Waiting::this_pod_has_no_data(
+            "no pod of the cluster that it was joining responds; scale the StatefulSet up again, \
+             or delete this pod's claim to begin with an empty store",
+        ),
+        (Wait::WithData(ordinals), Some(pod)) => format!(
+            "{RESTORED}: the data of {} may be newer; copy it, and then delete their claims and pods",
+            names(pod, ordinals).join(", ")
+        )
+        .into(),
+        (Wait::Silent(silent), Some(pod)) if is_restored => {
+            format!("{RESTORED}: {}", described(pod, silent, siblings)).into()
+        }
+        (Wait::Silent(silent), Some(pod)) => {
+            // Released sidecars read the pods from this sentence.
+            let why = format!("these pods may have some: {}", described(pod, silent, siblings));
+            Waiting { silent_pods: names(pod, silent), ..Waiting::this_pod_has_no_data(&why) }
+        }
+        (Wait::Replicas(why), _) if is_restored => format!("{RESTORED}: {why}").into(),
+        (Wait::Replicas(why), _) => {
+            Waiting::this_pod_has_no_data(&format!("cannot tell whether other pods have: {why}"))
+        }
+        (Wait::Cluster, Some(pod)) => {
+            let mut waiting = Waiting::this_pod_has_no_data("no other pod has a cluster yet");
+            waiting.reason = with_replicas(waiting.reason, pod, replicas);
+            waiting
+        }
+        (Wait::Restore, Some(pod)) => {
+            Waiting::no_pod_has_data(&format!("{} restores it; see its log", pod.name_of(0)))
+        }
+    }
+}
+
+fn only_joins(settings: &Settings) -> Waiting {
+    if settings.follow.promote.is_some() {
+        return Waiting::no_pod_has_data(NOTHING_TO_PROMOTE);
+    }
+    let mut reason = "no listed member has a cluster, and \
+        METASTORE_INITIAL_CLUSTER_STATE=existing allows no new one"
+        .to_owned();
+    if !settings.follow.urls.is_empty() {
+        reason.push_str("; to make a new copy of the source, set it to new on all members");
+    }
+    reason.into()
+}
+
+fn first_member(settings: &Settings, facts: &Facts) -> String {
+    if let Some(pod) = &settings.pod {
+        return pod.name_of(0);
+    }
+    let first = facts.known.listed.as_ref().and_then(|listed| listed.members.first());
+    first.map(|(name, _)| name.clone()).unwrap_or_default()
+}
+
+fn names(pod: &PodSettings, ordinals: &[u32]) -> Vec<String> {
+    ordinals.iter().map(|ordinal| pod.name_of(*ordinal)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use metastore_domain::cluster::start::Known;
+
+    use super::*;
+    use crate::server::start::facts;
+
+    fn waiting(why: &Wait, is_restored: bool) -> Waiting {
+        let directory = tempfile::tempdir().unwrap();
+        let variables = [
+            ("METASTORE_DATA_DIR", directory.path().to_str().unwrap()),
+            ("METASTORE_NAME", "a-2"),
+            ("METASTORE_STATEFUL_SET", "a"),
+            ("METASTORE_INITIAL_ADVERTISE_PEER_URLS", "http://a-2.a:2380"),
+        ];
+        let variables = variables.map(|(name, value)| (name.into(), value.into()));
+        let settings =
+            metastore_settings::review(variables, metastore_settings::read_file).settings;
+        let mut disk = facts::disk(&settings);
+        disk.is_restored = is_restored;
+        let facts = Facts { disk, wishes: facts::wishes(&settings, true), known: Known::default() };
+        describe(&settings, &facts, &Responses::default(), why)
+    }
+
+    /// What the rollout controller of 0.2.0 and 0.3.0 concludes.
+    fn has_a_released_phrase(waiting: &Waiting) -> bool {
+        ["this pod has no data", "no pod has data"].iter().any(|it| waiting.reason.contains(it))
+    }
+
+    #[test]
+    fn released_controllers_recognize_each_wait_without_data() {
+        let replicas = Wait::Replicas("forbidden".to_owned());
+        let waits =
+            [Wait::KnownCluster, Wait::Silent(vec![0]), replicas, Wait::Cluster, Wait::Restore];
+        for why in waits {
+            let waiting = waiting(&why, false);
+            assert!(waiting.has_no_data && has_a_released_phrase(&waiting), "{waiting:?}");
+        }
+    }
+
+    #[test]
+    fn a_restored_pod_has_data_for_every_controller() {
+        let replicas = Wait::Replicas("forbidden".to_owned());
+        for why in [Wait::WithData(vec![0]), Wait::Silent(vec![0]), replicas] {
+            let waiting = waiting(&why, true);
+            assert!(!waiting.has_no_data && !has_a_released_phrase(&waiting), "{waiting:?}");
+            assert!(waiting.silent_pods.is_empty(), "{waiting:?}");
+        }
+    }
+
+    #[test]
+    fn silent_pods_are_a_field_and_stay_in_the_sentence() {
+        let waiting = waiting(&Wait::Silent(vec![0, 1]), false);
+        assert_eq!(waiting.silent_pods, ["a-0", "a-1"]);
+        let sentence = "this pod has no data, and these pods may have some: a-0 (";
+        assert!(waiting.reason.starts_with(sentence), "{waiting:?}");
+    }
+}

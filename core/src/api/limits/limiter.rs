@@ -1,11 +1,18 @@
 //! One rate limit. The library `governor` decides whether a call is within the limit. This file
 //! supplies its state store, which has a fixed size and accepts later charges: for delayed calls,
 //! and for the bytes of responses.
+//!
+//! Every charge is a time: under a rule of 10 calls per second, a call costs 100 ms. The state is
+//! the time by which all charges are paid off, and a charge moves it into the future. A call is
+//! within the limit while that time is less than one burst ahead of the present.
+//!
+//! A `number` is a client's [`number`](super::Client::number), which selects its slot.
 
 use std::cell::Cell;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use governor::clock::Clock;
@@ -18,13 +25,16 @@ use metastore_settings::{RateRule, Unit};
 use super::clients::NUMBERS;
 use crate::clock;
 
-/// Bytes are counted in units of this size.
+/// `governor` counts in cells. A cell is one call, or this many bytes for a rule about bytes.
 const CELL_BYTES: u64 = 1 << 10;
 
 /// After a rule for all clients has delayed two different clients, the rule counts as shared for
 /// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely is admitted
 /// too.
-const SHARED: Duration = Duration::from_secs(3600);
+const SHARED_FOR: Duration = Duration::from_secs(3600);
+
+/// No client has this number.
+const NO_CLIENT: usize = usize::MAX;
 
 /// The clock of all rules, in the time since the start of the process.
 pub(super) fn now() -> Duration {
@@ -53,80 +63,13 @@ impl Clock for TimeOfCheck {
     }
 }
 
-/// The state of a rule for one client, or for all clients together. Each call writes to it, so it
-/// has its own cache line: that avoids false sharing between workers.
-#[derive(Debug, Default)]
-#[repr(align(64))]
-struct Slot {
-    /// `governor`'s state: the time, in nanoseconds, at which the full burst is available again.
-    due: AtomicU64,
-    /// All calls. The calls admitted at once are `calls - delayed - refused`: another counter would
-    /// slow down every call.
-    calls: AtomicU64,
-    delayed: AtomicU64,
-    refused: AtomicU64,
-    /// Reservations that were refunded.
-    refunded: AtomicU64,
-    /// Nanoseconds of the rate that bytes have taken.
-    carried: AtomicU64,
-    /// Nanoseconds of the rate that were taken up to the last measurement.
-    measured: AtomicU64,
-}
-
-/// One slot for each client number, or a single slot if the rule applies to all clients together.
-#[derive(Debug, Clone)]
-struct Slots(Arc<[Slot]>);
-
-impl Slots {
-    fn get(&self, number: usize) -> &Slot {
-        let last = self.0.len() - 1;
-        #[expect(clippy::indexing_slicing, reason = "there is at least one slot")]
-        &self.0[number.min(last)]
-    }
-}
-
-impl StateStore for Slots {
-    type Key = usize;
-
-    fn measure_and_replace<T, F, E>(&self, number: &usize, decide: F) -> Result<T, E>
-    where
-        F: Fn(Option<Nanos>) -> Result<(T, Nanos), E>,
-    {
-        let due = &self.get(*number).due;
-        let mut before = due.load(Ordering::Relaxed);
-        loop {
-            let (decision, after) = decide(Some(before.into()))?;
-            let order = Ordering::Relaxed;
-            match due.compare_exchange_weak(before, after.as_u64(), order, order) {
-                Ok(_) => return Ok(decision),
-                Err(now) => before = now,
-            }
-        }
-    }
-}
-
-/// A rule with its state.
-#[derive(Debug)]
-pub(super) struct Rate {
-    pub rule: RateRule,
-    /// The text of the rule, as in the settings.
-    pub name: String,
-    limiter: RateLimiter<usize, Slots, TimeOfCheck, NoOpMiddleware<Duration>>,
-    slots: Slots,
-    /// For a rule that applies to all clients together: the calls of each client that wait. No call
-    /// waits for a trial rule.
-    waiting: Box<[AtomicU64]>,
-    /// The client whose call was delayed last, and until when the rule is shared, in nanoseconds.
-    last_delayed: AtomicUsize,
-    shared_until: AtomicU64,
-    /// Nanoseconds of the rate that a call takes, or a byte for a rule about bytes.
-    unit_nanos: f64,
-    /// Nanoseconds of the rate that the admission of a call takes.
-    call_nanos: u64,
-    /// The highest number of admitted calls that was reported.
-    reported: AtomicU64,
-    /// The use at the last measurement, in thousandths of the rate.
-    used: AtomicU64,
+/// What a rule decides about a call.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Verdict {
+    /// The call is charged, and may start after `wait`. That is zero if it is within the limit.
+    Accepted { wait: Duration },
+    /// The call may not wait as long as it would have to, and is not charged.
+    Refused { again_after: Duration },
 }
 
 /// What a rule has counted since it took effect.
@@ -137,199 +80,332 @@ pub struct Counts {
     pub refused: u64,
 }
 
+/// A rule with its state.
+#[derive(Debug)]
+pub(super) struct Rate {
+    pub rule: RateRule,
+    /// The text of the rule, as in the settings.
+    pub name: String,
+    limiter: RateLimiter<usize, Slots, TimeOfCheck, NoOpMiddleware<Duration>>,
+    /// The same slots as in `limiter`.
+    slots: Slots,
+    waiters: Waiters,
+    /// The cost of one call, or of one byte for a rule about bytes.
+    unit_nanos: f64,
+    /// The cost of one cell, which [`Self::take`] charges for each call.
+    call_nanos: u64,
+    /// The highest number of admitted calls that [`Self::counts`] has returned.
+    admitted_reported: AtomicU64,
+    /// The use at the last measurement, in thousandths of the rate.
+    used_thousandths: AtomicU64,
+}
+
 impl Rate {
     pub(super) fn new(rule: RateRule) -> Self {
-        let cells = |amount: u64| {
-            let cells = if rule.unit == Unit::Bytes { amount / CELL_BYTES } else { amount };
-            NonZeroU32::new(u32::try_from(cells).unwrap_or(u32::MAX)).unwrap_or(NonZeroU32::MIN)
+        let units_per_cell = if rule.unit == Unit::Bytes { CELL_BYTES } else { 1 };
+        let cells = |units: u64| {
+            let cells = u32::try_from(units / units_per_cell).unwrap_or(u32::MAX);
+            NonZeroU32::new(cells).unwrap_or(NonZeroU32::MIN)
         };
         let quota = Quota::per_second(cells(rule.rate)).allow_burst(cells(rule.burst));
-        let (slots, waiting) = if rule.per_client { (NUMBERS, 0) } else { (1, NUMBERS) };
-        let slots = Slots((0..slots).map(|_| Slot::default()).collect());
         let unit_nanos = 1e9 / rule.rate as f64;
-        let units = if rule.unit == Unit::Bytes { CELL_BYTES as f64 } else { 1.0 };
+
+        let slots = Slots::new(if rule.per_client { NUMBERS } else { 1 });
+        let waiters = Waiters::new(if rule.per_client { 0 } else { NUMBERS });
+
         // The limiter takes the present time of its clock as its origin. That origin must be 0.
         NOW.set(Duration::ZERO);
         Self {
             name: rule.to_string(),
             limiter: RateLimiter::new(quota, slots.clone(), TimeOfCheck),
             slots,
-            waiting: (0..waiting).map(|_| AtomicU64::new(0)).collect(),
-            last_delayed: AtomicUsize::new(usize::MAX),
-            shared_until: AtomicU64::new(0),
+            waiters,
             unit_nanos,
-            call_nanos: (units * unit_nanos) as u64,
-            reported: AtomicU64::new(0),
-            used: AtomicU64::new(0),
+            call_nanos: (units_per_cell as f64 * unit_nanos) as u64,
+            admitted_reported: AtomicU64::new(0),
+            used_thousandths: AtomicU64::new(0),
             rule,
         }
-    }
-
-    /// Charges a call of this client. Returns how long the call has to wait. If it may not wait
-    /// that long, the call takes nothing.
-    ///
-    /// When several clients share a rule, the time that the waiting calls of one client take counts
-    /// twice. So one client fills at most half of the longest wait, and the calls of the other
-    /// clients are still admitted.
-    pub(super) fn take(
-        &self,
-        number: usize,
-        now: Duration,
-        may_wait: &mut impl FnMut(Duration) -> bool,
-    ) -> Result<Duration, Duration> {
-        NOW.set(now);
-        let slot = self.slots.get(number);
-        // Writes first, to own the cache line. The limiter reads the slot and then writes it, which
-        // would otherwise transfer the line from another core twice.
-        slot.calls.fetch_add(1, Ordering::Relaxed);
-        let Err(not_until) = self.limiter.check_key(&number) else { return Ok(Duration::ZERO) };
-        let wait = not_until.wait_time_from(now);
-        if !may_wait(wait.saturating_add(self.own_part(number, now))) {
-            slot.refused.fetch_add(1, Ordering::Relaxed);
-            return Err(wait);
-        }
-        // The next call waits behind this one.
-        slot.charge(self.call_nanos, now);
-        slot.delayed.fetch_add(1, Ordering::Relaxed);
-        Ok(wait)
-    }
-
-    /// The time that the waiting calls of this client take, if the rule is shared.
-    fn own_part(&self, number: usize, now: Duration) -> Duration {
-        let Some(calls) = self.waiting.get(number) else { return Duration::ZERO };
-        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        let last = self.last_delayed.load(Ordering::Relaxed);
-        if last != number {
-            self.last_delayed.store(number, Ordering::Relaxed);
-            if last != usize::MAX {
-                self.shared_until.store(nanos(now + SHARED), Ordering::Relaxed);
-            }
-        }
-        if self.shared_until.load(Ordering::Relaxed) < nanos(now) {
-            return Duration::ZERO;
-        }
-        Duration::from_nanos(self.call_nanos.saturating_mul(calls.load(Ordering::Relaxed)))
-    }
-
-    /// Another rule has refused the call, so it takes nothing here and does not count. `delayed` is
-    /// 1 if this rule has delayed it, else 0.
-    pub(super) fn forget_call(&self, number: usize, delayed: u64) {
-        let slot = self.slots.get(number);
-        slot.refund(self.call_nanos);
-        slot.delayed.fetch_sub(delayed, Ordering::Relaxed);
-        slot.calls.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    /// Refunds an abandoned call: its charge, or for a rule about bytes the `bytes` of its request.
-    pub(super) fn refund(&self, number: usize, bytes: usize) {
-        let slot = self.slots.get(number);
-        slot.refund(if self.is_about_bytes() { self.nanos(bytes) } else { self.call_nanos });
-        slot.refunded.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// A call of this client waits from now on.
-    pub(super) fn wait_begins(&self, number: usize) {
-        if let Some(calls) = self.waiting.get(number) {
-            calls.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    pub(super) fn wait_ends(&self, number: usize) {
-        if let Some(calls) = self.waiting.get(number) {
-            calls.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Charges bytes that a call has carried; only for rules about bytes. Later calls wait until
-    /// the rate has covered these bytes.
-    pub(super) fn charge(&self, number: usize, bytes: usize, now: Duration) {
-        let slot = self.slots.get(number);
-        let nanos = self.nanos(bytes);
-        slot.charge(nanos, now);
-        slot.carried.fetch_add(nanos, Ordering::Relaxed);
-    }
-
-    /// Charges the real bytes of a request instead of the 1 KiB that [`Self::take`] has charged;
-    /// only for rules about bytes.
-    pub(super) fn charge_request(&self, number: usize, bytes: usize) {
-        let slot = self.slots.get(number);
-        let nanos = self.nanos(bytes);
-        let corrected = |due: u64| Some(due.saturating_add(nanos).saturating_sub(self.call_nanos));
-        let _before = slot.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, corrected);
-        slot.carried.fetch_add(nanos, Ordering::Relaxed);
-    }
-
-    fn nanos(&self, bytes: usize) -> u64 {
-        (bytes as f64 * self.unit_nanos) as u64
     }
 
     pub(super) fn is_about_bytes(&self) -> bool {
         self.rule.unit == Unit::Bytes
     }
 
-    /// Whether this client has its full burst again, like a new client.
-    pub(super) fn has_recovered(&self, number: usize, now: Duration) -> bool {
-        !self.rule.per_client
-            || u128::from(self.slots.get(number).due.load(Ordering::Relaxed)) <= now.as_nanos()
+    /// Charges a call of this client. If the call exceeds the limit, `may_wait` decides whether it
+    /// is delayed or refused.
+    ///
+    /// When several clients share a rule, the cost of the client's own waiting calls counts twice
+    /// in that decision. So one client fills at most half of the longest wait, and the calls of the
+    /// other clients are still admitted.
+    pub(super) fn take(
+        &self,
+        number: usize,
+        now: Duration,
+        may_wait: &mut impl FnMut(Duration) -> bool,
+    ) -> Verdict {
+        NOW.set(now);
+        let slot = self.slots.get(number);
+        // This write comes first, to own the cache line. The limiter reads the slot and then writes
+        // it, which would otherwise transfer the line from another core twice.
+        slot.calls.fetch_add(1, Relaxed);
+        let wait = match self.limiter.check_key(&number) {
+            Ok(()) => return Verdict::Accepted { wait: Duration::ZERO },
+            Err(not_until) => not_until.wait_time_from(now),
+        };
+
+        self.waiters.note_over_limit(number, now);
+        let own_calls = self.waiters.own_calls_if_shared(number, now);
+        let own_cost = Duration::from_nanos(self.call_nanos.saturating_mul(own_calls));
+        if !may_wait(wait.saturating_add(own_cost)) {
+            slot.refused.fetch_add(1, Relaxed);
+            return Verdict::Refused { again_after: wait };
+        }
+
+        // `governor` charges only calls within the limit, but the next call must wait behind this
+        // one.
+        slot.charge(self.call_nanos, now);
+        slot.delayed.fetch_add(1, Relaxed);
+        Verdict::Accepted { wait }
     }
 
-    /// Resets the rate of slot `number`, because a new client gets that slot.
+    /// Reverts the charge and the counts of [`Self::take`], because another rule has refused the
+    /// call that this rule had accepted.
+    pub(super) fn undo_take(&self, number: usize, was_delayed: bool) {
+        let slot = self.slots.get(number);
+        slot.refund(self.call_nanos);
+        if was_delayed {
+            slot.delayed.fetch_sub(1, Relaxed);
+        }
+        slot.calls.fetch_sub(1, Relaxed);
+    }
+
+    /// Refunds a call that was abandoned while it waited. `bytes` is the length of its request.
+    pub(super) fn refund(&self, number: usize, bytes: usize) {
+        let slot = self.slots.get(number);
+        let cost = if self.is_about_bytes() { self.cost_nanos(bytes) } else { self.call_nanos };
+        slot.refund(cost);
+        slot.refunded.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a call of this client as waiting, until [`Self::wait_ends`].
+    pub(super) fn wait_begins(&self, number: usize) {
+        if let Some(calls) = self.waiters.calls_by_client.get(number) {
+            calls.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub(super) fn wait_ends(&self, number: usize) {
+        if let Some(calls) = self.waiters.calls_by_client.get(number) {
+            calls.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// Charges the real bytes of a request instead of the one cell that [`Self::take`] has charged.
+    /// Call it only for rules about bytes.
+    pub(super) fn charge_request(&self, number: usize, bytes: usize) {
+        let slot = self.slots.get(number);
+        let cost = self.cost_nanos(bytes);
+        slot.update_due(|due| due.saturating_add(cost).saturating_sub(self.call_nanos));
+        slot.bytes_cost_nanos.fetch_add(cost, Relaxed);
+    }
+
+    /// Charges bytes of a response. Later calls wait until the rate has covered these bytes. Call
+    /// it only for rules about bytes.
+    pub(super) fn charge(&self, number: usize, bytes: usize, now: Duration) {
+        let slot = self.slots.get(number);
+        let cost = self.cost_nanos(bytes);
+        slot.charge(cost, now);
+        slot.bytes_cost_nanos.fetch_add(cost, Relaxed);
+    }
+
+    fn cost_nanos(&self, bytes: usize) -> u64 {
+        (bytes as f64 * self.unit_nanos) as u64
+    }
+
+    /// Whether this client has its full burst again, like a new client.
+    pub(super) fn has_recovered(&self, number: usize, now: Duration) -> bool {
+        if !self.rule.per_client {
+            return true;
+        }
+        self.slots.get(number).due_nanos.load(Relaxed) <= saturating_nanos(now)
+    }
+
+    /// Restores the full burst of slot `number`, because a new client gets that slot.
     pub(super) fn forget(&self, number: usize) {
         if self.rule.per_client {
-            self.slots.get(number).due.store(0, Ordering::Relaxed);
+            self.slots.get(number).due_nanos.store(0, Relaxed);
         }
     }
 
     /// The sum over all clients.
     pub(super) fn counts(&self) -> Counts {
-        let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        let sum = self.slots.0.iter().fold(Counts::default(), |sum, slot| Counts {
-            admitted: sum.admitted + of(&slot.calls),
-            delayed: sum.delayed + of(&slot.delayed),
-            refused: sum.refused + of(&slot.refused),
-        });
-        let admitted = sum.admitted.saturating_sub(sum.delayed + sum.refused);
+        let mut calls = 0;
+        let mut delayed = 0;
+        let mut refused = 0;
+        for slot in self.slots.iter() {
+            calls += slot.calls.load(Relaxed);
+            delayed += slot.delayed.load(Relaxed);
+            refused += slot.refused.load(Relaxed);
+        }
+        let admitted = calls.saturating_sub(delayed + refused);
         // A call that is being refused looks admitted for a moment. The number that is reported
         // must not go down.
-        let reported = self.reported.fetch_max(admitted, Ordering::Relaxed);
-        Counts { admitted: admitted.max(reported), ..sum }
+        let reported = self.admitted_reported.fetch_max(admitted, Relaxed);
+        Counts { admitted: admitted.max(reported), delayed, refused }
     }
 
-    /// Measures how much of the rate was taken since the last time, `time` ago, by the client that
-    /// took most.
-    pub(super) fn measure(&self, time: Duration) {
-        // A rule about bytes counts its use in `carried`, not by calls.
+    /// Measures how much of the rate the busiest client has used since the last measurement, which
+    /// was `elapsed` ago.
+    pub(super) fn measure(&self, elapsed: Duration) {
+        // A rule about bytes is used by bytes alone, and not by calls.
         let call_nanos = if self.is_about_bytes() { 0 } else { self.call_nanos };
-        let taken = self.slots.0.iter().map(|slot| slot.newly_taken(call_nanos)).max();
-        let used = u128::from(taken.unwrap_or_default()) * 1000 / time.as_nanos().max(1);
-        self.used.store(u64::try_from(used).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let costs = self.slots.iter().map(|slot| slot.measure_new_cost(call_nanos));
+        let highest_cost = costs.max().unwrap_or(0);
+        let thousandths = u128::from(highest_cost) * 1000 / elapsed.as_nanos().max(1);
+        self.used_thousandths.store(u64::try_from(thousandths).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// What was measured last, in thousandths of the rate.
+    /// The result of the last measurement, in thousandths of the rate.
     pub(super) fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.used_thousandths.load(Relaxed)
     }
 }
 
+/// The calls that wait for a rule that applies to all clients together. No call waits for a trial
+/// rule.
+#[derive(Debug)]
+struct Waiters {
+    /// The index is the client's number. This is empty for a per-client rule, which is never
+    /// shared.
+    calls_by_client: Box<[AtomicU64]>,
+    /// The client whose call exceeded the limit last, or [`NO_CLIENT`].
+    last_over_limit: AtomicUsize,
+    shared_until_nanos: AtomicU64,
+}
+
+impl Waiters {
+    fn new(clients: usize) -> Self {
+        Self {
+            calls_by_client: (0..clients).map(|_| AtomicU64::new(0)).collect(),
+            last_over_limit: AtomicUsize::new(NO_CLIENT),
+            shared_until_nanos: AtomicU64::new(0),
+        }
+    }
+
+    /// Records that a call of this client exceeds the limit. If the previous such call was of
+    /// another client, the rule counts as shared.
+    fn note_over_limit(&self, number: usize, now: Duration) {
+        if self.calls_by_client.is_empty() {
+            return;
+        }
+        let previous = self.last_over_limit.load(Relaxed);
+        if previous != number {
+            self.last_over_limit.store(number, Relaxed);
+            if previous != NO_CLIENT {
+                self.shared_until_nanos.store(saturating_nanos(now + SHARED_FOR), Relaxed);
+            }
+        }
+    }
+
+    /// The number of this client's waiting calls, or 0 if the rule does not count as shared.
+    fn own_calls_if_shared(&self, number: usize, now: Duration) -> u64 {
+        let Some(calls) = self.calls_by_client.get(number) else { return 0 };
+        let is_shared = saturating_nanos(now) <= self.shared_until_nanos.load(Relaxed);
+        if is_shared { calls.load(Relaxed) } else { 0 }
+    }
+}
+
+/// The state of a rule for one client, or for all clients together. Each call writes to it, so it
+/// has its own cache line: that avoids false sharing between workers.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Slot {
+    /// `governor`'s state: the time at which all charges are paid off, and the full burst is
+    /// available again.
+    due_nanos: AtomicU64,
+    /// All calls. The calls admitted at once are `calls - delayed - refused`: another counter would
+    /// slow down every call.
+    calls: AtomicU64,
+    delayed: AtomicU64,
+    refused: AtomicU64,
+    /// Calls that were abandoned while they waited.
+    refunded: AtomicU64,
+    /// The total cost of the bytes of requests and responses.
+    bytes_cost_nanos: AtomicU64,
+    /// The total cost of calls and bytes at the last measurement.
+    measured_cost_nanos: AtomicU64,
+}
+
 impl Slot {
-    fn refund(&self, nanos: u64) {
-        let less = |due: u64| Some(due.saturating_sub(nanos));
-        let _before = self.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+    fn charge(&self, cost_nanos: u64, now: Duration) {
+        let now = saturating_nanos(now);
+        self.update_due(|due| due.max(now).saturating_add(cost_nanos));
     }
 
-    fn charge(&self, nanos: u64, now: Duration) {
-        let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
-        let charged = |due: u64| Some(due.max(now).saturating_add(nanos));
-        let _before = self.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+    fn refund(&self, cost_nanos: u64) {
+        self.update_due(|due| due.saturating_sub(cost_nanos));
     }
 
-    /// Nanoseconds of the rate that were taken since the last measurement.
-    fn newly_taken(&self, call_nanos: u64) -> u64 {
-        let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        let calls = of(&self.calls).saturating_sub(of(&self.refused) + of(&self.refunded));
-        let taken = calls.saturating_mul(call_nanos).saturating_add(of(&self.carried));
-        taken.saturating_sub(self.measured.swap(taken, Ordering::Relaxed))
+    fn update_due(&self, change: impl Fn(u64) -> u64) {
+        // The update cannot fail, because the closure always returns `Some`.
+        let _previous = self.due_nanos.fetch_update(Relaxed, Relaxed, |due| Some(change(due)));
     }
+
+    /// Returns the nanoseconds that were charged since the last measurement, if each call costs
+    /// `call_nanos`.
+    fn measure_new_cost(&self, call_nanos: u64) -> u64 {
+        let calls = self.calls.load(Relaxed);
+        let uncharged_calls = self.refused.load(Relaxed) + self.refunded.load(Relaxed);
+        let calls_cost = calls.saturating_sub(uncharged_calls).saturating_mul(call_nanos);
+        let total = calls_cost.saturating_add(self.bytes_cost_nanos.load(Relaxed));
+        let previous_total = self.measured_cost_nanos.swap(total, Relaxed);
+        total.saturating_sub(previous_total)
+    }
+}
+
+/// One slot for each client number, or a single slot if the rule applies to all clients together.
+#[derive(Debug, Clone)]
+struct Slots(Arc<[Slot]>);
+
+impl Slots {
+    fn new(count: usize) -> Self {
+        Self((0..count).map(|_| Slot::default()).collect())
+    }
+
+    /// If there is only one slot, every number selects it.
+    fn get(&self, number: usize) -> &Slot {
+        let last = self.0.len() - 1;
+        #[expect(clippy::indexing_slicing, reason = "there is at least one slot")]
+        &self.0[number.min(last)]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Slot> {
+        self.0.iter()
+    }
+}
+
+impl StateStore for Slots {
+    type Key = usize;
+
+    fn measure_and_replace<T, F, E>(&self, number: &usize, decide: F) -> Result<T, E>
+    where
+        F: Fn(Option<Nanos>) -> Result<(T, Nanos), E>,
+    {
+        let due = &self.get(*number).due_nanos;
+        let mut before = due.load(Relaxed);
+        loop {
+            let (decision, after) = decide(Some(before.into()))?;
+            match due.compare_exchange_weak(before, after.as_u64(), Relaxed, Relaxed) {
+                Ok(_) => return Ok(decision),
+                Err(current) => before = current,
+            }
+        }
+    }
+}
+
+fn saturating_nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -348,7 +424,10 @@ mod tests {
     }
 
     fn take(rate: &Rate, number: usize, now: Duration, max_wait: Duration) -> Option<Duration> {
-        rate.take(number, now, &mut |wait| wait <= max_wait).ok()
+        match rate.take(number, now, &mut |wait| wait <= max_wait) {
+            Verdict::Accepted { wait } => Some(wait),
+            Verdict::Refused { .. } => None,
+        }
     }
 
     #[test]

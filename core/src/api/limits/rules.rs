@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::admission::{Admission, Reservation, TooMany};
 use super::clients::Connection;
-use super::limiter::{Counts, Rate};
+use super::limiter::{Counts, Rate, Verdict};
 
 /// The call type selects the rules for a call. The type of an RPC is its index in [`RPCS`]. Two
 /// more types follow: transactions that only read, and plain HTTP requests.
@@ -70,31 +70,34 @@ impl Group {
         Self { rates: rates.into(), of_bytes }
     }
 
-    /// Charges the call to each rule, or to none of them. Returns the longest wait.
+    /// Charges the call to each rule, or to none of them. An accepted call gets the longest wait.
     fn take(
         &self,
         number: usize,
         now: Duration,
         may_wait: &mut impl FnMut(Duration) -> bool,
-    ) -> Result<Duration, Duration> {
+    ) -> Verdict {
         let mut longest = Duration::ZERO;
         // A bit for each rule that delays the call. A list has at most 64 rules.
         let mut delaying = 0_u64;
-        for (at, rate) in self.rates.iter().enumerate() {
+        for (index, rate) in self.rates.iter().enumerate() {
             match rate.take(number, now, may_wait) {
-                Ok(wait) => {
+                Verdict::Accepted { wait } => {
                     longest = longest.max(wait);
-                    delaying |= u64::from(!wait.is_zero()) << at;
-                }
-                Err(wait) => {
-                    for (before, rate) in self.rates.iter().take(at).enumerate() {
-                        rate.forget_call(number, delaying >> before & 1);
+                    if !wait.is_zero() {
+                        delaying |= 1 << index;
                     }
-                    return Err(wait);
+                }
+                refused @ Verdict::Refused { .. } => {
+                    for (earlier, rate) in self.rates.iter().take(index).enumerate() {
+                        let was_delayed = delaying & (1 << earlier) != 0;
+                        rate.undo_take(number, was_delayed);
+                    }
+                    return refused;
                 }
             }
         }
-        Ok(longest)
+        Verdict::Accepted { wait: longest }
     }
 }
 
@@ -166,14 +169,21 @@ impl Rules {
             return Ok(Default::default());
         };
         let client = &connection.client;
+        let trial_verdict = trial.take(client.number, now, &mut may_wait);
+        let wait = match limits.take(client.number, now, &mut may_wait) {
+            Verdict::Accepted { wait } => wait,
+            Verdict::Refused { again_after } => {
+                client.refused.fetch_add(1, Ordering::Relaxed);
+                return Err(TooMany { again_after });
+            }
+        };
+
         // If the trial rules refuse a call, they are not charged for its response: under enforced
         // rules the call would have no response.
-        let tried = trial.take(client.number, now, &mut may_wait);
-        let wait = limits.take(client.number, now, &mut may_wait).map_err(|again_after| {
-            client.refused.fetch_add(1, Ordering::Relaxed);
-            TooMany { again_after }
-        })?;
-        let of_trial = tried.ok().and_then(|_wait| trial.of_bytes.clone());
+        let of_trial = match trial_verdict {
+            Verdict::Accepted { .. } => trial.of_bytes.clone(),
+            Verdict::Refused { .. } => None,
+        };
         let admission = Admission([limits.of_bytes.clone(), of_trial]);
         for rate in admission.0.iter().flatten().flat_map(|rates| rates.iter()) {
             rate.charge_request(client.number, bytes);

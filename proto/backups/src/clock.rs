@@ -15,6 +15,7 @@ pub const CLOCK_TOLERANCE_MS: i64 = 2000;
 pub const STEP_BACK_MS: i64 = 2 * CLOCK_TOLERANCE_MS;
 /// The response to a slower request does not show precisely enough when it was made.
 const SAMPLE_WITHIN: Duration = Duration::from_secs(1);
+/// The object store's clock was set if a sample differs from the estimate by more than this.
 const STEP_MIN_MS: u64 = 60_000;
 
 /// The clocks of a host. The simulation has its own.
@@ -83,7 +84,9 @@ pub struct Clocks {
 
 #[derive(Default)]
 struct Estimate {
+    /// When the last sample was taken, and the object store's time then.
     sample: Option<(Instant, i64)>,
+    /// When the object store's clock was last found to have been set.
     stepped: Option<Instant>,
 }
 
@@ -145,7 +148,10 @@ impl Clocks {
         if took > SAMPLE_WITHIN {
             return;
         }
-        let unix_ms = unix_ms - unix_ms.rem_euclid(1000) + 500 + milliseconds(took / 2);
+
+        // On average, the response was dated in the middle of that second and of the round trip.
+        let second_ms = unix_ms - unix_ms.rem_euclid(1000);
+        let unix_ms = second_ms + 500 + milliseconds(took / 2);
         let mut estimate = self.estimate();
         if estimate.at(now).is_some_and(|expected| expected.abs_diff(unix_ms) > STEP_MIN_MS) {
             estimate.stepped = Some(now);

@@ -16,9 +16,8 @@ const PRIVATE: &str = "age-secret-key-";
 pub fn without_private_keys(text: &str) -> String {
     let mut shown = String::new();
     let mut rest = text;
-    while let Some((before, key)) =
-        rest.to_ascii_lowercase().find(PRIVATE).map(|at| rest.split_at(at))
-    {
+    while let Some(start) = rest.to_ascii_lowercase().find(PRIVATE) {
+        let (before, key) = rest.split_at(start);
         shown += before;
         shown += "(a private key)";
         rest = key.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '-');
@@ -31,6 +30,7 @@ pub fn without_private_keys(text: &str) -> String {
 pub struct Recipients {
     keys: Vec<Arc<dyn age::Recipient + Send + Sync>>,
     id: Id,
+    /// The operator has written `none`, and has not merely left the setting empty.
     is_turned_off: bool,
 }
 
@@ -120,11 +120,12 @@ impl Identities {
         };
         let file = File::open(path).map_err(|error| failed(&error))?;
         let file = age::IdentityFile::from_buffer(BufReader::new(file));
-        let keys = file.map_err(|error| failed(&error))?.into_identities();
-        match keys.map_err(|error| failed(&error))? {
-            keys if keys.is_empty() => Err(failed(&"the file has no key")),
-            keys => Ok(Self(keys)),
+        let file = file.map_err(|error| failed(&error))?;
+        let keys = file.into_identities().map_err(|error| failed(&error))?;
+        if keys.is_empty() {
+            return Err(failed(&"the file has no key"));
         }
+        Ok(Self(keys))
     }
 
     /// `object` is the name for messages.

@@ -53,8 +53,10 @@ impl Entry {
 
     /// By the leader's clock. The other clock is the object store's.
     pub fn time(&self) -> Option<Reading> {
-        let reading = || Reading { unix_ms: self.unix_ms, skew_ms: self.envelope().skew_ms };
-        (self.unix_ms != 0).then(reading)
+        if self.unix_ms == 0 {
+            return None;
+        }
+        Some(Reading { unix_ms: self.unix_ms, skew_ms: self.envelope().skew_ms })
     }
 
     fn envelope(&self) -> Envelope {
@@ -110,6 +112,7 @@ impl Segment {
         else {
             return Err(Error::usage("a log segment needs consecutive entries"));
         };
+
         let latest_ms = store_ms.map_or(i64::MAX, |it| it.saturating_add(STEP_BACK_MS));
         let time = |entry: &Entry| entry.time().filter(|it| it.earliest_ms() <= latest_ms);
         let times: Vec<_> = self.entries.iter().filter(|it| it.is_write()).map(time).collect();
@@ -154,7 +157,7 @@ fn first_if_all_are_certain(times: &[Option<Reading>]) -> Option<i64> {
     let certain = times.iter().map(|time| time.filter(|it| it.skew_ms == 0).map(|it| it.unix_ms));
     let times: Vec<_> = certain.collect::<Option<_>>()?;
     let rises = times.is_sorted_by(|a, b| a.saturating_sub(*b) <= CLOCK_TOLERANCE_MS);
-    times.first().copied().filter(|_| rises)
+    if rises { times.first().copied() } else { None }
 }
 
 pub(crate) fn newer_format(path: &str, format: u32) -> Error {
@@ -187,9 +190,11 @@ pub(crate) fn decode(
         FORMAT => {}
         format => return Err(newer_format(path, format)),
     }
-    if bytes.try_get_u64().map_err(|_| cut())? != 0 {
+    let recipients = bytes.try_get_u64().map_err(|_| cut())?;
+    if recipients != 0 {
         bytes = identities.decrypt(path, &bytes)?.into();
     }
+
     let entries = (name.first..=name.last).map(|index| take_entry(index, &mut bytes));
     let entries: Vec<_> = entries.collect::<Option<_>>().ok_or_else(cut)?;
     if !bytes.is_empty() || entries.last().map(|it| it.position().checksum) != Some(name.checksum) {
@@ -203,7 +208,10 @@ fn take_entry(index: u64, bytes: &mut Bytes) -> Option<Entry> {
     let unix_ms = bytes.try_get_i64().ok()?;
     let revision = bytes.try_get_i64().ok()?;
     let length = usize::try_from(bytes.try_get_u32().ok()?).ok()?;
-    let data = (length <= bytes.len()).then(|| bytes.split_to(length))?;
+    if length > bytes.len() {
+        return None;
+    }
+    let data = bytes.split_to(length);
     Some(Entry { index, term, unix_ms, revision, data })
 }
 

@@ -33,7 +33,7 @@ pub struct Span {
 #[derive(Debug)]
 pub(super) struct Stretch<'a> {
     pub(super) first: BackupName,
-    /// With the first one.
+    /// All its backups, including `first`.
     pub(super) backups: &'a [BackupName],
     pub(super) links: Links,
     last_revision: i64,
@@ -99,8 +99,8 @@ impl Catalog {
         let longest = all.last()?;
         let names = all.iter().map(|link| link.segment);
         let (position, continued) = names.enumerate().max_by_key(|(_, name)| name.number)?;
-        let follows = |it: &&Heartbeat| {
-            (it.timeline, it.checksum) == (continued.timeline, continued.checksum)
+        let follows = |heartbeat: &&Heartbeat| {
+            heartbeat.timeline == continued.timeline && heartbeat.checksum == continued.checksum
         };
         let beats = self.heartbeats.iter().filter(follows).map(|it| it.until_ms);
         let is_later = beats.chain([continued.until_ms]).any(|it| it > longest.latest_ms());
@@ -158,9 +158,9 @@ impl Catalog {
     /// The segments that lead to the end of a timeline, with each index at most once.
     ///
     /// Two members may have stored the same entries, and a copy of a cluster other ones. So the
-    /// chain is built from its end: before each segment comes the
-    /// one that ends with the entry that it follows, or else one that has this index. The reader
-    /// compares the checksums at each joint again.
+    /// chain is built from its end: before each segment comes the one that ends with the entry that
+    /// it follows, or else one that has this index. The reader compares the checksums at each joint
+    /// again.
     pub(super) fn chain(&self, timeline: Id) -> Links {
         let all = self.segments_of(timeline);
         let mut backwards = (0..all.len()).rev().zip(all.iter().rev()).peekable();
@@ -176,6 +176,7 @@ impl Catalog {
                 }
                 _ => runs.push((position..position + 1, last)),
             }
+
             let index = segment.first.saturating_sub(1);
             let mut exact = None;
             while let Some((position, link)) = backwards.next_if(|(_, link)| link.last >= index) {
@@ -184,10 +185,13 @@ impl Catalog {
                     exact = Some((position, link));
                 }
             }
-            next = exact
-                .or_else(|| (lowest <= index).then(|| around(&all, index))?)
-                .or(backwards.peek().copied());
+            next = exact;
+            if next.is_none() && lowest <= index {
+                next = around(&all, index);
+            }
+            next = next.or(backwards.peek().copied());
         }
+
         let mut chain = Links::default();
         for (run, last) in runs.into_iter().rev() {
             chain.extend_from(&all, run);
@@ -203,7 +207,7 @@ impl Catalog {
             let chain = backups.first().map(|it| self.chain(it.timeline)).unwrap_or_default();
             while let Some(&first) = backups.first() {
                 let stretch = self.stretch(first, backups, &chain);
-                backups = backups.split_at(stretch.backups.len()).1;
+                (_, backups) = backups.split_at(stretch.backups.len());
                 stretches.push(stretch);
             }
         }
@@ -218,31 +222,38 @@ impl Catalog {
         chain: &Links,
     ) -> Stretch<'a> {
         let (before, later) = chain.split_at(chain.partition_point(|it| it.last <= first.index));
+        // This becomes the last entry that the log reaches without a gap.
         let mut index = first.index;
         let follows = |link: &Link| {
             let follows = link.segment.first - 1 <= index;
-            index = if follows { link.last } else { index };
+            if follows {
+                index = link.last;
+            }
             follows
         };
         let (links, after_gap) = later.split_at(later.iter().take_while(follows).count());
         let (backups, beyond) = backups.split_at(backups.partition_point(|it| it.index <= index));
+
         let end = links.last().or(before.last()).filter(|link| link.last == index);
         let end = end.map(|link| link.segment).filter(|segment| segment.last == index);
-        let is_at_end = |it: &&Heartbeat| {
-            (it.timeline, it.index) == (first.timeline, index)
-                && end.is_none_or(|end| end.checksum == it.checksum)
+        let is_at_end = |heartbeat: &&Heartbeat| {
+            heartbeat.timeline == first.timeline
+                && heartbeat.index == index
+                && end.is_none_or(|end| end.checksum == heartbeat.checksum)
         };
         let times = self.heartbeats.iter().filter(is_at_end).map(|it| it.until_ms);
         let complete_ms = times.chain(end.map(|it| it.until_ms)).max().unwrap_or_default();
         let written_ms = links.last().map_or(0, |link| link.latest_ms());
+
         let whole = links.iter().filter(|link| link.last == link.segment.last);
         let revisions = whole.map(|link| link.segment.revision);
         let revision = revisions.chain(backups.iter().map(|it| it.revision)).max().unwrap_or(0);
-        let next_backup = beyond.iter().find(|it| it.revision > revision).map(|it| it.index);
+
         // A heartbeat follows a stored entry, so it shows that the end of the log is missing.
         let stored = self.segments_of(first.timeline).last().map_or(index, |it| it.last.max(index));
         let is_beyond = |it: &&Heartbeat| it.timeline == first.timeline && it.index > stored;
         let lost_end = self.heartbeats.iter().rfind(is_beyond);
+
         // Lost entries that changed no key may have changed users or leases.
         // Retention leaves such gaps only between backups without a log.
         let has_no_loss = |idle: &&BackupName| {
@@ -250,17 +261,21 @@ impl Catalog {
             lost_end.is_none() && after_gap.get(0).is_none_or(is_expired)
         };
         let idle = beyond.first().filter(|it| it.revision == revision).filter(has_no_loss);
+        let witness = idle.or(backups.last().filter(|it| it.index == index)).copied();
+
+        let next_backup = beyond.iter().find(|it| it.revision > revision).map(|it| it.index);
         let next_segment = after_gap.get(0).map(|link| link.segment.first - 1);
         let next_segment = next_segment.or(lost_end.map(|it| it.index));
+        let last_missing = next_segment.into_iter().chain(next_backup).min();
         Stretch {
-            witness: idle.or(backups.last().filter(|it| it.index == index)).copied(),
-            gap: next_segment.into_iter().chain(next_backup).min().map(|end| (index + 1, end)),
             first,
             backups,
             links,
             last_revision: revision,
             complete_ms,
             written_ms,
+            witness,
+            gap: last_missing.map(|last| (index + 1, last)),
         }
     }
 

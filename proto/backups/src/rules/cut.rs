@@ -43,7 +43,17 @@ pub(super) enum Uncertainty {
 }
 
 /// A revision that the time may mean.
-pub(super) type Choice = (i64, Basis);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Choice {
+    pub revision: i64,
+    pub basis: Basis,
+}
+
+impl Choice {
+    fn new(revision: i64, basis: Basis) -> Self {
+        Self { revision, basis }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Basis {
@@ -59,7 +69,8 @@ pub(super) enum Basis {
 #[derive(Clone, Copy)]
 struct Write {
     position: Position,
-    /// If it is not known, the last one that is. A member knows them since it has kept the log.
+    /// The write's revision or, if that is not known, the last known one. A member knows revisions
+    /// only from the time at which it began to keep the log.
     revision: i64,
     is_revision_known: bool,
     /// By the leader's clock. The other clock is the object store's.
@@ -76,12 +87,21 @@ impl Write {
         let Self { position: Position { index, .. }, revision, time, latest_ms, .. } = *self;
         Label { index, revision, earliest_ms: time.map_or(0, Reading::earliest_ms), latest_ms }
     }
+
+    fn as_next(&self) -> Next {
+        let Label { index, earliest_ms, .. } = self.label();
+        Next { index, earliest_ms }
+    }
 }
 
-/// What shows that the time has passed: the index of a write, and its earliest time.
-type Next = (u64, i64);
+/// The next write, which shows that the time has passed.
+#[derive(Clone, Copy)]
+struct Next {
+    index: u64,
+    earliest_ms: i64,
+}
 
-/// None if the time is outside the stretch, and several if a clock went back.
+/// There is no cut if the time is outside the stretch, and there are several if a clock went back.
 pub(super) fn cuts(
     catalog: &Catalog,
     stretch: &Stretch<'_>,
@@ -96,10 +116,12 @@ pub(super) fn cuts(
     }
     let found = places.into_iter().filter_map(|at| search.around(at).transpose());
     let mut found: Vec<_> = found.collect::<Result<_>>()?;
+
     // While the store is quiet, only heartbeats show the time after a step back.
-    let returned = search.labels.returned_to(unix_ms).map(|it| it.revision);
-    if let Some(revision) = returned.filter(|it| found.iter().all(|cut| cut.revision() < *it)) {
-        found.push(went_back(vec![(revision, Basis::AfterStep)]));
+    if let Some(Label { revision, .. }) = search.labels.returned_to(unix_ms)
+        && found.iter().all(|cut| cut.revision() < revision)
+    {
+        found.push(went_back(vec![Choice::new(revision, Basis::AfterStep)]));
     }
     if found.len() > 1 {
         // Each side of the step has its own cut, so their bounds add nothing.
@@ -124,11 +146,10 @@ pub(super) fn cut_at_end(
         return Ok(None);
     }
     let search = Search::new(catalog, stretch, unix_ms, contents);
-    let cut = if search.is_too_early() {
-        None
-    } else {
-        search.before(stretch.links.len(), Vec::new(), None)?
-    };
+    if search.is_too_early() {
+        return Ok(None);
+    }
+    let cut = search.before(stretch.links.len(), Vec::new(), None)?;
     Ok(cut.filter(|it| !matches!(it, Cut::Uncertain { cause: Uncertainty::NoTime, .. })))
 }
 
@@ -136,7 +157,7 @@ impl Cut {
     fn revision(&self) -> i64 {
         match self {
             Self::At { revision, .. } => *revision,
-            Self::Uncertain { choices, .. } => choices.first().map_or(0, |it| it.0),
+            Self::Uncertain { choices, .. } => choices.first().map_or(0, |it| it.revision),
         }
     }
 }
@@ -156,7 +177,9 @@ fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
         }
         is_before |= unix_ms.saturating_sub(segment.until_ms) > STEP_BACK_MS;
     }
-    places.extend(is_before.then_some(links.len()));
+    if is_before {
+        places.push(links.len());
+    }
     places
 }
 
@@ -178,15 +201,17 @@ impl<'a> Search<'a> {
         contents: &'a dyn Contents,
     ) -> Self {
         // The name has only the object store's time. A stretch without a log needs no request.
-        let manifest = stretch.links.get(0).and_then(|_| contents.manifest(&stretch.first).ok());
+        let has_log = stretch.links.get(0).is_some();
+        let manifest = if has_log { contents.manifest(&stretch.first).ok() } else { None };
         let start_ms = manifest.map_or(stretch.first.unix_ms, |it| it.time().earliest_ms());
         let latest_ms = |name: &BackupName| {
             contents.manifest(name).map_or(name.unix_ms, |it| it.time().latest_ms())
         };
         // If the time is in this host's future, its clock is not the operator's, and proves
         // nothing.
-        let now_ms = Some(contents.now_ms()).filter(|it| unix_ms - it <= STEP_BACK_MS);
-        let labels = Labels::of(catalog, stretch, start_ms, now_ms.unwrap_or(i64::MAX), &latest_ms);
+        let host_ms = contents.now_ms();
+        let now_ms = if unix_ms - host_ms <= STEP_BACK_MS { host_ms } else { i64::MAX };
+        let labels = Labels::of(catalog, stretch, start_ms, now_ms, &latest_ms);
         Self { stretch, unix_ms, contents, labels, start_ms, has_one_place: false }
     }
 
@@ -195,28 +220,32 @@ impl<'a> Search<'a> {
         if place == 0 && self.is_too_early() {
             return Ok(None);
         }
+
         for (at, link) in (place..).zip(stretch.links.slice(place..place + SEGMENTS_MAX).iter()) {
             // The entry that is next need not be intact.
             if link.segment.first_ms > unix_ms {
-                let next = (self.first_index(at), link.segment.first_ms);
+                let next = Next { index: self.first_index(at), earliest_ms: link.segment.first_ms };
                 return self.before(at, Vec::new(), Some(next));
             }
             let mut writes = self.writes(at)?;
             let Some(later) = writes.iter().position(|it| it.is_after(unix_ms)) else { continue };
             let rest = writes.split_off(later);
-            let next = rest.first().map(Write::label).map(|it| (it.index, it.earliest_ms));
-            let cut = self.before(at, writes, next)?;
+            let cut = self.before(at, writes, rest.first().map(Write::as_next))?;
+
             let is_earlier = |it: &&Write| unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
             let Some(earlier) = rest.iter().rfind(is_earlier) else { return Ok(cut) };
-            let before = cut.map(|it| (it.revision(), Basis::BeforeStep));
-            let choices = [(earlier.revision, Basis::AfterStep)].into_iter().chain(before);
-            return Ok(Some(went_back(choices.collect())));
+            let mut choices = vec![Choice::new(earlier.revision, Basis::AfterStep)];
+            if let Some(cut) = cut {
+                choices.push(Choice::new(cut.revision(), Basis::BeforeStep));
+            }
+            return Ok(Some(went_back(choices)));
         }
+
         let end = stretch.links.len();
         if end - place > SEGMENTS_MAX {
             return Ok(Some(self.anywhere(Uncertainty::NoTime)));
         }
-        let next = self.complete_ms()?.map(|it| (END, it));
+        let next = self.complete_ms()?.map(|earliest_ms| Next { index: END, earliest_ms });
         // While a clock is behind, the last segments have later writes than their labels say. If
         // the labels pass the time at an earlier place, the search from there finds those writes.
         let may_hide_it = stretch.written_ms > unix_ms
@@ -232,7 +261,8 @@ impl<'a> Search<'a> {
     fn anywhere(&self, cause: Uncertainty) -> Cut {
         let first = self.stretch.first.revision;
         let last = self.stretch.span().last_revision;
-        Cut::Uncertain { cause, choices: vec![(first, Basis::AtLeast), (last, Basis::AtMost)] }
+        let choices = vec![Choice::new(first, Basis::AtLeast), Choice::new(last, Basis::AtMost)];
+        Cut::Uncertain { cause, choices }
     }
 
     /// The earliest label which shows that the stretch has all changes until the time.
@@ -256,7 +286,8 @@ impl<'a> Search<'a> {
             return Ok(None);
         }
         let witness_ms = manifest.time().earliest_ms();
-        Ok((unix_ms < witness_ms + i64::from(is_own)).then_some(witness_ms))
+        let is_covered = if is_own { unix_ms <= witness_ms } else { unix_ms < witness_ms };
+        Ok(is_covered.then_some(witness_ms))
     }
 
     /// The cut in or before `writes`, which are the first ones of link `at`. The labels of segments
@@ -270,10 +301,9 @@ impl<'a> Search<'a> {
         loop {
             while let Some(write) = writes.pop() {
                 if write.is_after(self.unix_ms) {
-                    let Label { index, earliest_ms, .. } = write.label();
                     uncertain = None;
                     has_moved = true;
-                    next = Some((index, earliest_ms));
+                    next = Some(write.as_next());
                 } else if write.latest_ms > self.unix_ms {
                     uncertain.get_or_insert(write);
                 } else if let Some(last) = uncertain {
@@ -282,9 +312,9 @@ impl<'a> Search<'a> {
                     return Ok(next.map(|next| self.between(&writes, write, next)));
                 }
             }
-            writes = match earlier.next().map(|at| at.checked_sub(1)) {
-                Some(Some(link)) => self.writes(link)?,
-                Some(None) => vec![self.start()?],
+            writes = match earlier.next() {
+                Some(0) => vec![self.start()?],
+                Some(link) => self.writes(link - 1)?,
                 None => break,
             };
         }
@@ -296,24 +326,32 @@ impl<'a> Search<'a> {
 
     /// The cut after `write`, unless a clock went back before it or after `next`. `earlier` are the
     /// writes before it in its segment.
-    fn between(&self, earlier: &[Write], write: Write, (next, next_ms): Next) -> Cut {
+    fn between(&self, earlier: &[Write], write: Write, next: Next) -> Cut {
         let Write { position, revision, latest_ms, .. } = write;
-        if let Some(back) = self.labels.earlier_after(next, revision, next_ms) {
-            return went_back(vec![(revision, Basis::BeforeStep), (back, Basis::AtMost)]);
+        if let Some(back) = self.labels.earlier_after(next.index, revision, next.earliest_ms) {
+            return went_back(vec![
+                Choice::new(revision, Basis::BeforeStep),
+                Choice::new(back, Basis::AtMost),
+            ]);
         }
+
         let before =
             earlier.iter().map(Write::label).chain(self.labels.highest_before(position.index));
         let highest = before.max_by_key(|it| it.earliest_ms);
         let Some(high) = highest.filter(|it| it.earliest_ms - latest_ms > STEP_BACK_MS) else {
             return Cut::At { position, revision };
         };
+
         // The write is older than any later label of a clock that has caught up.
         let backups = self.stretch.backups.iter().filter(|it| it.index >= position.index);
         let mut later = self.labels.times_from(position.index).chain(backups.map(|it| it.unix_ms));
-        match later.any(|it| (high.earliest_ms..=self.unix_ms).contains(&it)) {
-            true => Cut::At { position, revision },
-            false => went_back(vec![(revision, Basis::AfterStep), (high.revision, Basis::AtLeast)]),
+        if later.any(|it| (high.earliest_ms..=self.unix_ms).contains(&it)) {
+            return Cut::At { position, revision };
         }
+        went_back(vec![
+            Choice::new(revision, Basis::AfterStep),
+            Choice::new(high.revision, Basis::AtLeast),
+        ])
     }
 
     /// The writes after `certain` and up to `last` may be before or after the time.
@@ -321,18 +359,27 @@ impl<'a> Search<'a> {
         let Some(time) = last.time else {
             let from = certain.map_or(self.stretch.first.revision, |it| it.revision);
             let to = if last.is_revision_known { last.revision } else { self.at_most(last) };
-            let choices = vec![(from, Basis::AtLeast), (to, Basis::AtMost)];
+            let choices = vec![Choice::new(from, Basis::AtLeast), Choice::new(to, Basis::AtMost)];
             return Ok(Cut::Uncertain { cause: Uncertainty::NoTime, choices });
         };
-        let indexes = (certain.map_or(0, |it| it.position.index), last.position.index);
-        let by_leader = self.by_clock(indexes, |it| it.unix_ms)?;
-        let by_store = self.by_clock(indexes, Reading::other_ms)?;
-        let mut choices = vec![(by_leader, Basis::LeadersClock), (by_store, Basis::StoresClock)];
+
+        let first_index = certain.map_or(0, |it| it.position.index);
+        let by_leader = self.by_clock(first_index, last.position.index, |it| it.unix_ms)?;
+        let by_store = self.by_clock(first_index, last.position.index, Reading::other_ms)?;
+        let mut choices = vec![
+            Choice::new(by_leader, Basis::LeadersClock),
+            Choice::new(by_store, Basis::StoresClock),
+        ];
         if by_leader == by_store {
             // The object store's clock is read only to a second, so give the bounds too.
-            let least = certain.map(|it| (it.revision, Basis::AtLeast));
-            let bounds = least.into_iter().chain([(last.revision, Basis::AtMost)]);
-            choices.extend(bounds.filter(|it| it.0 != by_leader));
+            if let Some(certain) = certain
+                && certain.revision != by_leader
+            {
+                choices.push(Choice::new(certain.revision, Basis::AtLeast));
+            }
+            if last.revision != by_leader {
+                choices.push(Choice::new(last.revision, Basis::AtMost));
+            }
         }
         Ok(Cut::Uncertain { cause: Uncertainty::Skew(time.skew_ms), choices })
     }
@@ -346,7 +393,7 @@ impl<'a> Search<'a> {
 
     /// The revision at the time by one clock, among the entries from `first` to `last`. This is a
     /// binary search, because a large skew leaves thousands of segments uncertain.
-    fn by_clock(&self, (first, last): (u64, u64), clock: fn(Reading) -> i64) -> Result<i64> {
+    fn by_clock(&self, first: u64, last: u64, clock: fn(Reading) -> i64) -> Result<i64> {
         let link_of = |index| self.stretch.links.partition_point(|it| it.last < index);
         let mut low = link_of(first);
         let mut high = link_of(last) + 1;
@@ -354,11 +401,15 @@ impl<'a> Search<'a> {
         while low < high {
             let middle = low + (high - low) / 2;
             let writes = self.writes(middle)?;
-            let is_past = |it: &&Write| {
-                it.position.index <= last && it.time.map_or(it.latest_ms, clock) <= self.unix_ms
+            let is_past = |write: &&Write| {
+                write.position.index <= last
+                    && write.time.map_or(write.latest_ms, clock) <= self.unix_ms
             };
             match writes.iter().rfind(is_past) {
-                Some(write) => (revision, low) = (write.revision, middle + 1),
+                Some(write) => {
+                    revision = write.revision;
+                    low = middle + 1;
+                }
                 None if writes.is_empty() => low = middle + 1,
                 None => high = middle,
             }
@@ -387,12 +438,13 @@ impl<'a> Search<'a> {
 
     fn writes(&self, at: usize) -> Result<Vec<Write>> {
         let Some(link) = self.stretch.links.get(at) else { return Ok(Vec::new()) };
-        let own = self.first_index(at)..=link.last;
+        let indexes = self.first_index(at)..=link.last;
         let entries = self.contents.entries(&link)?;
         // A write without a time was made before the segment, if the clocks agreed.
         let is_exact = entries.iter().filter_map(Entry::time).all(|it| it.skew_ms == 0);
-        let stored_ms =
-            Some(link.segment.until_ms).filter(|it| *it > 0 && is_exact).unwrap_or(i64::MAX);
+        let until_ms = link.segment.until_ms;
+        let stored_ms = if until_ms > 0 && is_exact { until_ms } else { i64::MAX };
+
         let earlier = self.stretch.links.iter().take(at).filter(|it| it.last == it.segment.last);
         let mut known =
             earlier.map(|it| it.segment.revision).fold(self.stretch.first.revision, i64::max);
@@ -408,10 +460,7 @@ impl<'a> Search<'a> {
                 latest_ms: time.map_or(stored_ms, Reading::latest_ms),
             }
         };
-        Ok(entries
-            .iter()
-            .filter(|it| own.contains(&it.index) && it.is_write())
-            .map(write)
-            .collect())
+        let taken = entries.iter().filter(|it| indexes.contains(&it.index) && it.is_write());
+        Ok(taken.map(write).collect())
     }
 }

@@ -52,6 +52,7 @@ impl Labels {
         let revision = first.revision;
         let earliest_ms = if start_ms > now_ms { start_ms } else { start_ms - CHECKPOINT_MS };
         let start = Label { index, revision, earliest_ms, latest_ms: i64::MAX };
+
         let label = |Link { segment, written_ms, .. }, earliest_ms: i64| Label {
             index: segment.last,
             revision: segment.revision,
@@ -59,15 +60,17 @@ impl Labels {
             latest_ms: earliest_ms.max(written_ms),
         };
         let is_whole = |link: &Link| link.segment.last == link.last;
-        let of_heartbeat = |it: &Heartbeat| {
-            if it.index == first.index {
+        let of_heartbeat = |heartbeat: &Heartbeat| {
+            let until_ms = heartbeat.until_ms;
+            if heartbeat.index == first.index {
                 // A quiet store had heartbeats before its backup.
-                let label = Label { earliest_ms: it.until_ms, latest_ms: it.until_ms, ..start };
-                return (it.until_ms >= start_ms || start_ms > now_ms).then_some(label);
+                let label = Label { earliest_ms: until_ms, latest_ms: until_ms, ..start };
+                return (until_ms >= start_ms || start_ms > now_ms).then_some(label);
             }
-            let link = links.get(links.partition_point(|link| link.last < it.index))?;
-            let is_own = (link.last, link.segment.checksum) == (it.index, it.checksum);
-            (is_own && is_whole(&link)).then(|| label(link, it.until_ms))
+            let link = links.get(links.partition_point(|link| link.last < heartbeat.index))?;
+            let follows_link =
+                link.last == heartbeat.index && link.segment.checksum == heartbeat.checksum;
+            (follows_link && is_whole(&link)).then(|| label(link, until_ms))
         };
         let heartbeats = catalog.heartbeats().iter().filter(|it| it.timeline == first.timeline);
         let segments = links.iter().filter(is_whole).map(|link| label(link, link.segment.until_ms));
@@ -75,6 +78,7 @@ impl Labels {
         stored.extend([start].into_iter().chain(segments));
         stored.extend(heartbeats.filter_map(of_heartbeat));
         stored.sort_by_key(|it| it.index);
+
         let of_backup = |backup: BackupName| {
             let index = if stretch.backups.contains(&backup) { backup.index } else { END };
             Label {
@@ -87,11 +91,13 @@ impl Labels {
         let backups = going_back(catalog, stretch, &stored).into_iter().map(of_backup).collect();
         let revision = stretch.span().last_revision;
         let now = Label { index: END, revision, earliest_ms: 0, latest_ms: now_ms };
+
         // A member does not know the revisions from before it kept the log.
-        stored.iter_mut().fold(0, |known, it| {
-            it.revision = it.revision.max(known);
-            it.revision
-        });
+        let mut known = 0;
+        for label in &mut stored {
+            label.revision = label.revision.max(known);
+            known = label.revision;
+        }
         Self { stored, backups, now }
     }
 
@@ -122,12 +128,14 @@ impl Labels {
         let mut found = None;
         for same in self.stored.chunk_by(|a, b| a.index == b.index) {
             highest_ms = same.first().map_or(0, |it| it.earliest_ms).max(highest_ms);
-            let has_returned = |it: &&Label| {
-                it.latest_ms <= unix_ms
+            let has_returned = |label: &&Label| {
+                label.latest_ms <= unix_ms
                     && unix_ms < highest_ms
-                    && highest_ms - it.latest_ms > STEP_BACK_MS
+                    && highest_ms - label.latest_ms > STEP_BACK_MS
             };
-            found = same.iter().find(has_returned).copied().or(found);
+            if let Some(label) = same.iter().find(has_returned) {
+                found = Some(*label);
+            }
         }
         found
     }
@@ -136,11 +144,12 @@ impl Labels {
 /// The backups in and after the stretch whose names have an earlier time than a label before them.
 fn going_back(catalog: &Catalog, stretch: &Stretch<'_>, labels: &[Label]) -> Vec<BackupName> {
     let first = stretch.first;
-    let follows = |it: &&BackupName| {
-        **it > first && (it.timeline == first.timeline || it.index >= stretch.last_index())
+    let follows = |backup: &&BackupName| {
+        **backup > first
+            && (backup.timeline == first.timeline || backup.index >= stretch.last_index())
     };
     let goes_back = |backup: &&BackupName| {
-        let before = labels.split_at(labels.partition_point(|label| label.index <= backup.index)).0;
+        let (before, _) = labels.split_at(labels.partition_point(|it| it.index <= backup.index));
         before.iter().rev().take(RECENT).any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
     };
     catalog.backups().iter().filter(follows).filter(goes_back).copied().collect()
@@ -158,6 +167,7 @@ pub(super) fn contradictions(segments: &Links, heartbeats: &[Heartbeat]) -> BTre
         }
         is_back(highest_ms, heartbeat.until_ms)
     });
+
     let mut later = segments.iter().rev().peekable();
     let mut lowest_ms = i64::MAX;
     let too_late = heartbeats.iter().rev().filter(|heartbeat| {

@@ -127,7 +127,8 @@ impl Links {
             let skipped = positions.start.saturating_sub(part.position);
             let left_out = part.end().saturating_sub(positions.end);
             let range = part.range.start + skipped..part.range.end - left_out;
-            self.push(Part { range, cut: part.cut.filter(|_| left_out == 0), ..part.clone() });
+            let cut = if left_out == 0 { part.cut } else { None };
+            self.push(Part { range, cut, ..part.clone() });
         }
     }
 
@@ -139,7 +140,9 @@ impl Links {
     }
 
     fn parts_from(&self, position: usize) -> &[Part] {
-        self.parts.split_at(self.parts.partition_point(|part| part.end() <= position)).1
+        let start = self.parts.partition_point(|part| part.end() <= position);
+        let (_, rest) = self.parts.split_at(start);
+        rest
     }
 
     fn push(&mut self, part: Part) {
@@ -183,7 +186,7 @@ impl Sorter {
         self.sorted
     }
 
-    /// Encodes only those blocks again that get new segments.
+    /// Only the blocks that get new segments are encoded again.
     fn merge_batch(&mut self) {
         self.batch.sort_unstable();
         let mut rest = self.batch.as_slice();

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::cmp::Ordering;
 
 use super::catalog::{Catalog, Span, Stretch};
-use super::cut::{Basis, Contents, Cut, Uncertainty, cut_at_end, cuts};
+use super::cut::{Basis, Choice, Contents, Cut, Uncertainty, cut_at_end, cuts};
 use super::links::{Link, Links};
 use crate::clock::STEP_BACK_MS;
 use crate::error::{Error, ErrorKind, Result};
@@ -51,8 +51,8 @@ pub(crate) fn plan(
         Until::Time(unix_ms) => to_time(catalog, &stretches, unix_ms, contents, command)?,
     };
     let mut plan = plan.ok_or_else(|| not_stored(&stretches, until))?;
-    if let (Until::Revision(_), Some((orphan, _))) =
-        (until, catalog.orphan_after(plan.end.timeline))
+    if let Until::Revision(_) = until
+        && let Some((orphan, _)) = catalog.orphan_after(plan.end.timeline)
     {
         let own = plan.end.timeline;
         plan.warning.get_or_insert_with(|| {
@@ -73,23 +73,24 @@ fn newest(
     }
     let timelines = timelines(stretches);
     let Some((own, older)) = timelines.split_last() else { return Ok(None) };
+
     // A clock that was ahead has left times in the future. They count only if the newest timeline
     // ends there too: then this host's clock may be the wrong one.
     let now_ms = contents.now_ms().saturating_add(STEP_BACK_MS);
     let is_now_right =
-        own.times(catalog).any(|(index, it)| index >= own.last_index && it <= now_ms);
-    let written_ms = |it: &Timeline| match is_now_right && it.written_ms > now_ms {
-        true => it.times(catalog).map(|it| it.1).filter(|it| *it <= now_ms).max().unwrap_or(0),
-        false => it.written_ms,
+        own.times(catalog).any(|(index, unix_ms)| index >= own.last_index && unix_ms <= now_ms);
+    let written_ms = |timeline: &Timeline| {
+        if is_now_right && timeline.written_ms > now_ms {
+            let times = timeline.times(catalog).map(|(_, unix_ms)| unix_ms);
+            times.filter(|it| *it <= now_ms).max().unwrap_or(0)
+        } else {
+            timeline.written_ms
+        }
     };
-    let is_alive = |it: &&Timeline| {
-        (it.has_log || it.end.last_revision > own.end.last_revision)
-            && written_ms(it) > own.first.unix_ms
-            && written_ms(it) > written_ms(own).saturating_sub(it.silence_ms(contents))
-    };
+
     let has_ended_before = |orphan_ms| written_ms(own) > own.silence_ms(contents) + orphan_ms;
-    if let Some((orphan, last_ms)) =
-        catalog.orphan_after(own.first.timeline).filter(|it| !has_ended_before(it.1))
+    if let Some((orphan, last_ms)) = catalog.orphan_after(own.first.timeline)
+        && !has_ended_before(last_ms)
     {
         let message = format!(
             "cannot restore the newest moment: timeline {orphan} has a log until {}, but no backup; \
@@ -99,6 +100,12 @@ fn newest(
         );
         return Err(Error::new(ErrorKind::Damaged, message));
     }
+
+    let is_alive = |other: &&Timeline| {
+        (other.has_log || other.end.last_revision > own.end.last_revision)
+            && written_ms(other) > own.first.unix_ms
+            && written_ms(other) > written_ms(own).saturating_sub(other.silence_ms(contents))
+    };
     let alive: Vec<_> = older.iter().rev().filter(is_alive).collect();
     if !alive.is_empty() {
         return Err(Error::usage(format!(
@@ -107,6 +114,7 @@ fn newest(
             listed(std::iter::once(own).chain(alive))
         )));
     }
+
     let warning = other_histories(&timelines, own.first.timeline, contents);
     Ok(Some(Plan { warning, ..up_to(last, last.last_index()) }))
 }
@@ -130,11 +138,12 @@ fn to_revision(
                 None => continue,
             }
         }
+
         let backups: Vec<_> =
             stretch.backups.iter().filter(|it| it.revision <= revision).copied().collect();
-        let has_it =
+        let reaches =
             |link: &Link| link.last == link.segment.last && link.segment.revision >= revision;
-        let in_log = stretch.links.iter().find(has_it).map_or(stretch.last_index(), |it| it.last);
+        let in_log = stretch.links.iter().find(reaches).map_or(stretch.last_index(), |it| it.last);
         let last_index = backups.last().map_or(in_log, |last| in_log.max(last.index));
         let warning = other_histories(&timelines(stretches), stretch.first.timeline, contents);
         return Ok(Some(Plan { backups, warning, ..up_to(stretch, last_index) }));
@@ -168,11 +177,13 @@ fn to_time(
             }
             Cut::Uncertain { cause, choices } => {
                 uncertainty.get_or_insert(cause);
-                let meaning = |(revision, it)| Meaning { timeline, revision, basis: Some(it) };
-                meanings.extend(choices.into_iter().map(meaning));
+                for Choice { revision, basis } in choices {
+                    meanings.push(Meaning { timeline, revision, basis: Some(basis) });
+                }
             }
         }
     }
+
     match (found.as_slice(), uncertainty) {
         ([], None) => Ok(None),
         (&[(stretch, position, revision)], None) => {
@@ -187,7 +198,7 @@ fn to_time(
     }
 }
 
-/// The newest stretch first.
+/// The cuts of all stretches, beginning with the newest stretch.
 fn all_cuts<'s>(
     catalog: &Catalog,
     stretches: &'s [Stretch<'s>],
@@ -198,8 +209,12 @@ fn all_cuts<'s>(
     for stretch in stretches.iter().rev() {
         all.extend(cuts(catalog, stretch, unix_ms, contents)?.into_iter().map(|it| (stretch, it)));
     }
-    for stretch in if all.is_empty() { stretches } else { &[] }.iter().rev() {
-        all.extend(cut_at_end(catalog, stretch, unix_ms, contents)?.map(|it| (stretch, it)));
+    if all.is_empty() {
+        for stretch in stretches.iter().rev() {
+            if let Some(cut) = cut_at_end(catalog, stretch, unix_ms, contents)? {
+                all.push((stretch, cut));
+            }
+        }
     }
     Ok(all)
 }
@@ -221,7 +236,7 @@ fn up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
 struct Timeline {
     first: BackupName,
     last: BackupName,
-    /// Of its last stretch.
+    /// The span of its last stretch.
     end: Span,
     last_index: u64,
     has_log: bool,
@@ -249,7 +264,8 @@ impl Timeline {
 
 fn timelines(stretches: &[Stretch<'_>]) -> Vec<Timeline> {
     let timeline = |stretches: &[Stretch<'_>]| {
-        let (first, last) = stretches.first().zip(stretches.last())?;
+        let first = stretches.first()?;
+        let last = stretches.last()?;
         let end = last.span();
         Some(Timeline {
             first: first.first,
@@ -267,24 +283,25 @@ fn timelines(stretches: &[Stretch<'_>]) -> Vec<Timeline> {
 /// whose first backup says so or cannot be read.
 fn other_histories(timelines: &[Timeline], chosen: Id, contents: &dyn Contents) -> Option<String> {
     let own = timelines.iter().find(|it| it.first.timeline == chosen)?;
-    let is_fork = |it: &Timeline| contents.manifest(&it.first).map_or(true, |it| it.is_fork);
+    let is_fork = |it: &Timeline| contents.manifest(&it.first).map_or(true, |read| read.is_fork);
     let is_own_fork = LazyCell::new(|| is_fork(own));
     let goes_back = |older: &Timeline, newer: &Timeline, is_fork: &dyn Fn() -> bool| {
         newer.first.revision < older.end.last_revision
-            || older.has_log && (newer.first.index <= older.last_index || is_fork())
+            || (older.has_log && (newer.first.index <= older.last_index || is_fork()))
     };
-    let is_other = |it: &&Timeline| match it.first.timeline.cmp(&chosen) {
-        Ordering::Less => goes_back(it, own, &|| *is_own_fork),
+    let is_other = |other: &&Timeline| match other.first.timeline.cmp(&chosen) {
+        Ordering::Less => goes_back(other, own, &|| *is_own_fork),
         Ordering::Equal => false,
-        Ordering::Greater => goes_back(own, it, &|| is_fork(it)),
+        Ordering::Greater => goes_back(own, other, &|| is_fork(other)),
     };
     let others = listed(timelines.iter().rev().filter(is_other));
-    (!others.is_empty()).then(|| {
-        format!(
-            "this is timeline {chosen}, and the cluster id may have another history: {others}; to \
-            restore that one, {CHOOSE}"
-        )
-    })
+    if others.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "this is timeline {chosen}, and the cluster id may have another history: {others}; to \
+        restore that one, {CHOOSE}"
+    ))
 }
 
 fn listed<'a>(timelines: impl Iterator<Item = &'a Timeline>) -> String {

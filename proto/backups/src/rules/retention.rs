@@ -10,7 +10,7 @@ use super::catalog::Catalog;
 use super::labels::contradictions;
 use super::links::{Link, Links};
 use crate::clock::milliseconds;
-use crate::format::names::{BackupName, Heartbeat};
+use crate::format::names::{BackupName, Heartbeat, Id};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
@@ -62,36 +62,36 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
             segments.iter().find(|it| (start_ms + 1..=latest_ms).contains(&it.latest_ms()));
         // An older timeline expires as a whole. It may have ended because a copy of the cluster
         // wrote to it, and the log does not continue a backup of that copy.
-        let is_base = |it: &&BackupName| {
-            it.timeline == newest.timeline
-                && it.unix_ms <= start_ms
-                && past.binary_search(it).is_ok()
-                && recent.is_none_or(|recent| it.index < recent.last)
+        let is_base = |backup: &&BackupName| {
+            backup.timeline == newest.timeline
+                && backup.unix_ms <= start_ms
+                && past.binary_search(backup).is_ok()
+                && recent.is_none_or(|recent| backup.index < recent.last)
         };
         let base = backups.iter().rfind(is_base).unwrap_or(first);
+        let is_recent_beat =
+            |it: &Heartbeat| it.timeline == base.timeline && it.until_ms > start_ms;
         let is_recent = segments.iter().any(|it| it.latest_ms() > start_ms)
-            || catalog
-                .heartbeats()
-                .iter()
-                .any(|it| it.timeline == base.timeline && it.until_ms > start_ms);
+            || catalog.heartbeats().iter().any(is_recent_beat);
         if is_recent || base.timeline == newest.timeline {
             kept.insert(*base);
             starts.insert(base.timeline, base.index);
         }
-        // The later starts of the log. So it is at most a day longer than asked for, and a restore
-        // applies at most a day of it.
+        // The last backup of each day is a later start of the log. So the log is at most a day
+        // longer than asked for, and a restore applies at most a day of it.
         if is_recent {
             let days = last_of_periods(backups, DAY_MS, usize::MAX);
             kept.extend(days.into_iter().filter(|it| it > base));
         }
     }
+
     // The log does not lead across a gap, so the backup after it is needed.
     let is_needed =
         |it: &BackupName| starts.get(&it.timeline).is_some_and(|start| it.index > *start);
     let stretches = catalog.stretches();
-    kept.extend(
-        stretches.iter().filter(|it| !it.links.is_empty()).map(|it| it.first).filter(is_needed),
-    );
+    let with_log = stretches.iter().filter(|it| !it.links.is_empty());
+    kept.extend(with_log.map(|it| it.first).filter(is_needed));
+
     // The next segment of a timeline is chained to its tip.
     let tip = |timeline| catalog.segments_of(timeline).iter().max_by_key(|it| it.segment.number);
     let tips: BTreeSet<_> = starts.keys().filter_map(|timeline| tip(*timeline)).collect();
@@ -100,22 +100,26 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
         // A timeline may have started since the backups were listed.
         None => link.latest_ms() <= start_ms && segment.timeline < newest.timeline,
     };
-    let replaced = catalog.heartbeats().chunk_by(|a, b| a.timeline == b.timeline).flat_map(|all| {
-        let is_kept =
-            |it: &Heartbeat| starts.contains_key(&it.timeline) || it.timeline > newest.timeline;
-        let segments = all.first().map(|it| catalog.segments_of(it.timeline));
-        let steps = contradictions(&segments.unwrap_or_default(), all);
-        let is_replaced = move |it: &&Heartbeat| {
-            all.last().is_some_and(|last| last.until_ms - it.until_ms > HOUR_MS)
-                && !steps.contains(it)
-        };
-        all.iter().filter(move |it| !is_kept(it) || is_replaced(it))
-    });
+    let keeps_log = |timeline: Id| starts.contains_key(&timeline) || timeline > newest.timeline;
     Expired {
         backups: backups.iter().filter(|it| !kept.contains(it)).copied().collect(),
         segments: catalog.segments.filter(is_expired),
-        heartbeats: replaced.copied().collect(),
+        heartbeats: expired_heartbeats(catalog, keeps_log),
     }
+}
+
+/// All heartbeats of the timelines whose log is not kept. Of the others, those that are more than
+/// an hour older than the last one, unless they show that a clock went back.
+fn expired_heartbeats(catalog: &Catalog, keeps_log: impl Fn(Id) -> bool) -> Vec<Heartbeat> {
+    let mut expired = Vec::new();
+    for heartbeats in catalog.heartbeats().chunk_by(|a, b| a.timeline == b.timeline) {
+        let Some(last) = heartbeats.last() else { continue };
+        let steps = contradictions(&catalog.segments_of(last.timeline), heartbeats);
+        let is_replaced =
+            |it: &Heartbeat| last.until_ms - it.until_ms > HOUR_MS && !steps.contains(it);
+        expired.extend(heartbeats.iter().filter(|it| !keeps_log(it.timeline) || is_replaced(it)));
+    }
+    expired
 }
 
 /// The time from which the log is kept. A pause of the backups does not count: it cannot be told
@@ -143,7 +147,9 @@ fn by_order(backups: &[BackupName]) -> (Vec<BackupName>, Vec<BackupName>) {
     let mut before = BTreeMap::new();
     for backup in backups {
         let length = ends.partition_point(|it| it.unix_ms <= backup.unix_ms);
-        before.extend(length.checked_sub(1).and_then(|it| ends.get(it)).map(|it| (backup, *it)));
+        if let Some(&previous) = length.checked_sub(1).and_then(|at| ends.get(at)) {
+            before.insert(backup, previous);
+        }
         match ends.get_mut(length) {
             Some(end) => *end = backup,
             None => ends.push(backup),

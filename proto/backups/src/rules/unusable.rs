@@ -53,8 +53,8 @@ impl Unusable {
         let recipients = manifest.name.recipients;
         let mut hashes = manifest.files.iter().flat_map(|file| &file.pieces);
         self.keys.contains(&recipients)
-            || !self.pieces.is_empty()
-                && hashes.any(|hash| self.pieces.contains(&(recipients, hash.clone())))
+            || (!self.pieces.is_empty()
+                && hashes.any(|hash| self.pieces.contains(&(recipients, hash.clone()))))
     }
 
     /// Whether `plan`, which was made without these objects, leads to the moment that was asked
@@ -63,7 +63,7 @@ impl Unusable {
         let wanted = first.end;
         let got = plan.end;
         let is_same_history =
-            wanted.timeline == got.timeline || first.warning.is_none() && plan.warning.is_none();
+            wanted.timeline == got.timeline || (first.warning.is_none() && plan.warning.is_none());
         let is_same_moment = match until {
             Until::Revision(_) => true,
             // A heartbeat may show that the entries after the log are empty.
@@ -74,10 +74,10 @@ impl Unusable {
             // Another history may have had the time in a segment that cannot be read.
             Until::Time(unix_ms) => {
                 let is_at_end = plan.revision == Some(got.last_revision);
-                let may_be_earlier = |it: &SegmentName| {
-                    it.first > plan.last_index
-                        && it.first_ms <= unix_ms
-                        && (it.first_ms != 0 || is_at_end)
+                let may_be_earlier = |lost: &SegmentName| {
+                    lost.first > plan.last_index
+                        && lost.first_ms <= unix_ms
+                        && (lost.first_ms != 0 || is_at_end)
                 };
                 plan.revision == first.revision
                     && !self.segments.iter().any(may_be_earlier)
@@ -101,8 +101,11 @@ impl Unusable {
     }
 
     fn named(&self) -> Vec<String> {
+        let mut named: Vec<_> = self.errors.iter().take(NAMED_MAX).map(Error::to_string).collect();
         let more = self.errors.len().saturating_sub(NAMED_MAX);
-        let more = (more > 0).then(|| format!("{more} more objects cannot be used"));
-        self.errors.iter().take(NAMED_MAX).map(Error::to_string).chain(more).collect()
+        if more > 0 {
+            named.push(format!("{more} more objects cannot be used"));
+        }
+        named
     }
 }

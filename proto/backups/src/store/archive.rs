@@ -94,12 +94,16 @@ impl Archive {
 
     /// The same for the holder of a lock. Listing a long log takes longer than a lock is valid.
     pub(super) fn catalog_with(&self, renew: Renew<'_>) -> Result<Catalog> {
-        let heartbeat = |name: &str| Heartbeat::parse(name).filter(|it| self.covers(it.timeline));
         let mut heartbeats = Vec::new();
         self.objects.visit(HEARTBEATS, None, |object| {
-            heartbeats.extend(heartbeat(&object.name));
+            if let Some(heartbeat) = Heartbeat::parse(&object.name)
+                && self.covers(heartbeat.timeline)
+            {
+                heartbeats.push(heartbeat);
+            }
             renew()
         })?;
+
         // Retention deletes backups before their log. In this order, a listed backup has its log.
         let mut segments = Sorter::default();
         self.objects.visit(LOG, None, |object| {
@@ -117,12 +121,11 @@ impl Archive {
     /// Whether the newest timeline has got a backup, a segment or a heartbeat since `known` was
     /// listed. Unlike [`Self::catalog`], this lists only the end of the log.
     pub(super) fn has_grown(&self, known: &Catalog) -> Result<bool> {
-        let newest = self.backups()?.pop();
-        let Some(BackupName { timeline, .. }) =
-            newest.filter(|it| known.backups().ends_with(&[*it]))
-        else {
+        let Some(newest) = self.backups()?.pop() else { return Ok(true) };
+        if known.backups().last() != Some(&newest) {
             return Ok(true);
-        };
+        }
+        let timeline = newest.timeline;
         let segment = known.segments().rfind(|it| it.timeline == timeline);
         let heartbeat = known.heartbeats().iter().rfind(|it| it.timeline == timeline).copied();
         Ok(self.last_segment(timeline, segment)? != segment
@@ -153,9 +156,8 @@ impl Archive {
 
     /// Lists the pieces, and returns a function that counts those that a manifest lacks.
     pub fn missing_pieces(&self) -> Result<impl Fn(&Manifest) -> usize + use<>> {
-        let stored = BTreeSet::<_>::from_iter(
-            self.objects.list(FILES, None, |it| Some(PieceKey::of(&it.name)))?,
-        );
+        let listed = self.objects.list(FILES, None, |it| Some(PieceKey::of(&it.name)))?;
+        let stored = BTreeSet::from_iter(listed);
         Ok(move |manifest: &Manifest| {
             let hashes = manifest.files.iter().flat_map(|file| &file.pieces);
             hashes
@@ -184,7 +186,11 @@ impl Archive {
     /// Also deletes the heartbeat that it replaces, if the bucket allows that.
     pub fn put_heartbeat(&self, new: &Heartbeat, old: Option<Heartbeat>) -> Result<()> {
         self.objects.put_once(&new.path(), Vec::new()).wait()?;
-        drop(self.objects.delete(&Vec::from_iter(old.filter(|it| it != new).map(|it| it.path()))));
+        if let Some(old) = old
+            && old != *new
+        {
+            drop(self.objects.delete(&[old.path()]));
+        }
         Ok(())
     }
 
@@ -202,9 +208,13 @@ impl Archive {
         if self.location().directory().is_none() {
             return self.last_in(&format!("{LOG}/{timeline}"), Some(&known.path()));
         }
+
         // A file system would walk all directories to find the later names.
-        let found = known.directories().map(|directory| self.last_in(&directory, None));
-        let found = found.map_while(Result::transpose).try_fold(None, |_, last| last.map(Some))?;
+        let mut found = None;
+        for directory in known.directories() {
+            let Some(last) = self.last_in(&directory, None)? else { break };
+            found = Some(last);
+        }
         if found.is_some() { Ok(found) } else { search() }
     }
 
@@ -227,9 +237,9 @@ impl Archive {
 
     fn last_in(&self, directory: &str, after: Option<&str>) -> Result<Option<SegmentName>> {
         let mut last = after.unwrap_or_default().to_owned();
-        self.objects.visit(directory, after, |it| {
-            if it.name > last && SegmentName::parse(&it.name).is_some() {
-                last = it.name;
+        self.objects.visit(directory, after, |object| {
+            if object.name > last && SegmentName::parse(&object.name).is_some() {
+                last = object.name;
             }
             Ok(())
         })?;

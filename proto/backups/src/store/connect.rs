@@ -53,7 +53,8 @@ pub(super) fn checked(location: &Location, mut variables: Variables) -> Result<V
         if !value.contains("://") {
             value.insert_str(0, "https://");
         }
-        let is_plain = |url: &Url| url.has_host() && url.query().or(url.fragment()).is_none();
+        let is_plain =
+            |url: &Url| url.has_host() && url.query().is_none() && url.fragment().is_none();
         let url =
             Url::parse(value).ok().filter(|url| is_plain(url) && value.bytes().all(is_in_url));
         match url.as_ref().map(Url::scheme) {
@@ -181,9 +182,11 @@ impl HttpService for Transport {
             return self.client.execute(request).await;
         }
         let response = self.hedged(request).await?;
-        let Some(page) = page.filter(|_| response.status().is_success()) else {
+        let Some(page) = page else { return Ok(response) };
+        if !response.status().is_success() {
             return Ok(response);
-        };
+        }
+
         let (head, body) = response.into_parts();
         let checked = page.check(&String::from_utf8_lossy(&body.bytes().await?));
         let listing = checked.map_err(|bad| HttpError::new(HttpErrorKind::Decode, bad))?;
@@ -217,9 +220,11 @@ impl Transport {
 
     fn read_date(&self, sent: Instant, response: &HttpResponse) {
         // A response from a cache has an age, and the date of the original.
-        let headers = Some(response.headers()).filter(|it| !it.contains_key("age"));
-        let date =
-            headers.and_then(|it| httpdate::parse_http_date(it.get("date")?.to_str().ok()?).ok());
+        if response.headers().contains_key("age") {
+            return;
+        }
+        let text = response.headers().get("date").and_then(|it| it.to_str().ok());
+        let date = text.and_then(|text| httpdate::parse_http_date(text).ok());
         if let Some(since) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) {
             self.clocks.note_store(sent, milliseconds(since));
         }

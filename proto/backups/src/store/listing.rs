@@ -76,7 +76,10 @@ impl PageRequest {
             parameters.find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned())
         };
         let is_azure = value("comp").is_some_and(|it| it == "list");
-        (is_azure || value("list-type").is_some()).then(|| Self {
+        if !is_azure && value("list-type").is_none() {
+            return None;
+        }
+        Some(Self {
             is_azure,
             prefix: value("prefix").unwrap_or_default(),
             token: value(if is_azure { "marker" } else { "continuation-token" }),
@@ -99,6 +102,7 @@ impl PageRequest {
         if self.token.as_ref() == Some(next) {
             return Err(BadPage::SameToken);
         }
+
         let Page { contents, common_prefixes, blobs, .. } = &page;
         let mut entries =
             [contents, common_prefixes, &blobs.blob, &blobs.blob_prefix].into_iter().flatten();
@@ -128,8 +132,9 @@ fn has_root(text: &str, expected: &str) -> bool {
 /// has such a name. XML escapes `<` in a name, so a search for tags finds no false one.
 fn without_invalid_names(listing: &str) -> String {
     // XML allows no reference to some control characters. Other errors of escaping fail the page.
-    let is_invalid = |name: &str| {
-        quick_xml::escape::unescape(name).map_or(name.contains("&#"), |it| Path::parse(it).is_err())
+    let is_invalid = |name: &str| match quick_xml::escape::unescape(name) {
+        Ok(unescaped) => Path::parse(unescaped).is_err(),
+        Err(_) => name.contains("&#"),
     };
     LISTED.iter().fold(listing.to_owned(), |listing, (element, child)| {
         let open = format!("<{element}>");
@@ -140,8 +145,10 @@ fn without_invalid_names(listing: &str) -> String {
         for part in listing.split_inclusive(&close) {
             let (before, inside) = part.split_once(&open).unwrap_or((part, ""));
             let name = inside.split_once(&name_open).and_then(|(_, it)| it.split_once(&name_close));
-            let is_foreign =
-                name.map_or(inside.contains(AZURE_ENCODED), |(name, _)| is_invalid(name));
+            let is_foreign = match name {
+                Some((name, _)) => is_invalid(name),
+                None => inside.contains(AZURE_ENCODED),
+            };
             kept += if is_foreign && part.ends_with(&close) { before } else { part };
         }
         kept

@@ -60,7 +60,7 @@ impl Lock {
 
     fn after_retention(archive: &Archive, holder: Id, kind: &'static str) -> Result<Option<Self>> {
         let clocks = archive.clocks();
-        let started = archive.clocks().monotonic();
+        let started = clocks.monotonic();
         loop {
             match Self::take(archive, holder, kind, &[PRUNE])? {
                 None if clocks.elapsed(started) < WAIT => clocks.sleep(WAIT / 20),
@@ -81,6 +81,7 @@ impl Lock {
         let archive = archive.clone();
         let expired = Vec::new();
         let mut lock = Self { archive, holder, kind, name, renewed, taken_ms: 0, expired };
+
         let locks = lock.archive.objects.list(LOCKS, None, Some)?;
         let Some(now_ms) = locks.iter().find(|it| it.name == lock.name).map(|it| it.modified_ms)
         else {
@@ -91,6 +92,7 @@ impl Lock {
         lock.taken_ms = now_ms;
         let is_expired = |it: &&Listed| now_ms.abs_diff(it.modified_ms) > EXPIRED_AFTER_MS;
         lock.expired = locks.iter().filter(is_expired).map(|it| it.name.clone()).collect();
+
         // A holder does one thing at a time, so its own other locks are left from a crash.
         let is_excluded = held_by_others(&locks, holder)
             .any(|it| !is_expired(&it) && excluded.iter().any(|kind| it.name.ends_with(kind)));
@@ -100,7 +102,7 @@ impl Lock {
     /// Call it before each step that relies on the lock.
     pub(super) fn renew(&mut self) -> Result<()> {
         let clocks = self.archive.clocks();
-        let now = self.archive.clocks().monotonic();
+        let now = clocks.monotonic();
         if clocks.elapsed(self.renewed) > RENEW_AFTER {
             if write(&self.archive, &self.name).is_err() {
                 let name = new_name(&self.archive, self.holder, self.kind);
@@ -132,18 +134,20 @@ impl ReadLock {
     /// In a directory it creates no folder, which would belong to the user of the restore.
     pub(super) fn new(archive: &Archive, holder: Id) -> Self {
         let may_write = archive.location().directory().is_none_or(|it| it.join(LOCKS).is_dir());
-        match may_write.then(|| Lock::after_retention(archive, holder, READ)) {
-            Some(Ok(None)) => {
-                Self { postponed: Some((archive.clone(), holder)), ..Self::default() }
-            }
-            Some(Ok(lock)) => Self { lock, ..Self::default() },
-            Some(Err(_)) | None => Self::default(),
+        if !may_write {
+            return Self::default();
+        }
+        match Lock::after_retention(archive, holder, READ) {
+            Ok(None) => Self { postponed: Some((archive.clone(), holder)), ..Self::default() },
+            Ok(lock) => Self { lock, ..Self::default() },
+            Err(_) => Self::default(),
         }
     }
 
     /// After an outage the lock protects again what retention has not deleted meanwhile.
     pub(super) fn renew(&mut self) {
-        if let (None, Some((archive, holder))) = (&self.lock, &self.postponed)
+        if self.lock.is_none()
+            && let Some((archive, holder)) = &self.postponed
             && self.failed.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
         {
             self.lock = Lock::take(archive, *holder, READ, &[PRUNE]).unwrap_or_default();

@@ -118,7 +118,7 @@ fn is_same(stored: &[u8], new: &[u8]) -> bool {
     const AGE: &[u8] = b"age-encryption.org/";
     let is_encrypted = |bytes: &[u8]| bytes.windows(AGE.len()).take(32).any(|it| it == AGE);
     stored == new
-        || is_encrypted(stored) && is_encrypted(new) && stored.len().abs_diff(new.len()) < 512
+        || (is_encrypted(stored) && is_encrypted(new) && stored.len().abs_diff(new.len()) < 512)
 }
 
 /// For its owner only: backups have all the store's data.
@@ -206,8 +206,9 @@ impl Objects {
         let sent = self.clocks().monotonic();
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         let times = Timestamps { last_access: now, last_modification: now };
-        let touched = rustix::fs::utimensat(CWD, root, &times, AtFlags::empty()).ok();
-        if let Some(about) = touched.and_then(|()| root.metadata().ok()) {
+        if rustix::fs::utimensat(CWD, root, &times, AtFlags::empty()).is_ok()
+            && let Ok(about) = root.metadata()
+        {
             self.clocks().note_store(sent, about.mtime().saturating_mul(1000));
         }
     }
@@ -248,6 +249,7 @@ impl Objects {
         if let Some(bad) = causes.find_map(|it| it.downcast_ref::<BadPage>()) {
             return Error::new(ErrorKind::BadListing, format!("cannot {action} {object}: {bad}"));
         }
+
         let of_identity = identity::failure(error);
         let reason = redact::describe(of_identity.unwrap_or(error), &self.client.secrets);
         let kind = match error {
@@ -272,7 +274,8 @@ impl Objects {
             }
             _ => "",
         };
-        let step = of_identity.map_or("", |_| "the request for credentials has failed: ");
+        let step =
+            if of_identity.is_some() { "the request for credentials has failed: " } else { "" };
         Error::new(kind, format!("cannot {action} {object}: {step}{reason}{remedy}"))
     }
 
@@ -316,13 +319,19 @@ impl Objects {
     }
 
     pub(super) fn create_root(&self) -> Result<()> {
-        self.root.as_deref().filter(|root| !root.exists()).map_or(Ok(()), create_private)
+        match &self.root {
+            Some(root) if !root.exists() => create_private(root),
+            _ => Ok(()),
+        }
     }
 
     /// Creates the local directory of the prefix, but never the root.
     pub(super) fn create_directory(&self) -> Result<()> {
         self.check_root()?;
-        self.location.directory().as_deref().map_or(Ok(()), create_private)
+        match self.location.directory() {
+            Some(directory) => create_private(&directory),
+            None => Ok(()),
+        }
     }
 
     /// The object appears whole or not at all.
@@ -417,7 +426,10 @@ impl Objects {
     /// Overwrites a document, or deletes it. Where a bucket allows neither, it gets numbered
     /// versions, of which an empty one stands for none.
     pub(super) fn replace(&self, name: &str, document: Option<&impl Serialize>) -> Result<()> {
-        let parts = || Vec::from_iter(document.map(|it| Bytes::from(documents::encode(it))));
+        let parts = || match document {
+            Some(document) => vec![Bytes::from(documents::encode(document))],
+            None => Vec::new(),
+        };
         let put_version =
             |number: u64| self.put(&format!("{VERSIONS}/{name}/{number:020}"), parts());
         if let Some((last, _)) = self.last_version(name)? {
@@ -427,14 +439,15 @@ impl Objects {
             Some(_) => self.put(name, parts()).wait(),
             None => self.delete(&[name.to_owned()]),
         };
-        replaced.or_else(|error| {
-            match error.kind == ErrorKind::Refused && self.size(name).is_ok() {
-                true => put_version(1).wait().map_err(|_| error),
-                false => Err(error),
+        match replaced {
+            Err(error) if error.kind == ErrorKind::Refused && self.size(name).is_ok() => {
+                put_version(1).wait().map_err(|_| error)
             }
-        })
+            replaced => replaced,
+        }
     }
 
+    /// The version of a document that has the highest number, and that number.
     fn last_version(&self, name: &str) -> Result<Option<(u64, Listed)>> {
         let numbered = |it: Listed| Some((it.name.rsplit('/').next()?.parse().ok()?, it));
         let versions = self.list(&format!("{VERSIONS}/{name}"), None, numbered)?;
@@ -455,7 +468,9 @@ impl Objects {
     ) -> Result<Vec<T>> {
         let mut kept = Vec::new();
         self.visit(directory, after, |object| {
-            kept.extend(keep(object));
+            if let Some(value) = keep(object) {
+                kept.push(value);
+            }
             Ok(())
         })?;
         Ok(kept)

@@ -24,6 +24,14 @@ pub struct Pruned {
     pub pieces: usize,
 }
 
+/// The outcome of deleting the expired manifests, segments and heartbeats.
+struct Deletion {
+    /// After an error here the run still deletes pieces, and then fails.
+    pruned: Result<Pruned>,
+    /// The pieces that the remaining manifests name.
+    named: BTreeSet<PieceKey>,
+}
+
 impl Archive {
     /// `None`: another process uploads or restores a backup, so nothing was deleted. Nothing is
     /// deleted either if a manifest that is kept cannot be read: it may name any piece.
@@ -43,9 +51,12 @@ impl Archive {
                 if the time is right, restart the sidecar to end the pause";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        let mut check_cancelled = || match is_cancelled() {
-            true => Err(Error::new(ErrorKind::Unavailable, "retention was cancelled")),
-            false => Ok(()),
+
+        let mut check_cancelled = || {
+            if is_cancelled() {
+                return Err(Error::new(ErrorKind::Unavailable, "retention was cancelled"));
+            }
+            Ok(())
         };
         let lock = Lock::for_prune(self, holder).or_else(|error| {
             if !matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) {
@@ -54,13 +65,15 @@ impl Archive {
             // A full object store takes no lock. Only the deletion of pieces needs one.
             let written = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
             let now_ms = now_ms.min(written.into_iter().max().unwrap_or_default());
-            self.delete_expired(keep, now_ms, &mut check_cancelled)?.0?;
+            self.delete_expired(keep, now_ms, &mut check_cancelled)?.pruned?;
             Lock::for_prune(self, holder)
         });
         let Some(mut lock) = lock? else { return Ok(None) };
+
         let now_ms = now_ms.min(lock.taken_ms);
         let mut renew = || check_cancelled().and_then(|()| lock.renew());
-        let (pruned, named) = self.delete_expired(keep, now_ms, &mut renew)?;
+        let Deletion { pruned, named } = self.delete_expired(keep, now_ms, &mut renew)?;
+
         let mut unnamed = Vec::new();
         self.objects.visit(FILES, None, |object| {
             let is_piece = object.name.rsplit('/').next().is_some_and(is_hash);
@@ -74,17 +87,12 @@ impl Archive {
         let pieces = self.delete(unnamed.into_iter().map(|(_, name)| name), &mut renew);
         let locks = self.delete(std::mem::take(&mut lock.expired).into_iter(), &mut || Ok(()));
         let pruned = Pruned { pieces: pieces?, ..pruned? };
-        locks.map(|_| Some(pruned))
+        locks?;
+        Ok(Some(pruned))
     }
 
-    /// Deletes manifests and segments, as far as the bucket allows. Also returns the pieces that
-    /// the remaining manifests name.
-    fn delete_expired(
-        &self,
-        keep: &Retention,
-        now_ms: i64,
-        renew: Renew<'_>,
-    ) -> Result<(Result<Pruned>, BTreeSet<PieceKey>)> {
+    /// Deletes manifests and segments, as far as the bucket allows.
+    fn delete_expired(&self, keep: &Retention, now_ms: i64, renew: Renew<'_>) -> Result<Deletion> {
         let expired = expired(&self.catalog_with(renew)?, keep, now_ms);
         let mut named = self.named_pieces(&expired.backups, renew).map_err(|error| {
             let remedy = match error.kind {
@@ -93,6 +101,7 @@ impl Archive {
             };
             Error::new(error.kind, format!("{error}{remedy}"))
         })?;
+
         let backups = self.delete(expired.backups.iter().map(BackupName::path), renew);
         if let Err(error) = &backups {
             // A bucket that deletes nothing would make each run read more manifests.
@@ -102,6 +111,7 @@ impl Archive {
             }
             named = self.named_pieces(&[], renew)?;
         }
+
         let segments = self.delete(expired.segments.iter().map(|link| link.segment.path()), renew);
         let heartbeats = self.delete(expired.heartbeats.iter().map(Heartbeat::path), renew);
         if let Some(root) = self.location().directory() {
@@ -112,9 +122,13 @@ impl Archive {
                 drop(std::fs::remove_dir(root.join(directory)));
             }
         }
-        let counts =
-            || heartbeats.and(Ok(Pruned { backups: backups?, segments: segments?, pieces: 0 }));
-        Ok((counts(), named))
+
+        // Of several errors, the one that occurred first is reported.
+        let pruned = match (backups, segments, heartbeats) {
+            (Ok(backups), Ok(segments), Ok(_)) => Ok(Pruned { backups, segments, pieces: 0 }),
+            (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => Err(error),
+        };
+        Ok(Deletion { pruned, named })
     }
 
     fn named_pieces(&self, expired: &[BackupName], renew: Renew<'_>) -> Result<BTreeSet<PieceKey>> {

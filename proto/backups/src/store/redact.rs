@@ -67,19 +67,21 @@ pub(super) fn is_refusal(error: &object_store::Error) -> bool {
 
 /// The code in the error for one key of a bulk delete: an HTTP status from Azure, a word from S3.
 fn delete_code(text: &str) -> Option<&str> {
-    text.rsplit_once("(code: ")?.1.strip_suffix(')')
+    let (_, rest) = text.rsplit_once("(code: ")?;
+    rest.strip_suffix(')')
 }
 
 /// The error code in the XML of an object store or of AWS STS.
 fn xml_code(text: &str) -> Option<&str> {
-    let code = text.split_once("<Code>")?.1.split('<').next()?;
+    let (_, rest) = text.split_once("<Code>")?;
+    let code = rest.split('<').next()?;
     (code.len() < 64 && code.bytes().all(|byte| byte.is_ascii_alphabetic())).then_some(code)
 }
 
 /// The error code in the response of another identity service. Azure's own code, such as
 /// `AADSTS70021`, is more exact than the OAuth code beside it.
 fn identity_code(text: &str) -> Option<&str> {
-    let response = text.split_once("status code: ")?.1;
+    let (_, response) = text.split_once("status code: ")?;
     let words = || response.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let is_number = |digits: &str| digits.len() < 10 && digits.parse::<u32>().is_ok();
     let of_azure = words().find(|word| word.strip_prefix("AADSTS").is_some_and(is_number));

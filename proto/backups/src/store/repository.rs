@@ -75,10 +75,13 @@ impl Repository {
         let (sender, answer) = mpsc::sync_channel(1);
         let thread = thread::Builder::new().name("object-store-ask".into());
         let started = thread.spawn(move || drop(sender.send(ask(&this))));
-        started.ok().and_then(|_| answer.recv_timeout(limit).ok()).unwrap_or_else(|| {
-            let message = format!("{} has not responded within {limit:?}", self.location());
-            Err(Error::new(ErrorKind::Unavailable, message))
-        })
+        if started.is_ok()
+            && let Ok(result) = answer.recv_timeout(limit)
+        {
+            return result;
+        }
+        let message = format!("{} has not responded within {limit:?}", self.location());
+        Err(Error::new(ErrorKind::Unavailable, message))
     }
 
     pub fn clocks(&self) -> &Arc<Clocks> {
@@ -92,8 +95,14 @@ impl Repository {
     /// Fails if the location is a local path, and no directory is there. A timeline has none, so
     /// that of its cluster counts.
     pub fn check_root(&self) -> Result<()> {
-        let cluster = self.location().timeline().and_then(|_| self.parent()).map(|it| it.objects);
-        self.objects.check_root().or_else(|error| cluster.ok_or(error)?.check_root())
+        let checked = self.objects.check_root();
+        if checked.is_err()
+            && self.location().timeline().is_some()
+            && let Some(cluster) = self.parent()
+        {
+            return cluster.objects.check_root();
+        }
+        checked
     }
 
     /// The directory of a cluster. It need not exist.
@@ -110,19 +119,23 @@ impl Repository {
     pub fn archives(&self) -> Result<Vec<Archive>> {
         let mut directories = self.objects.directories()?;
         directories.sort();
-        let named = match directories.iter().any(|name| name == BACKUPS) {
-            true => self.as_archive()?,
-            false if directories.is_empty() => self.as_timeline()?,
-            false => None,
+        let named = if directories.iter().any(|name| name == BACKUPS) {
+            self.as_archive()?
+        } else if directories.is_empty() {
+            self.as_timeline()?
+        } else {
+            None
         };
         if let Some(named) = named {
             return Ok(vec![named]);
         }
+
         let below = |name: &String| Self { objects: self.objects.below(name) }.as_archive();
         let mut archives = Vec::new();
         for (name, id) in directories.iter().filter_map(|it| Some((it, cluster_id(it)?))) {
             archives.push(below(name)?.unwrap_or_else(|| self.archive(id)));
         }
+
         // The other directories may be anybody's, so a refusal is no error.
         let is_remote = self.location().directory().is_none();
         for name in directories.iter().filter(|it| cluster_id(it).is_none()).take(RENAMED_MAX) {
@@ -174,9 +187,8 @@ impl Repository {
     }
 
     fn as_timeline(&self) -> Result<Option<Archive>> {
-        let Some((timeline, parent)) = self.location().timeline().zip(self.parent()) else {
-            return Ok(None);
-        };
+        let Some(timeline) = self.location().timeline() else { return Ok(None) };
+        let Some(parent) = self.parent() else { return Ok(None) };
         Ok(parent.as_archive()?.map(|it| Archive { timeline: Some(timeline), ..it }))
     }
 
@@ -193,8 +205,9 @@ impl Repository {
     fn archives_by_time(&self) -> Result<Vec<(i64, Archive)>> {
         let mut found = Vec::new();
         for archive in self.archives()? {
-            let last_ms = archive.backups()?.iter().map(|backup| backup.unix_ms).max();
-            found.extend(last_ms.map(|last_ms| (last_ms, archive)));
+            if let Some(last_ms) = archive.backups()?.iter().map(|backup| backup.unix_ms).max() {
+                found.push((last_ms, archive));
+            }
         }
         found.sort_by_key(|(last_ms, _)| Reverse(*last_ms));
         Ok(found)
@@ -247,7 +260,8 @@ impl Repository {
             return Ok(None);
         }
         match self.objects.size("") {
-            Ok(bytes) => Ok(Some(bytes).filter(|bytes| *bytes > 0)),
+            Ok(0) => Ok(None),
+            Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind == ErrorKind::Missing => Ok(None),
             // A policy for `prefix/*` does not cover an object named `prefix`.
             Err(_) if self.objects.directories().is_ok_and(|it| !it.is_empty()) => Ok(None),
@@ -290,7 +304,8 @@ fn token_path(token: &str) -> String {
 }
 
 fn id_in_name(directory: &Location) -> Option<u64> {
-    cluster_id(&directory.split_last()?.1)
+    let (_, name) = directory.split_last()?;
+    cluster_id(&name)
 }
 
 fn cluster_id(name: &str) -> Option<u64> {
@@ -299,7 +314,8 @@ fn cluster_id(name: &str) -> Option<u64> {
 
 /// Two minutes, and time for the last request to fail.
 const OUTAGE_MAX: Duration = Duration::from_secs(150);
-/// After such a wait has failed. An object store may fail for good for some of its objects.
+/// The limit after one such wait has failed. An object store may fail permanently for some of its
+/// objects.
 const LATER_OUTAGE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(2);
 

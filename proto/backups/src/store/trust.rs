@@ -30,7 +30,8 @@ impl Pinned {
             })
         };
         let all = CertificateDer::pem_file_iter(file).ok()?.flatten();
-        Some(Self(all.filter(names_a_server).collect())).filter(|it| !it.0.is_empty())
+        let pinned: Vec<_> = all.filter(names_a_server).collect();
+        if pinned.is_empty() { None } else { Some(Self(pinned)) }
     }
 
     /// `None` if `options` require what only the library's own client supports.
@@ -42,12 +43,14 @@ impl Pinned {
         {
             return None;
         }
+
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let others = Verifier::new(Arc::clone(&provider)).ok()?;
         let verifier = Arc::new(PinningVerifier { pinned: self.clone(), others });
         let tls =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let tls = tls.ok()?.dangerous().with_custom_certificate_verifier(verifier);
+
         let mut builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.with_no_client_auth())
             .https_only(!is_set(ClientConfigKey::AllowHttp))

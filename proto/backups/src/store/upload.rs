@@ -23,6 +23,7 @@ pub struct Upload {
     stored: BTreeMap<PieceKey, u64>,
     /// The tables of earlier backups, by the hash of their end.
     known: HashMap<String, StoredFile>,
+    /// Each request, with the number of its bytes.
     in_flight: VecDeque<(Pending<()>, u64)>,
     files: Vec<StoredFile>,
     uploaded_bytes: u64,
@@ -73,14 +74,17 @@ impl Upload {
 
     /// Adds a table without reading it, if an earlier backup has it and all its pieces are there.
     pub fn reuse(&mut self, name: &str, bytes: u64, end_hash: &str) -> bool {
-        let is_same = |file: &StoredFile| {
-            (file.name.as_str(), file.bytes) == (name, bytes)
-                && file.sized_pieces().all(|(hash, bytes)| self.has(hash, bytes))
-        };
-        let same = self.known.get(end_hash).filter(|file| is_same(file)).cloned();
-        same.map(|file| self.files.push(file)).is_some()
+        let Some(file) = self.known.get(end_hash) else { return false };
+        let is_reusable = file.name == name
+            && file.bytes == bytes
+            && file.sized_pieces().all(|(hash, bytes)| self.has(hash, bytes));
+        if is_reusable {
+            self.files.push(file.clone());
+        }
+        is_reusable
     }
 
+    /// Whether a piece of this size is stored. Encryption makes the stored object larger.
     fn has(&self, hash: &str, bytes: u64) -> bool {
         let stored = self.stored.get(&PieceKey::new(self.recipients.id(), hash));
         stored.is_some_and(|&it| if self.recipients.is_empty() { it == bytes } else { it > bytes })
@@ -104,7 +108,7 @@ impl Upload {
             pieces.push(self.add_piece(piece)?);
             rest -= length;
         }
-        let piece_bytes = Some(size).filter(|size| *size < bytes.min(PIECE_BYTES));
+        let piece_bytes = (size < bytes.min(PIECE_BYTES)).then_some(size);
         let name = name.to_owned();
         let end_hash = end_hash.to_owned();
         self.files.push(StoredFile { name, bytes, end_hash, pieces, piece_bytes });
@@ -119,8 +123,8 @@ impl Upload {
             let piece = self.recipients.encrypt(piece)?;
             let bytes = piece.len() as u64;
             self.wait_until(PIECES_IN_FLIGHT - 1)?;
-            self.in_flight
-                .push_back((self.archive.objects.put_once(&path, vec![piece.into()]), bytes));
+            let request = self.archive.objects.put_once(&path, vec![piece.into()]);
+            self.in_flight.push_back((request, bytes));
             self.stored.insert(PieceKey::of(&path), bytes);
         }
         Ok(hash)

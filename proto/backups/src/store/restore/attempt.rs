@@ -81,7 +81,10 @@ impl<'a> Attempt<'a> {
             };
             let unusable = self.unusable.borrow();
             if unusable.lost() == lost || !self.restore.avoids_damage {
-                return Err(unusable.failure().filter(|_| unusable.lost() > 0).unwrap_or(error));
+                return match unusable.failure() {
+                    Some(failure) if unusable.lost() > 0 => Err(failure),
+                    _ => Err(error),
+                };
             }
         }
     }
@@ -91,13 +94,14 @@ impl<'a> Attempt<'a> {
     fn has_rival(&self) -> bool {
         let differs = |lost: &SegmentName, other: &SegmentName| {
             let times = [lost.first_ms, other.first_ms];
+            let begins_differently =
+                lost.first == other.first && !times.contains(&0) && lost.first_ms != other.first_ms;
             let at_end = || {
                 let entries = self.reader.segment(&Link::whole(*other)).ok()?;
                 Some(entries.iter().find(|it| it.index == lost.last)?.position().checksum)
             };
-            lost.first == other.first && !times.contains(&0) && lost.first_ms != other.first_ms
-                || (other.first..=other.last).contains(&lost.last)
-                    && at_end().is_some_and(|it| it != lost.checksum)
+            let contains_end = (other.first..=other.last).contains(&lost.last);
+            begins_differently || (contains_end && at_end().is_some_and(|it| it != lost.checksum))
         };
         self.unusable.borrow().segments.iter().any(|lost| {
             let mut others = self.catalog.segments().filter(|other| other != lost);
@@ -156,11 +160,20 @@ impl<'a> Attempt<'a> {
     }
 
     fn warnings(&self, plan: &Plan, backup: &BackupName) -> Vec<String> {
-        let is_mixed = backup.recipients != Id(0) && self.reader.last_plain.get() > backup.index;
-        let mixed = "the backup is encrypted, but a part of the log after it is not: give every \
-            sidecar the same METASTORE_BACKUP_RECIPIENTS";
-        let others = plan.warning.clone().into_iter().chain(is_mixed.then(|| mixed.to_owned()));
-        others.chain(self.earlier_log(backup)).chain(self.unusable.borrow().warnings()).collect()
+        let mut warnings = Vec::new();
+        if let Some(warning) = &plan.warning {
+            warnings.push(warning.clone());
+        }
+        if backup.recipients != Id(0) && self.reader.last_plain.get() > backup.index {
+            let mixed = "the backup is encrypted, but a part of the log after it is not: give \
+                every sidecar the same METASTORE_BACKUP_RECIPIENTS";
+            warnings.push(mixed.to_owned());
+        }
+        if let Some(warning) = self.earlier_log(backup) {
+            warnings.push(warning);
+        }
+        warnings.extend(self.unusable.borrow().warnings());
+        warnings
     }
 
     /// Names a part of the log that was asked for, and that ends before `backup`.
@@ -174,7 +187,7 @@ impl<'a> Attempt<'a> {
         };
         let spans = self.unusable.borrow().rest_of(self.catalog).spans();
         let span = spans.into_iter().rfind(is_missed)?;
-        let timeline = Some(span.timeline).filter(|timeline| *timeline != backup.timeline);
+        let timeline = (span.timeline != backup.timeline).then_some(span.timeline);
         let revision = span.last_revision.min(backup.revision - 1);
         Some(format!(
             "the stored log is interrupted before revision {}; for its earlier part, run `{}`",
@@ -195,6 +208,7 @@ impl<'a> Attempt<'a> {
         if self.unusable.borrow().spoils(&manifest) {
             return Ok(None);
         }
+
         let link = plan.links.get(plan.links.partition_point(|link| link.last < name.index));
         // A segment that cannot be read is reported if it is needed.
         let joint = link.and_then(|link| Some((link, self.reader.segment(&link).ok()?)));
@@ -208,6 +222,7 @@ impl<'a> Attempt<'a> {
             return Ok(None);
         }
         let next = joint.filter(|(link, _)| link.last > name.index).map(|(_, entries)| entries);
+
         target.begin(&manifest)?;
         self.download(&manifest, target, lock)?;
         target.open(&manifest)?;
@@ -220,14 +235,18 @@ impl<'a> Attempt<'a> {
         target: &mut dyn Target,
         lock: &mut ReadLock,
     ) -> Result<()> {
-        let all = self.catalog.backups().iter().filter(|_| self.restore.avoids_damage);
-        let other = Vec::from_iter(all.map(|it| it.recipients).collect::<BTreeSet<_>>());
+        // A piece that cannot be read may also be stored for other recipients.
+        let backups = if self.restore.avoids_damage { self.catalog.backups() } else { &[] };
+        let fallbacks: BTreeSet<_> = backups.iter().map(|it| it.recipients).collect();
+        let fallbacks = Vec::from_iter(fallbacks);
         let recipients = manifest.name.recipients;
-        for (file, hash, piece) in self.reader.pieces(manifest, &other) {
+        for (file, hash, piece) in self.reader.pieces(manifest, &fallbacks) {
             let piece = piece.inspect_err(|error| {
                 let mut unusable = self.unusable.borrow_mut();
                 unusable.pieces.insert((recipients, hash.to_owned()));
-                unusable.keys.extend((error.kind == ErrorKind::Encrypted).then_some(recipients));
+                if error.kind == ErrorKind::Encrypted {
+                    unusable.keys.insert(recipients);
+                }
             })?;
             lock.renew();
             target.write(file, &piece)?;
@@ -248,8 +267,10 @@ impl<'a> Attempt<'a> {
         let mut revision = manifest.name.revision;
         let (_, links) =
             plan.links.split_at(plan.links.partition_point(|it| it.last <= position.index));
-        let unread = links.slice(usize::from(next.is_some())..links.len());
+        let first_unread = if next.is_some() { 1 } else { 0 };
+        let unread = links.slice(first_unread..links.len());
         let mut segments = next.map(Ok).into_iter().chain(self.reader.segments(&unread));
+
         for link in links.iter() {
             if revision >= last_revision || position.index >= plan.last_index {
                 break;
@@ -273,6 +294,7 @@ impl<'a> Attempt<'a> {
                 self.lose_segment(&link, error)
             })?;
         }
+
         if matches!(until, Until::Revision(_)) && revision != last_revision {
             let message = format!("the log ends at revision {revision}, before {until}");
             return Err(Error::new(ErrorKind::Damaged, message));

@@ -94,9 +94,9 @@ impl Reader<'_> {
                 let is_right = piece.len() as u64 == bytes && hex(&sha256(&[&piece])) == hash;
                 if is_right { Ok(piece) } else { Err(Error::damaged(&object, "its hash is wrong")) }
             };
-            let copy = |it: &Id| {
-                let name = [piece_path(*it, hash)].into_iter();
-                open(*it, Prefetch::new(self, name, PIECE_BYTES_MAX).take()).ok()
+            let copy = |recipients: &Id| {
+                let name = std::iter::once(piece_path(*recipients, hash));
+                open(*recipients, Prefetch::new(self, name, PIECE_BYTES_MAX).take()).ok()
             };
             let piece = open(own, objects.take());
             let mut others = other.iter().filter(|it| **it != own);

@@ -92,13 +92,15 @@ impl Restore<'_> {
             Until::Revision(wanted) if is_beyond(wanted) => asked.latest_ms(),
             _ => return false,
         };
+
         let latest_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);
-        let beats = catalog.heartbeats().iter().map(|it| it.until_ms).rfind(|it| *it <= latest_ms);
-        let logged_ms = catalog.segments().next_back().map(|it| it.until_ms).max(beats);
-        logged_ms.or(catalog.backups().last().map(|it| it.unix_ms)).is_some_and(|logged_ms| {
-            (logged_ms + 1..=latest_ms).contains(&unix_ms)
-                && asked.earliest_ms().saturating_sub(logged_ms) < RUNNING_WITHIN_MS
-        })
+        let heartbeat_ms =
+            catalog.heartbeats().iter().map(|it| it.until_ms).rfind(|it| *it <= latest_ms);
+        let segment_ms = catalog.segments().next_back().map(|it| it.until_ms);
+        let backup_ms = catalog.backups().last().map(|it| it.unix_ms);
+        let Some(stored_ms) = segment_ms.max(heartbeat_ms).or(backup_ms) else { return false };
+        (stored_ms + 1..=latest_ms).contains(&unix_ms)
+            && asked.earliest_ms().saturating_sub(stored_ms) < RUNNING_WITHIN_MS
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::fs::{self, Metadata, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -57,11 +57,13 @@ pub fn is_private_to_another_user(directory: &Path) -> bool {
 /// Creates a missing directory for another user, if root runs this: for the owner of its parent, or
 /// if that is root, for the owner of `like`. Does nothing if the parent is no directory.
 pub fn create_for_owner(directory: &Path, like: &Path) -> io::Result<()> {
-    let parent = directory.parent().filter(|it| it.is_dir() && geteuid().is_root());
-    let Some(parent) = parent.filter(|_| !directory.exists()) else { return Ok(()) };
+    let Some(parent) = directory.parent() else { return Ok(()) };
+    if !parent.is_dir() || !geteuid().is_root() || directory.exists() {
+        return Ok(());
+    }
     let mut owners = [parent, like].into_iter().filter_map(|it| it.metadata().ok());
     let Some(owner) = owners.find(|it| it.uid() != 0) else { return Ok(()) };
-    std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o700).create(directory)?;
+    fs::DirBuilder::new().mode(0o700).create(directory)?;
     std::os::unix::fs::lchown(directory, Some(owner.uid()), Some(owner.gid()))
 }
 
@@ -99,5 +101,8 @@ fn remove_bits(path: &Path, found: &Metadata, bits: u32) -> io::Result<()> {
 }
 
 fn unless_missing(outcome: io::Result<()>) -> io::Result<()> {
-    outcome.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
+    }
 }

@@ -31,8 +31,8 @@ impl UsageReport {
 
     /// The share of a group in the store's bytes, from 0 to 1.
     pub fn share(&self, group: &KeyGroup) -> f64 {
-        (group.bytes() as f64 / self.total.as_ref().map_or(0, KeyGroup::bytes).max(1) as f64)
-            .min(1.0)
+        let total_bytes = self.total.as_ref().map_or(0, KeyGroup::bytes).max(1);
+        (group.bytes() as f64 / total_bytes as f64).min(1.0)
     }
 
     /// Sentences about the errors of the sizes and the rates of `groups`.
@@ -81,14 +81,11 @@ impl UsageReport {
         }
         if !self.hottest_keys.is_empty() {
             text += &format!("\n{:>10} {:>10}  HOTTEST KEYS\n", "WRITES/S", "ERROR");
-            text.extend(self.hottest_keys.iter().map(|it| {
-                format!(
-                    "{:>10} {:>10}  {}\n",
-                    rate(it.writes_per_second),
-                    rate(it.writes_error),
-                    it.name
-                )
-            }));
+            for key in &self.hottest_keys {
+                let writes = rate(key.writes_per_second);
+                let error = rate(key.writes_error);
+                text += &format!("{writes:>10} {error:>10}  {}\n", key.name);
+            }
         }
         text
     }
@@ -100,21 +97,22 @@ impl UsageReport {
                 if has_activity { format!(" {writes:>9} {watchers:>9}") } else { String::new() };
             format!("{share:>5} {keys:>12} {live:>10} {history:>10}{activity}  {name}\n")
         };
-        let lines = groups.map(|it| {
+
+        let mut text = line(["SHARE", "KEYS", "LIVE", "HISTORY", "WRITES/S", "WATCHERS"], title);
+        for group in groups {
             let cells = [
-                percent(self.share(it)),
-                count(it.keys),
-                bytes(it.live_bytes),
-                bytes(it.history_bytes),
-                it.writes_per_second.map(rate).unwrap_or_default(),
-                it.watchers.map(count).unwrap_or_default(),
+                percent(self.share(group)),
+                count(group.keys),
+                bytes(group.live_bytes),
+                bytes(group.history_bytes),
+                group.writes_per_second.map(rate).unwrap_or_default(),
+                group.watchers.map(count).unwrap_or_default(),
             ];
-            let indent = "  ".repeat(it.level.saturating_sub(1) as usize);
-            let name = if it.name.is_empty() { "(all keys)" } else { &it.name };
-            line(cells.each_ref().map(String::as_str), &(indent + name))
-        });
-        line(["SHARE", "KEYS", "LIVE", "HISTORY", "WRITES/S", "WATCHERS"], title)
-            + &lines.collect::<String>()
+            let indent = "  ".repeat(group.level.saturating_sub(1) as usize);
+            let name = if group.name.is_empty() { "(all keys)" } else { &group.name };
+            text += &line(cells.each_ref().map(String::as_str), &(indent + name));
+        }
+        text
     }
 }
 

@@ -26,7 +26,8 @@ pub fn clean_path(path: &str) -> Option<String> {
         }
     }
     let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
-    Some(format!("/{}{end}", segments.join("/"))).filter(|clean| clean != path)
+    let clean = format!("/{}{end}", segments.join("/"));
+    (clean != path).then_some(clean)
 }
 
 /// Whether a line of the header `Accept-Encoding` lists gzip with a weight above 0.

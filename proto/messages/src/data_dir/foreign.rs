@@ -78,17 +78,19 @@ pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
     names.sort();
     let is_own = |name: &&String| Name::own().any(|own| own.as_str() == *name);
     let (own, others): (Vec<_>, Vec<_>) = names.iter().partition(is_own);
+
     let has_store = |name: &str| {
-        [Name::Identity.as_str(), "member/snap"]
-            .iter()
-            .any(|it| directory.join(name).join(it).exists())
-            || unconverted(&directory.join(name)).is_some()
+        let inner = directory.join(name);
+        inner.join(Name::Identity).exists()
+            || inner.join("member/snap").exists()
+            || unconverted(&inner).is_some()
     };
     if let Some(name) = others.iter().find(|name| has_store(name)) {
         let reason = format!("the directory {name} in it has the data of a member");
         let remedy = "set METASTORE_DATA_DIR to that directory, or to a new one".to_owned();
         return Ok(Some(Foreign { reason, remedy }));
     }
+
     // Core makes `LOCK` first. Without it, a `checkpoint` among other files is not core's to
     // remove.
     let is_shared = !own.iter().any(|name| *name == Name::Lock.as_str())
@@ -110,20 +112,21 @@ pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
 fn lone_guard(directory: &Path) -> Option<Foreign> {
     let member = directory.join(Name::EtcdMember);
     let is_alone = [Name::Lock, Name::State].iter().all(|name| !directory.join(name).exists());
-    (is_alone && is_guard(&member)).then(|| {
-        let remove = format!("rm {}", shell_quoted(&member.to_string_lossy()));
-        let target = shell_quoted(&directory.to_string_lossy());
-        Foreign {
-            reason: format!(
-                "{} was copied here without the data: unlike etcd's directory, this file \
-                 contains none, so core would start empty",
-                member.display()
-            ),
-            remedy: format!(
-                "to restore a snapshot, run `{remove} && metastore-core restore SNAPSHOT \
-                 --data-dir {target}`; to start empty, run `{remove}`: docs/deploy/scripts.md"
-            ),
-        }
+    if !is_alone || !is_guard(&member) {
+        return None;
+    }
+    let remove = format!("rm {}", shell_quoted(&member.to_string_lossy()));
+    let target = shell_quoted(&directory.to_string_lossy());
+    Some(Foreign {
+        reason: format!(
+            "{} was copied here without the data: unlike etcd's directory, this file \
+             contains none, so core would start empty",
+            member.display()
+        ),
+        remedy: format!(
+            "to restore a snapshot, run `{remove} && metastore-core restore SNAPSHOT \
+             --data-dir {target}`; to start empty, run `{remove}`: docs/deploy/scripts.md"
+        ),
     })
 }
 

@@ -76,6 +76,7 @@ impl Change {
         if !directory.join(Name::Identity).exists() {
             return None;
         }
+
         // Core writes `member` first. In this order, a running core cannot cause a mismatch.
         let recorded = Stamp::of(&read(&directory.join(Name::Guard)).ok()?);
         let found = match read(&member).map_err(|error| error.kind()) {
@@ -88,7 +89,7 @@ impl Change {
         };
         let recorded = recorded?;
         let is_current = |it: Stamp| it.id == recorded.id && it.counter >= recorded.counter;
-        (!found.is_some_and(is_current)).then_some(Self::Replaced)
+        if found.is_some_and(is_current) { None } else { Some(Self::Replaced) }
     }
 
     pub(super) fn reason(self, directory: &Path) -> String {
@@ -119,14 +120,19 @@ impl Change {
         let mut names = (1..u16::MAX).map(|number| format!("left.{number}"));
         let left = names.find(|name| !exists(name)).unwrap_or_default();
         let path_of = |name: Name| quoted(&directory.join(name));
+
         // Without the file no core runs, and `flock` would create it for the wrong user.
-        let lock = exists(Name::Lock.as_str()).then(|| path_of(Name::Lock));
-        let if_stopped = lock.map(|it| format!("flock -n {it} true && ")).unwrap_or_default();
+        let if_stopped = if exists(Name::Lock.as_str()) {
+            format!("flock -n {} true && ", path_of(Name::Lock))
+        } else {
+            String::new()
+        };
         let enter = format!("cd {}", quoted(directory));
         // Two levels, because core refuses to start empty directly above a member's data.
         let prepare = format!("{enter} && mkdir -p {left} && mkdir {left}/old");
         let data = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
         let data = data.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");
+
         let (what, source) = match self {
             Self::Directory => ("the data in that directory", path_of(Name::EtcdMember)),
             Self::Removed | Self::Replaced => ("a snapshot", "SNAPSHOT".to_owned()),

@@ -33,10 +33,10 @@ impl Settings {
         let client_urls = urls::without_wildcards(self.member.advertise_client_urls.clone(), last);
         let kept = [(ADVERTISED, last), ("METASTORE_ADVERTISE_CLIENT_URLS", &client_urls)];
         let mut effective = std::mem::take(&mut self.effective);
-        for it in effective.iter_mut().filter(|it| it.text.is_empty()) {
-            if let Some((_, urls)) = kept.iter().find(|(name, _)| *name == it.variable.name) {
-                it.text = urls.join(",");
-                it.source = ValueSource::Data;
+        for unset in effective.iter_mut().filter(|it| it.text.is_empty()) {
+            if let Some((_, urls)) = kept.iter().find(|(name, _)| *name == unset.variable.name) {
+                unset.text = urls.join(",");
+                unset.source = ValueSource::Data;
             }
         }
         *self = self.with(effective);
@@ -66,21 +66,22 @@ impl Settings {
     pub fn change_to(&self, fresh: &Self) -> Change {
         let mut now = Vec::new();
         let mut later = Vec::new();
+        let mut merged = Vec::new();
         // Both lists have all variables in the same order.
-        let pairs = self.effective.iter().zip(&fresh.effective);
-        let merged = pairs.map(|(old, new)| {
+        for (old, new) in self.effective.iter().zip(&fresh.effective) {
             let is_reloadable = new.variable.is_at_run_time();
-            if (old.source, &old.text) != (new.source, &new.text) && old.source != ValueSource::Data
-            {
+            let differs = old.source != new.source || old.text != new.text;
+            if differs && old.source != ValueSource::Data {
                 if is_reloadable {
                     now.push(new.variable.name);
                 } else if old.text != new.text && self.needs_restart(fresh, new.variable.name) {
                     later.push(new.variable.name);
                 }
             }
-            if is_reloadable { new } else { old }.clone()
-        });
-        let settings = self.with(merged.collect());
+            merged.push(if is_reloadable { new.clone() } else { old.clone() });
+        }
+
+        let settings = self.with(merged);
         let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
         Change { settings, now, later, lost }
     }
@@ -103,24 +104,23 @@ impl Settings {
     }
 }
 
-/// A template that failed leaves a file without some lines, and without an error. [`FORCE`] is
-/// meant to be removed.
+/// A template that failed leaves a file without some lines, and without an error.
 fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
-    // A secret and that variable are meant to be removed.
     let is_lost = matches!(old.source, ValueSource::File | ValueSource::ConfigFile)
         && !new.source.is_given()
-        && old.text != new.text
-        && !new.variable.is_secret()
-        && new.variable.name != "METASTORE_RECOVER_FROM";
-    (is_lost && new.variable.name != FORCE).then(|| {
-        let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
-        let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
-        let reason =
-            format!("the settings file no longer sets it: it was {was}, and is {is} {when}");
-        let warning =
-            Warning::of_name(new.variable.name, reason, "restore the line if that was not meant");
-        Warning { written_as: old.written_as(), ..warning }
-    })
+        && old.text != new.text;
+    let is_meant_to_be_removed =
+        new.variable.is_secret() || ["METASTORE_RECOVER_FROM", FORCE].contains(&new.variable.name);
+    if !is_lost || is_meant_to_be_removed {
+        return None;
+    }
+
+    let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
+    let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
+    let reason = format!("the settings file no longer sets it: it was {was}, and is {is} {when}");
+    let warning =
+        Warning::of_name(new.variable.name, reason, "restore the line if that was not meant");
+    Some(Warning { written_as: old.written_as(), ..warning })
 }
 
 #[cfg(test)]

@@ -92,7 +92,8 @@ pub fn target(history: &History, settings: &CompactionSettings, now_ms: i64) -> 
     } else {
         newest_then(&history.marks, moment(settings.keep_duration, now_ms))?
     };
-    Some(by_count.min(by_time)).filter(|target| *target > oldest(history))
+    let target = by_count.min(by_time);
+    (target > oldest(history)).then_some(target)
 }
 
 /// The number of revisions that a compaction to `target` removes.

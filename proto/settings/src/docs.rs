@@ -284,9 +284,9 @@ fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
         Fate::Ignored(reason) => (*reason).to_owned(),
         Fate::Moved(to, reason) => format!("set `{to}` instead: {reason}"),
         Fate::Discovery => {
+            let (reason, _remedy) = etcd::NO_DISCOVERY;
             format!(
-                "**error** if the member has no data and no setting lists the members: {}",
-                etcd::NO_DISCOVERY.0
+                "**error** if the member has no data and no setting lists the members: {reason}"
             )
         }
         Fate::Missing(reason, remedy) => format!("**error**: {reason}; {remedy}"),

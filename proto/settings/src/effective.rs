@@ -121,7 +121,7 @@ impl Effective {
 
     /// The value without the user and the password of a URL; `None` if it is empty or a secret.
     pub fn redacted(&self) -> Option<String> {
-        self.shown().filter(|_| !self.variable.is_secret())
+        if self.variable.is_secret() { None } else { self.shown() }
     }
 
     fn shown(&self) -> Option<String> {

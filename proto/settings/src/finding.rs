@@ -77,9 +77,11 @@ impl Findings {
     /// The errors and the warnings. The last of each counts those that are left out.
     pub(super) fn finish(self) -> (Vec<ConfigError>, Vec<Warning>) {
         let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
-            let reason = format!("{more} more {what} are not shown");
-            let remedy = format!("correct the first {}", shown.len());
-            shown.extend((more > 0).then(|| Finding::of_name("METASTORE_*", reason, remedy)));
+            if more > 0 {
+                let reason = format!("{more} more {what} are not shown");
+                let remedy = format!("correct the first {}", shown.len());
+                shown.push(Finding::of_name("METASTORE_*", reason, remedy));
+            }
             shown
         };
         (

@@ -16,9 +16,10 @@ const FAMILY_NOT_SUPPORTED: i32 = 97;
 /// The address that serves `address`: `[::]` for `0.0.0.0`, unless a setting names an IPv6 address
 /// with the same port.
 pub fn widened(address: SocketAddr, settings: &ListenSettings) -> SocketAddr {
-    match address.ip() == Ipv4Addr::UNSPECIFIED && !settings.ipv6_ports.contains(&address.port()) {
-        true => SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port()),
-        false => address,
+    if address.ip() == Ipv4Addr::UNSPECIFIED && !settings.ipv6_ports.contains(&address.port()) {
+        SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port())
+    } else {
+        address
     }
 }
 
@@ -34,8 +35,11 @@ pub fn bind(
     let bind = |address| bind_exactly(address, shares_port);
     let ipv4 = || bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()));
     match bind(wide) {
-        // The second attempt keeps IPv6 if the holder of both families has just exited.
-        Err(_) if wide != address => ipv4().map(drop).and_then(|()| bind(wide).or_else(|_| ipv4())),
+        Err(_) if wide != address => {
+            // The second attempt keeps IPv6 if the holder of both families has just exited.
+            drop(ipv4()?);
+            bind(wide).or_else(|_| ipv4())
+        }
         Err(error) if address.ip().is_unspecified() && is_address_missing(&error) => ipv4(),
         bound => bound,
     }
@@ -73,7 +77,7 @@ pub fn obstacle(addresses: Vec<SocketAddr>, settings: &ListenSettings) -> Option
             Err(error) => return Some(error),
         }
     }
-    missing.filter(|_| !is_free)
+    if is_free { None } else { missing }
 }
 
 #[cfg(test)]

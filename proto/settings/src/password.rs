@@ -38,7 +38,7 @@ pub fn invisible_in_password(password: &Secret) -> Option<String> {
     let is_invisible = |letter: &char| {
         let is_variation_selector = ('\u{fe00}'..='\u{fe0f}').contains(letter);
         is_variation_selector
-            || !letter.is_ascii_graphic() && format!("a{letter}").escape_debug().count() > 2
+            || (!letter.is_ascii_graphic() && format!("a{letter}").escape_debug().count() > 2)
     };
     let cause = match text.chars().find(is_invisible) {
         Some('\u{feff}') => "contains a byte order mark (U+FEFF)".to_owned(),

@@ -64,6 +64,7 @@ impl Input {
             let variables = std::mem::take(&mut environment.file.variables);
             environment.add_lines(variables.into_iter().map(|(name, (_, text))| (name, text)));
         }
+
         let flags =
             (!self.flags.is_empty()).then(|| flags::read(&self.flags, &mut environment.findings));
         let variables = environment.take_etcd_variables();
@@ -71,9 +72,10 @@ impl Input {
         let Environment { findings, file: Lines { refused, lacks_data_dir, .. }, .. } =
             &mut environment;
         let mut wal_dir = None;
-        let way =
-            Merge { known: &mut known, findings, refused, lacks_data_dir, wal_dir: &mut wal_dir }
-                .run(flags, variables, file);
+        let merge =
+            Merge { known: &mut known, findings, refused, lacks_data_dir, wal_dir: &mut wal_dir };
+        let way = merge.run(flags, variables, file);
+
         let given = fields_of(&known);
         defaults::add(&mut known, &given, way);
         let mut review = environment.into_review(&known, way);
@@ -148,8 +150,10 @@ impl Environment {
         for (name, text) in vars {
             let name = name.to_string_lossy().into_owned();
             environment.is_in_kubernetes |= name == "KUBERNETES_SERVICE_HOST";
-            environment.suspicious.extend(suspects::of_spelling(&name));
-            // A shell variable that is not set, or an empty key of a Secret.
+            if let Some(finding) = suspects::of_spelling(&name) {
+                environment.suspicious.push(finding);
+            }
+            // The cause is a shell variable that is not set, or an empty key of a Secret.
             if text.is_empty() && is_secret(&name) {
                 let reason = "it is empty, so it does not turn auth on";
                 let remedy = "give it a password, or remove it";
@@ -171,7 +175,7 @@ impl Environment {
     fn is_pod_of_the_chart(&self) -> bool {
         let is_set = |name: &str| self.given.contains_key(name);
         is_set("METASTORE_STATEFUL_SET")
-            || self.is_in_kubernetes && OF_THE_CHART.into_iter().all(is_set)
+            || (self.is_in_kubernetes && OF_THE_CHART.into_iter().all(is_set))
     }
 
     /// Takes the variables that are settings of etcd out of the given ones.
@@ -183,11 +187,10 @@ impl Environment {
         self.given.retain(|name, (text, source)| {
             let Some(flag) = Flag::of_etcd_variable(name) else { return true };
             let written = Written::named(name.clone());
-            let text =
-                match self.file.unreadable.remove(name).filter(|_| *source == ValueSource::File) {
-                    Some(error) => Err(error),
-                    None => text.take().ok_or_else(|| written.not_utf8()),
-                };
+            let text = match self.file.unreadable.remove(name) {
+                Some(error) if *source == ValueSource::File => Err(error),
+                _ => text.take().ok_or_else(|| written.not_utf8()),
+            };
             entries.push(Entry { flag, text, source: *source, written });
             false
         });
@@ -203,25 +206,31 @@ impl Environment {
         let fields = fields_of(known);
         let mut of_values = Vec::new();
         let mut settings = Settings::parse(&fields, effective.collect(), way, &mut of_values);
+
         // An invalid variable has its default here, about which another finding would mislead.
         let mut invalid: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
         invalid.extend(of_values.iter().map(|it| it.variable.clone()));
         of_values.extend(rules::errors(&fields, &settings, &invalid));
         invalid.extend(of_values.iter().map(|it| it.variable.clone()));
-        let is_right = |it: &Warning| {
-            !invalid.iter().any(|name| it.variable == *name || it.reason.contains(name))
+        let is_about_valid = |warning: &Warning| {
+            !invalid.iter().any(|name| warning.variable == *name || warning.reason.contains(name))
         };
+
         self.suspicious.extend(suspects::of_values(&settings));
-        settings.suspects = self.finish_suspects(&settings, is_right);
+        settings.suspects = self.finish_suspects(&settings, is_about_valid);
         settings.suspects.other_data_dir = self.other_data_dir(known);
         let of_start = self.finish_first_start(&fields, &mut settings, &invalid);
+
         let harmless: Vec<_> =
             of_values.extract_if(.., |it| is_unused(&it.variable, &settings)).collect();
-        of_values.into_iter().for_each(|error| self.findings.error(|| settings.respelled(error)));
+        for error in of_values {
+            self.findings.error(|| settings.respelled(error));
+        }
         let (errors, mut warnings) = self.findings.finish();
+
         warnings.extend(settings.suspects.findings.iter().cloned());
         warnings.extend(of_start);
-        let advice = advice::warnings(&fields, &settings).into_iter().filter(is_right);
+        let advice = advice::warnings(&fields, &settings).into_iter().filter(is_about_valid);
         let without_effect =
             |it: ConfigError| Warning { reason: it.reason + ", so it has no effect", ..it };
         let others = advice.chain(harmless.into_iter().map(without_effect));
@@ -239,20 +248,20 @@ impl Environment {
     ) -> Vec<Warning> {
         let is_valid = |name: &str| !invalid.iter().any(|it| it == name);
         let mut warnings = std::mem::take(&mut self.findings.of_discovery);
-        if [&fields.name, &fields.initial_advertise_peer_urls]
-            .iter()
-            .all(|it| is_valid(it.variable.name))
+        if is_valid(fields.name.variable.name)
+            && is_valid(fields.initial_advertise_peer_urls.variable.name)
         {
             // Discovery is not needed where another setting lists the members.
             let is_listed = fields.initial_cluster.is_given() || fields.discovery_srv.is_given();
-            let of_discovery = warnings.extract_if(.., |_| !is_listed).collect();
-            let (all, of_restored) = first_start::findings(fields, settings, of_discovery);
-            warnings.extend(all.iter().cloned());
-            settings.suspects.of_first_start = all;
-            settings.suspects.of_restored = of_restored;
+            let of_discovery = if is_listed { Vec::new() } else { std::mem::take(&mut warnings) };
+            let obstacles = first_start::findings(fields, settings, of_discovery);
+            warnings.extend(obstacles.all.iter().cloned());
+            settings.suspects.of_first_start = obstacles.all;
+            settings.suspects.of_restored = obstacles.of_restored;
         }
-        let [of_name, of_token] =
-            suspects::of_labels(settings).map(|it| it.filter(|it| is_valid(&it.variable)));
+
+        let of_name = suspects::of_name(settings).filter(|it| is_valid(&it.variable));
+        let of_token = suspects::of_token(settings).filter(|it| is_valid(&it.variable));
         if settings.is_etcd_default(DATA_DIR) {
             settings.suspects.of_name.clone_from(&of_name);
         }
@@ -262,23 +271,27 @@ impl Environment {
     fn finish_suspects(
         &mut self,
         settings: &Settings,
-        is_right: impl Fn(&Finding) -> bool,
+        is_about_valid: impl Fn(&Finding) -> bool,
     ) -> Suspects {
         let data_dir = settings.effective.iter().find(|it| it.variable.name == DATA_DIR);
         let source = data_dir.map_or(ValueSource::Default, |it| it.source);
         let has_own = source.is_given() || source == ValueSource::Installation;
-        let lack = self.file.lacks_data_dir.take().filter(|_| !has_own);
-        let findings = self.suspicious.drain(..).chain(lack).filter(is_right).collect();
+        let lack = if has_own { None } else { self.file.lacks_data_dir.take() };
+        let findings = self.suspicious.drain(..).chain(lack).filter(is_about_valid).collect();
+
         let is_in_file =
             data_dir.is_some_and(|it| it.source == ValueSource::File && it.written.is_none());
-        if source != ValueSource::Default && !is_in_file && !self.file.refused.contains(&DATA_DIR) {
+        let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
+        if source != ValueSource::Default && !is_in_file && !is_data_dir_unknown {
             return Suspects { findings, ..Suspects::default() };
         }
-        let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
-        let legacy =
-            self.file.legacy_data_dir.as_deref().filter(|_| source != ValueSource::Process);
-        let legacy =
-            legacy.map(|text| PathBuf::from(if text.is_empty() { own_default() } else { text }));
+
+        let legacy = match self.file.legacy_data_dir.as_deref() {
+            Some(text) if source != ValueSource::Process => {
+                Some(PathBuf::from(if text.is_empty() { own_default() } else { text }))
+            }
+            _ => None,
+        };
         let legacy_data_dir =
             legacy.filter(|it| is_data_dir_unknown || *it != settings.member.data_dir);
         Suspects { findings, legacy_data_dir, is_data_dir_unknown, ..Suspects::default() }
@@ -328,9 +341,11 @@ impl Environment {
                     let unsafe_to_drop = unknown::other_store(name, text, is_set)
                         .or_else(|| unknown::unread_password(name, is_set))
                         .or_else(|| unknown::unread_tls(name, text, has_peers, is_set));
-                    match unsafe_to_drop
-                        .map_or_else(|| unknown::classify(name, text), Verdict::ConfigError)
-                    {
+                    let verdict = match unsafe_to_drop {
+                        Some(error) => Verdict::ConfigError(error),
+                        None => unknown::classify(name, text),
+                    };
+                    match verdict {
                         Verdict::Silence => {}
                         Verdict::Warning(warning) => findings.warning(warning),
                         Verdict::Discovery(finding) => findings.of_discovery.push(finding),
@@ -372,10 +387,13 @@ fn has_peers(given: &AllGiven) -> bool {
 
 /// Adds a variable unless it is another program's, empty, or set already.
 fn add(given: &mut AllGiven, name: String, text: Option<String>, source: ValueSource) {
-    let text = text.map(|text| match is_secret(&name) {
-        // The spaces belong to a password. The line break that `echo` leaves in a Secret does not.
-        true => text.trim_end_matches(['\r', '\n']).to_owned(),
-        false => text.trim().to_owned(),
+    let text = text.map(|text| {
+        if is_secret(&name) {
+            // Spaces belong to a password. The line break that `echo` leaves in a Secret does not.
+            text.trim_end_matches(['\r', '\n']).to_owned()
+        } else {
+            text.trim().to_owned()
+        }
     });
     if has_prefix(&name) && text.as_deref() != Some("") {
         given.entry(name).or_insert((text, source));

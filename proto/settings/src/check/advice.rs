@@ -145,7 +145,10 @@ fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warnin
 fn local_among_others(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let listed = settings.member.cluster.iter().flat_map(|member| &member.peer_urls);
     let (local, others): (Vec<_>, Vec<_>) = listed.partition(|text| urls::is_local(text));
-    let local = local.first().filter(|_| !others.is_empty())?;
+    if others.is_empty() {
+        return None;
+    }
+    let local = local.first()?;
     let reason = format!("other hosts cannot connect to {local}: it means each host itself");
     Some(fields.initial_cluster.finding(reason, "write a name or an address of the member's host"))
 }
@@ -357,10 +360,15 @@ fn retention_of_zero(fields: &Fields, settings: &Settings) -> Option<Warning> {
 }
 
 fn policy_without_compaction(fields: &Fields, settings: &Settings) -> Option<Warning> {
-    let policy = [&fields.auto_compaction_retention, &fields.keep_revisions, &fields.keep_duration];
-    let mut policy = policy.into_iter().skip(retains_all(fields).into());
-    let given: Option<&Field> = policy.find(|field| field.is_given());
-    let field = given.filter(|_| !settings.sidecar.compaction.auto_compact)?;
+    if settings.sidecar.compaction.auto_compact {
+        return None;
+    }
+    let retention = &fields.auto_compaction_retention;
+    let field = if retention.is_given() && !retains_all(fields) {
+        retention
+    } else {
+        [&fields.keep_revisions, &fields.keep_duration].into_iter().find(|it| it.is_given())?
+    };
     let reason = "nothing is compacted: METASTORE_AUTO_COMPACT is false";
     Some(field.finding(reason, "set METASTORE_AUTO_COMPACT=true, or remove it"))
 }

@@ -38,33 +38,53 @@ fn contents(settings: &Settings) -> Contents {
     }
 }
 
-/// The findings that stop a member without data, and those of them that stop restored data.
+/// The findings that stop a first start.
+pub(crate) struct Obstacles {
+    /// All of them stop a member without data.
+    pub(crate) all: Vec<Finding>,
+    /// Those of them that also stop restored data.
+    pub(crate) of_restored: Vec<Finding>,
+}
+
 /// `of_discovery` are about settings for etcd's discovery service.
 pub(crate) fn findings(
     fields: &Fields,
     settings: &Settings,
     of_discovery: Vec<Finding>,
-) -> (Vec<Finding>, Vec<Finding>) {
+) -> Obstacles {
     let member = &settings.member;
-    let advertised = fields.initial_advertise_peer_urls.is_given();
-    let advertised = advertised.then_some(member.advertise_peer_urls.as_slice());
+    let is_advertised = fields.initial_advertise_peer_urls.is_given();
+    let advertised = is_advertised.then_some(member.advertise_peer_urls.as_slice());
     let explained = |finding: Finding| {
         let reason = format!("{}, which prevents the first start of a member", finding.reason);
         settings.respelled(Finding { reason, ..finding })
     };
-    let of_list = members::listed(fields, &member.name, advertised).err().map(|it| explained(*it));
-    // Restored data announces the other listed members. Without them it would be a cluster of one.
-    let of_restored = of_list.clone().filter(|_| fields.initial_cluster.text().contains(','));
-    let others = of_discovery.into_iter().chain(own_source(fields, settings));
-    let all = of_list.into_iter().chain(others.map(explained));
-    (all.collect(), of_restored.into_iter().collect())
+
+    let mut all = Vec::new();
+    let mut of_restored = Vec::new();
+    if let Err(of_list) = members::listed(fields, &member.name, advertised) {
+        let of_list = explained(*of_list);
+        // Restored data announces the other listed members. Without them it would be a cluster of
+        // one.
+        if fields.initial_cluster.text().contains(',') {
+            of_restored.push(of_list.clone());
+        }
+        all.push(of_list);
+    }
+    all.extend(of_discovery.into_iter().map(explained));
+    if let Some(finding) = own_source(fields, settings) {
+        all.push(explained(finding));
+    }
+    Obstacles { all, of_restored }
 }
 
 fn own_source(fields: &Fields, settings: &Settings) -> Option<Finding> {
     // The default says nothing about a command that runs beside the source.
-    let listened =
-        settings.listen.client_urls.iter().filter(|_| fields.listen_client_urls.is_given());
-    let own = listened.map(|it| &it.text).find(|url| settings.follow.urls.contains(url))?;
+    if !fields.listen_client_urls.is_given() {
+        return None;
+    }
+    let mut listened = settings.listen.client_urls.iter().map(|it| &it.text);
+    let own = listened.find(|url| settings.follow.urls.contains(url))?;
     let reason = format!("this member itself listens at {own}");
     Some(fields.follow.finding(reason, "list the source's URLs"))
 }
@@ -95,6 +115,7 @@ pub fn other_address(settings: &Settings, patience: Duration) -> Option<ConfigEr
     if !is_checked {
         return None;
     }
+
     let began = Instant::now();
     let why = loop {
         match are_same(listed, advertised, began + patience.max(LOOKUP_TIMEOUT)) {
@@ -158,11 +179,13 @@ fn addresses(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
 /// `METASTORE_` variable of the process beside other members. Elsewhere core ignores the setting,
 /// as etcd does.
 pub fn forces_without_data(settings: &Settings) -> bool {
-    let is_own = settings.effective.iter().any(|it| {
-        it.variable.name == FORCE && it.source == ValueSource::Process && it.written.is_none()
+    let is_own = settings.effective.iter().any(|setting| {
+        setting.variable.name == FORCE
+            && setting.source == ValueSource::Process
+            && setting.written.is_none()
     });
     let has_others = settings.expects_peers() || settings.member.discovery.is_some();
-    settings.member.force_new_cluster > 0 && (settings.pod.is_some() || is_own && has_others)
+    settings.member.force_new_cluster > 0 && (settings.pod.is_some() || (is_own && has_others))
 }
 
 /// The error for data that was restored from the directory of an etcd member, if the settings list
@@ -184,6 +207,7 @@ pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
     if !is_too_few(listed, members) {
         return None;
     }
+
     let named = if listed < 2 { "no other member".to_owned() } else { format!("only {listed}") };
     let reason = format!(
         "the data was restored from one of {members} members of etcd, and this setting names \
@@ -221,7 +245,7 @@ pub fn refused_by_directory(settings: &Settings) -> Option<ConfigError> {
         let reason =
             "it makes a member with data leave its cluster, and the data directory is empty";
         Some(settings.finding(FORCE, reason, "mount the volume, or remove the setting"))
-    } else if let Some(found) = data_dir::unconverted(&member.data_dir).filter(|_| is_alone) {
+    } else if is_alone && let Some(found) = data_dir::unconverted(&member.data_dir) {
         Some(settings.finding(DATA_DIR, found.reason, found.remedy))
     } else if is_alone && member.initial_cluster_state == ClusterState::Existing {
         let reason = "the data directory is empty, and there is no other member to join";

@@ -49,7 +49,7 @@ pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<C
 
 /// A list with the error if `is_error`, and otherwise an empty list.
 fn when(is_error: bool, error: impl FnOnce() -> ConfigError) -> Vec<ConfigError> {
-    is_error.then(error).into_iter().collect()
+    if is_error { vec![error()] } else { Vec::new() }
 }
 
 fn pace(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
@@ -60,12 +60,9 @@ fn pace(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     let error = |reason: &str, remedy| vec![fields.election_timeout.finding(reason, remedy)];
     if heartbeat * 5 > ELECTION_TIMEOUT_MAX {
+        let reason = "more than a fifth of the longest election timeout";
         let remedy = format!("write at most {}", shown(ELECTION_TIMEOUT_MAX / 5));
-        return vec![
-            fields
-                .heartbeat_interval
-                .finding("more than a fifth of the longest election timeout", remedy),
-        ];
+        return vec![fields.heartbeat_interval.finding(reason, remedy)];
     }
     if election < heartbeat * 5 {
         let reason = "shorter than five times METASTORE_HEARTBEAT_INTERVAL";
@@ -119,11 +116,11 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     let mut without_port =
         settings.member.advertise_peer_urls.iter().filter(|it| it.ends_with(":0"));
-    let unreachable = without_port.find_map(|it| urls::unreachable(it));
+    let Some(reason) = without_port.find_map(|it| urls::unreachable(it)) else { return Vec::new() };
     let remedy = "write the host and the port of this member, as in http://10.0.0.1:2380";
     let given = &fields.initial_advertise_peer_urls;
     let field = if given.is_given() { given } else { &fields.initial_cluster };
-    unreachable.map(|reason| field.finding(reason, remedy)).into_iter().collect()
+    vec![field.finding(reason, remedy)]
 }
 
 /// Two variables must not claim one port. The URLs of a single variable may overlap. The sidecar's
@@ -145,11 +142,12 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
         let field = if given.is_given() { given } else { &fields.initial_cluster };
         all.push((field, of_urls(&settings.listen.peer_urls)));
     }
+
     let conflict = |at: usize| {
         let (field, later) = all.get(at)?;
         all.iter().take(at).find_map(|(owner, earlier)| {
             let mut pairs = earlier.iter().flat_map(|a| later.iter().map(move |b| (a, b)));
-            let ((first, _), (second, _)) = pairs.find(|(a, b)| overlap(a.1, b.1))?;
+            let ((first, _), (second, _)) = pairs.find(|((_, a), (_, b))| overlap(*a, *b))?;
             let reason = format!("{first} and {second} would listen on the same port");
             let remedy = format!("write another port here or in {}", owner.variable.name);
             Some(field.finding(reason, remedy))
@@ -163,7 +161,10 @@ pub fn sidecar_conflict(settings: &Settings) -> Option<ConfigError> {
     const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
     let is_given =
         settings.effective.iter().any(|it| it.variable.name == LISTEN && it.source.is_given());
-    let address = Some(settings.sidecar.listen).filter(|_| !is_given)?;
+    if is_given {
+        return None;
+    }
+    let address = settings.sidecar.listen;
     let (variable, url) = settings
         .listened()
         .find(|(_, url)| url.addresses().into_iter().any(|it| overlap(it, address)))?;

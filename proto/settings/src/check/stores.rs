@@ -9,7 +9,7 @@ use metastore_messages::data_dir::Name;
 use super::first_start;
 use crate::file::legacy;
 use crate::file::syntax::word;
-use crate::finding::ConfigError;
+use crate::finding::{ConfigError, Finding};
 use crate::settings::Settings;
 use crate::table::DATA_DIR;
 
@@ -30,36 +30,55 @@ fn other_store(settings: &Settings) -> Vec<ConfigError> {
     let legacy = suspects.legacy_data_dir.as_ref().map(|path| absolute(path));
     let legacy = legacy.filter(|path| has_store(path));
     if suspects.is_data_dir_unknown {
-        return legacy.map(|found| left_behind(&found, None)).into_iter().collect();
+        return match legacy {
+            Some(found) => vec![left_behind(&found, None)],
+            None => Vec::new(),
+        };
     }
+
     // A user that may not look into the directory leaves the decision to core.
     let is_empty = meant.join(Name::Identity).try_exists().is_ok_and(|exists| !exists);
-    let found = legacy
-        .filter(|path| !is_same(path, &meant))
-        .or_else(|| is_empty.then(|| misread_store(&working, &meant)).flatten());
+    let mut misplaced = legacy.filter(|path| !is_same(path, &meant));
+    if misplaced.is_none() && is_empty {
+        misplaced = misread_store(&working, &meant);
+    }
+    let mut errors = Vec::new();
+    if let Some(found) = misplaced {
+        errors.push(left_behind(&found, Some(&meant)));
+    } else if is_empty
+        && let Some(other) = suspects.other_data_dir.as_deref().map(absolute)
+        && has_store(&other)
+    {
+        errors.push(elsewhere(settings, &other, &meant));
+    }
+    if !is_empty {
+        return errors;
+    }
+
+    errors.extend(suspects.findings.iter().map(|finding| with_empty_store(finding, &meant)));
     // The store may be that of the name without its quotes or its comment.
     let is_named = |it: PathBuf| it.extension().is_some_and(|end| end == "etcd") && has_store(&it);
-    let of_name = suspects.of_name.iter().filter(|_| directories(&working).any(is_named));
-    let empty =
-        suspects.findings.iter().chain(of_name).filter(|_| is_empty).map(|finding| ConfigError {
-            reason: format!(
-                "{}, and core would create an empty store in {}",
-                finding.reason,
-                shown(&meant)
-            ),
-            ..finding.clone()
-        });
-    let other = suspects.other_data_dir.as_ref().map(|path| absolute(path));
-    let other = other.filter(|path| is_empty && found.is_none() && has_store(path));
-    let found = found.map(|found| left_behind(&found, Some(&meant)));
-    found.into_iter().chain(other.map(|it| elsewhere(settings, &it, &meant))).chain(empty).collect()
+    if let Some(finding) = &suspects.of_name
+        && directories(&working).any(is_named)
+    {
+        errors.push(with_empty_store(finding, &meant));
+    }
+    errors
+}
+
+/// The error that a suspicious setting becomes if the data directory `meant` is empty.
+fn with_empty_store(finding: &Finding, meant: &Path) -> ConfigError {
+    let reason =
+        format!("{}, and core would create an empty store in {}", finding.reason, shown(meant));
+    ConfigError { reason, ..finding.clone() }
 }
 
 /// The settings have moved the data directory from `found`, which has a store, to `meant`.
 fn elsewhere(settings: &Settings, found: &Path, meant: &Path) -> ConfigError {
-    let why = match settings.is_like_etcd() {
-        true => "which core uses without etcd's settings",
-        false => "which core uses with etcd's settings",
+    let why = if settings.is_like_etcd() {
+        "which core uses without etcd's settings"
+    } else {
+        "which core uses with etcd's settings"
     };
     let found = shown(found);
     let meant = shown(meant);

@@ -24,39 +24,58 @@ pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
 /// A variable of the process that is one of ours but for its case or its hyphens.
 pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
     let ours = Variable::find(&name.to_ascii_uppercase().replace(['-', '.'], "_"))?;
+    if name.starts_with(PREFIX) {
+        return None;
+    }
     let reason = "it is not read: names have capital letters and underscores";
-    (!name.starts_with(PREFIX))
-        .then(|| Finding::of_name(name, reason, format!("set {}", ours.name)))
+    Some(Finding::of_name(name, reason, format!("set {}", ours.name)))
 }
 
 /// The values that say which store this is. Nothing else would catch a typo in them.
 pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
-    let is_unprintable = |_: &Finding| settings.member.name.contains(is_invisible);
-    let own = of_value(settings, DATA_DIR)
-        .into_iter()
-        .chain(of_value(settings, NAME).filter(is_unprintable));
     let member = &settings.member;
+    let mut found = Vec::new();
+    if let Some(finding) = of_value(settings, DATA_DIR) {
+        found.push(finding);
+    }
+    if member.name.contains(is_invisible)
+        && let Some(finding) = of_value(settings, NAME)
+    {
+        found.push(finding);
+    }
     let mut others = member.cluster.iter().filter(|it| it.name != member.name);
-    let listed = others.any(|it| it.name.contains(is_invisible)).then(|| {
+    if others.any(|it| it.name.contains(is_invisible)) {
         let reason = "a name has a control character, or an invisible one";
-        settings.finding("METASTORE_INITIAL_CLUSTER", reason, "remove that character")
-    });
-    own.chain(listed).collect()
+        found.push(settings.finding("METASTORE_INITIAL_CLUSTER", reason, "remove that character"));
+    }
+    found
 }
 
-/// A suspicious name or token. Both are taken as they are, as in etcd, so these are only warnings.
-pub(crate) fn of_labels(settings: &Settings) -> [Option<Finding>; 2] {
-    let name = of_value(settings, NAME).filter(|_| !settings.member.name.contains(is_invisible));
-    [name, of_value(settings, "METASTORE_INITIAL_CLUSTER_TOKEN")]
+/// A suspicious name. It is taken as it is, as in etcd, so this is only a warning.
+pub(crate) fn of_name(settings: &Settings) -> Option<Finding> {
+    // `of_values` reports such a name.
+    if settings.member.name.contains(is_invisible) {
+        return None;
+    }
+    of_value(settings, NAME)
+}
+
+/// A suspicious token. Like the name, it causes only a warning.
+pub(crate) fn of_token(settings: &Settings) -> Option<Finding> {
+    of_value(settings, "METASTORE_INITIAL_CLUSTER_TOKEN")
 }
 
 fn of_value(settings: &Settings, name: &str) -> Option<Finding> {
     let value = settings.effective.iter().find(|it| it.variable.name == name)?;
     // etcd's default directory would repeat a finding about the name.
-    let (reason, remedy) = suspicion(value).filter(|_| value.source != ValueSource::EtcdDefault)?;
+    if value.source == ValueSource::EtcdDefault {
+        return None;
+    }
+    let (reason, remedy) = suspicion(value)?;
     Some(settings.finding(name, reason, remedy))
 }
 
+/// The reason and the remedy, if the value is suspicious.
 fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
     let text = value.text();
     let is_path = value.variable.name == DATA_DIR;

@@ -31,10 +31,13 @@ impl<'f> Port<'f> {
             (&f.listen_metrics_urls, &listen.metrics_urls),
         ];
         let with_tls = sources.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
-        let lacks_certificate = !settings.tls.client.has_certificate();
+        let urls = match with_tls {
+            Some((field, _)) if !settings.tls.client.has_certificate() => field,
+            _ => &f.listen_client_urls,
+        };
         Self {
             settings: &settings.tls.client,
-            urls: with_tls.filter(|_| lacks_certificate).map_or(&f.listen_client_urls, |it| it.0),
+            urls,
             cert: &f.cert_file,
             key: &f.key_file,
             auto: &f.auto_tls,
@@ -66,26 +69,34 @@ impl<'f> Port<'f> {
 
     fn lacks_certificate(&self) -> Option<Finding> {
         let lacks = self.settings.serves_tls && !self.settings.has_certificate();
-        (lacks && !self.key.is_given()).then(|| {
-            let mut reason = format!("{} has https://, which needs a certificate", name(self.urls));
-            if name(self.urls) == "METASTORE_LISTEN_METRICS_URLS" {
-                // etcd's text, which scripts look for.
-                reason += ": client TLS key/cert (--cert-file, --key-file) must be provided for \
-                           metrics secure url";
-            }
-            let remedy = format!("set it and {}, or {}=true", name(self.key), name(self.auto));
-            Finding::of_name(name(self.cert), reason, remedy)
-        })
+        if !lacks || self.key.is_given() {
+            return None;
+        }
+        let mut reason = format!("{} has https://, which needs a certificate", name(self.urls));
+        if name(self.urls) == "METASTORE_LISTEN_METRICS_URLS" {
+            // Scripts look for this text of etcd.
+            reason += ": client TLS key/cert (--cert-file, --key-file) must be provided for \
+                       metrics secure url";
+        }
+        let remedy = format!("set it and {}, or {}=true", name(self.key), name(self.auto));
+        Some(Finding::of_name(name(self.cert), reason, remedy))
     }
 
     fn errors(&self) -> Vec<ConfigError> {
+        let mut found = Vec::new();
+        if let Some(error) = half_a_pair(self.cert, self.key) {
+            found.push(error);
+        }
         let needs_ca =
             !(self.ca.is_given() || self.settings.trusts_system() || self.ignores_checks);
-        let without_ca = self.restrictions.iter().filter(|it| is_on(it) && needs_ca);
-        let remedy = format!("set {}", name(self.ca));
-        let without_ca =
-            without_ca.map(|it| it.finding("there is no CA to verify certificates with", &remedy));
-        half_a_pair(self.cert, self.key).into_iter().chain(without_ca).collect()
+        if needs_ca {
+            let reason = "there is no CA to verify certificates with";
+            let remedy = format!("set {}", name(self.ca));
+            for restriction in self.restrictions.iter().filter(|it| is_on(it)) {
+                found.push(restriction.finding(reason, &remedy));
+            }
+        }
+        found
     }
 
     fn warnings(&self) -> Vec<Warning> {
@@ -93,7 +104,9 @@ impl<'f> Port<'f> {
         let mut restrictions = self.restrictions.iter().copied();
         let given = all.find(|it| is_on(it)).or_else(|| restrictions.find(|it| is_on(it)));
         let mut found = Vec::new();
-        if let Some(given) = given.filter(|_| !self.settings.serves_tls) {
+        if !self.settings.serves_tls
+            && let Some(given) = given
+        {
             let reason = "no listen URL has https://, so the port serves plain text to any caller";
             found.push(given.finding(reason, format!("write https:// in {}", name(self.urls))));
         } else if self.settings.serves_plain
@@ -163,8 +176,14 @@ pub(super) fn peer_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     let port = Port::peer(f, settings);
     let mut found = port.errors();
-    found.extend(port.lacks_certificate().filter(|_| must_listen(f, settings)));
-    found.extend(half_a_pair(&f.peer_client_cert_file, &f.peer_client_key_file));
+    if must_listen(f, settings)
+        && let Some(error) = port.lacks_certificate()
+    {
+        found.push(error);
+    }
+    if let Some(error) = half_a_pair(&f.peer_client_cert_file, &f.peer_client_key_file) {
+        found.push(error);
+    }
     if f.peer_cert_allowed_cn.is_given() && f.peer_cert_allowed_hostname.is_given() {
         let reason = "METASTORE_PEER_CERT_ALLOWED_HOSTNAME is set, too";
         found.push(f.peer_cert_allowed_cn.finding(reason, "remove one of the two"));
@@ -207,11 +226,16 @@ pub(super) fn warnings(f: &Fields, settings: &Settings) -> Vec<Warning> {
     let peer = Port::peer(f, settings);
     let mut found = Port::client(f, settings).warnings();
     found.extend(peer.warnings());
-    found.extend(peer.lacks_certificate().filter(|_| !must_listen(f, settings)));
+    if !must_listen(f, settings)
+        && let Some(warning) = peer.lacks_certificate()
+    {
+        found.push(warning);
+    }
     for unused in [&f.client_cert_file, &f.client_key_file].into_iter().filter(|it| it.is_given()) {
         let reason = "it has no effect: core never calls its own client port";
         found.push(unused.finding(reason, "remove it"));
     }
+
     let weak = settings.tls.cipher_suites.iter().filter_map(|suite| match suite {
         CipherSuite::Weak(name) => Some(*name),
         CipherSuite::Tls12(_) | CipherSuite::Tls13 => None,

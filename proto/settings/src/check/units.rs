@@ -87,12 +87,16 @@ pub fn misses_unit_settings(settings: &Settings) -> bool {
 /// without the package or the drop-in.
 pub fn unit_warnings(settings: &Settings, program: Process) -> Vec<Warning> {
     let has_drop_in = Path::new(ETCD_DROP_IN).exists();
-    let mut warnings = Vec::from_iter(has_drop_in.then(|| of_etcd_unit(settings)).flatten());
+    let mut warnings = Vec::new();
+    if has_drop_in && let Some(warning) = of_etcd_unit(settings) {
+        warnings.push(warning);
+    }
     // etcd's arguments without the units' file are for etcd's unit, which has no sandbox.
     let is_for_etcd = settings.is_like_etcd() && !reads_unit_file(settings);
-    if !Path::new(SETTINGS_FILE).exists() || is_for_etcd && has_drop_in {
+    if !Path::new(SETTINGS_FILE).exists() || (is_for_etcd && has_drop_in) {
         return warnings;
     }
+
     let paths = named_paths(settings);
     if let Some(reason) = unchecked(settings, program).or_else(|| of_other_user(&paths)) {
         let remedy = format!("to check what the units use, run `{}`", command(program));
@@ -118,18 +122,21 @@ fn is_run_by_systemd() -> bool {
 fn of_etcd_unit(settings: &Settings) -> Option<Warning> {
     let is_debian = Path::new(ETCD_SETTINGS_FILE).exists();
     let is_checked = settings.is_like_etcd() && (!is_debian || is_run_by_systemd());
-    let remedy = match is_debian {
-        true => format!(
+    if is_checked {
+        return None;
+    }
+    let remedy = if is_debian {
+        format!(
             "to check them, run `{RUN} --uid=etcd \
              --property=\"Environment=$(systemctl show --value --property=Environment etcd)\" \
              --property=EnvironmentFile={ETCD_SETTINGS_FILE} metastore-core validate '$DAEMON_ARGS'`, \
              with any other arguments that `systemctl cat etcd` shows"
-        ),
-        false => "give this command the arguments and variables that `systemctl cat etcd` shows"
-            .to_owned(),
+        )
+    } else {
+        "give this command the arguments and variables that `systemctl cat etcd` shows".to_owned()
     };
     let reason = "it runs core with its own arguments and variables, which were not checked";
-    (!is_checked).then(|| Warning::of_name("etcd.service", reason, remedy))
+    Some(Warning::of_name("etcd.service", reason, remedy))
 }
 
 fn of_drop_in(unit: &str) -> Option<Warning> {
@@ -143,9 +150,9 @@ fn of_drop_in(unit: &str) -> Option<Warning> {
 
 /// Why the settings of this command may differ from those of the units.
 fn unchecked(settings: &Settings, program: Process) -> Option<String> {
-    let overrides = |it: &&Effective| {
-        matches!(it.source, ValueSource::Process | ValueSource::Flag)
-            && it.variable.name != ENV_FILE
+    let overrides = |setting: &&Effective| {
+        matches!(setting.source, ValueSource::Process | ValueSource::Flag)
+            && setting.variable.name != ENV_FILE
     };
     if misses_unit_settings(settings) {
         Some(format!(
@@ -209,10 +216,14 @@ fn named_paths(settings: &Settings) -> Vec<Named> {
         };
         paths.push(named(given.variable.name, given.text().as_ref(), used_for));
     }
-    let backups = settings.backup.url.as_ref().and_then(|it| it.directory());
-    paths.extend(backups.map(|path| named("METASTORE_BACKUP_URL", &path, Use::Keep)));
+
+    if let Some(path) = settings.backup.url.as_ref().and_then(|it| it.directory()) {
+        paths.push(named("METASTORE_BACKUP_URL", &path, Use::Keep));
+    }
     for (variable, url) in settings.listened() {
-        paths.extend(url.socket_path().map(|path| named(variable, path, Use::Write)));
+        if let Some(path) = url.socket_path() {
+            paths.push(named(variable, path, Use::Write));
+        }
     }
     for output in &settings.log.outputs {
         if let LogOutput::File(path) = output {
@@ -232,7 +243,7 @@ fn restricted(settings: &Settings, named: &Named) -> Option<Warning> {
     restrictions.find_map(|Restriction { directive, directories, prevents, effect }| {
         // A link cannot be followed if its directory cannot be read.
         let contains = |directory: &&&str| {
-            target.starts_with(directory) || *prevents == Use::Read && path.starts_with(directory)
+            target.starts_with(directory) || (*prevents == Use::Read && path.starts_with(directory))
         };
         let directory = directories.iter().find(contains)?;
         let cause = directive.map(|it| format!(" ({it})")).unwrap_or_default();

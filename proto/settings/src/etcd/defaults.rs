@@ -25,7 +25,7 @@ pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
     }
     // A command line for etcd without listen URLs means localhost, also in the host's network.
     let may_widen = matches!(way, Way::Own | Way::Variables);
-    if let Some(urls) = text(&given.default_listen_client_urls).filter(|_| may_widen) {
+    if may_widen && let Some(urls) = text(&given.default_listen_client_urls) {
         set(known, LISTEN, urls, ValueSource::Installation);
     }
     if known.get(CLUSTER).is_some_and(|it| it.written.is_some() && it.text() == ALONE) {
@@ -34,16 +34,17 @@ pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
     if way == Way::Own {
         return;
     }
+
     set(known, DATA_DIR, data_dir(known), ValueSource::EtcdDefault);
     for (name, text) in OF_ETCD {
         set(known, name, text.to_owned(), ValueSource::EtcdDefault);
     }
-    let retention = text(&given.auto_compaction_retention);
-    let is_asked = retention
-        .is_some_and(|it| !parse::retained_time(&it).is_ok_and(|it| it.is_zero()))
+    let retention = &given.auto_compaction_retention;
+    let is_zero = parse::retained_time(retention.text()).is_ok_and(|time| time.is_zero());
+    let wants_compaction = (retention.is_given() && !is_zero)
         || given.keep_revisions.is_given()
         || given.keep_duration.is_given();
-    if !is_asked {
+    if !wants_compaction {
         set(known, "METASTORE_AUTO_COMPACT", "false".to_owned(), ValueSource::EtcdDefault);
     }
 }

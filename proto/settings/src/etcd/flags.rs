@@ -26,8 +26,11 @@ impl<'w> Word<'w> {
     fn parse(word: &'w OsStr) -> Option<Self> {
         let rest = word.as_bytes().strip_prefix(b"-")?;
         let rest = rest.strip_prefix(b"-").unwrap_or(rest);
+        if rest.is_empty() {
+            return None;
+        }
         let mut parts = rest.splitn(2, |byte| *byte == b'=');
-        let name = String::from_utf8_lossy(parts.next().filter(|_| !rest.is_empty())?).into_owned();
+        let name = String::from_utf8_lossy(parts.next()?).into_owned();
         Some(Self { name, value: parts.next().map(OsStr::from_bytes) })
     }
 
@@ -92,7 +95,10 @@ fn split(
         match Word::parse(&word).filter(|it| is_setting(&it.name)) {
             Some(flag) => {
                 let value = words.next_if(|next| flag.takes(next));
-                flags.extend([word].into_iter().chain(value));
+                flags.push(word);
+                if let Some(value) = value {
+                    flags.push(value);
+                }
             }
             None => others.push(word),
         }
@@ -110,7 +116,8 @@ pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
             has_ended = true;
             continue;
         }
-        let Some(word) = Word::parse(word).filter(|_| !has_ended) else {
+        let parsed = if has_ended { None } else { Word::parse(word) };
+        let Some(word) = parsed else {
             findings.error(|| stray(word, number, entries.last()));
             continue;
         };
@@ -119,6 +126,7 @@ pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
             findings.error(|| unknown(&word.name));
             continue;
         };
+
         let written = Written::named(format!("--{}", word.name));
         let Some(value) = word.value.or(next).or(flag.is_switch.then_some("true".as_ref())) else {
             let remedy = format!("write {written}=VALUE");

@@ -36,21 +36,29 @@ impl Merge<'_> {
     ) -> Way {
         // A variable without effect must not move the data directory or turn compaction off.
         let is_any_read = variables.iter().any(|entry| entry.flag.variable().is_some());
-        let way = match (flags.is_none(), is_any_read) {
-            (false, _) => Way::Flags,
-            // With METASTORE_DATA_DIR our defaults stay: older releases started like that.
-            (true, true) if !self.known.contains_key(DATA_DIR) => Way::Variables,
-            (true, _) => Way::Own,
+        // With METASTORE_DATA_DIR our defaults stay: older releases started like that.
+        let way = if flags.is_some() {
+            Way::Flags
+        } else if is_any_read && !self.known.contains_key(DATA_DIR) {
+            Way::Variables
+        } else {
+            Way::Own
         };
+
         let is_path = |entry: &Entry| entry.flag.name == "config-file";
         let (paths, entries): (Vec<_>, Vec<_>) =
             variables.into_iter().chain(flags.into_iter().flatten()).partition(is_path);
         // The flag is first, and wins without an error, as in etcd.
-        paths.into_iter().rev().for_each(|entry| self.add(entry, way));
+        for entry in paths.into_iter().rev() {
+            self.add(entry, way);
+        }
         let Some(named) = self.known.get(CONFIG_FILE).cloned() else {
-            self.without_conflicts(entries).into_iter().for_each(|entry| self.add(entry, way));
+            for entry in self.without_conflicts(entries) {
+                self.add(entry, way);
+            }
             return way;
         };
+
         let is_own = way == Way::Own && self.known.contains_key(DATA_DIR);
         let way = if is_own { Way::Own } else { Way::File };
         // Bitnami's image reads its own variables beside a file, too.
@@ -60,6 +68,7 @@ impl Merge<'_> {
             let reason = "it has no effect beside a configuration file, as in etcd";
             self.findings.warning(entry.written.finding(reason, "move it into the file"));
         }
+
         let path = Path::new(named.text());
         let refuse = |reason, remedy: &str| named.finding(reason, remedy);
         let keys = yaml::read(path, file(path), refuse, self.findings);
@@ -74,7 +83,9 @@ impl Merge<'_> {
             }
             Some(keys) => self.warn_of_blank_data_dir(keys),
         }
-        keys.into_iter().flatten().chain(kept).for_each(|entry| self.add(entry, way));
+        for entry in keys.unwrap_or_default().into_iter().chain(kept) {
+            self.add(entry, way);
+        }
         way
     }
 
@@ -82,7 +93,9 @@ impl Merge<'_> {
     /// line.
     fn warn_of_blank_data_dir(&mut self, keys: &[Entry]) {
         let blank = keys.iter().find(|it| it.flag.name == "data-dir" && it.is_blank());
-        if let Some(entry) = blank.filter(|_| !self.known.contains_key(DATA_DIR)) {
+        if let Some(entry) = blank
+            && !self.known.contains_key(DATA_DIR)
+        {
             let reason = "it is empty, so the default directory applies";
             self.findings.warning(entry.written.finding(reason, "write the path of a directory"));
         }
@@ -116,10 +129,13 @@ impl Merge<'_> {
             return;
         }
         let Some(row) = entry.flag.variable() else { return self.add_unread(&entry) };
-        let is_rival = |it: &&Effective| match entry.flag.is_of_bitnami() {
-            // The password and its file are one setting.
-            true => it.variable.name.contains("ROOT_PASSWORD") && it.written.is_none(),
-            false => it.variable == row,
+        let is_rival = |known: &&Effective| {
+            if entry.flag.is_of_bitnami() {
+                // The password and its file are one setting.
+                known.variable.name.contains("ROOT_PASSWORD") && known.written.is_none()
+            } else {
+                known.variable == row
+            }
         };
         if let Some(rival) = self.known.values().find(is_rival) {
             let is_same = entry.text.as_ref().is_ok_and(|text| text == rival.text());
@@ -137,6 +153,7 @@ impl Merge<'_> {
                 self.findings.warning(Finding::of_name(row.name, reason, "remove one of the two"));
             }
         }
+
         // Older releases ignore this variable, so it may have been left beside a cluster for long.
         if way == Way::Own && entry.flag.name == "force-new-cluster" {
             let reason = format!("beside {DATA_DIR} it has no effect: it would split a cluster");

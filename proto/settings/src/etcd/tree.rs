@@ -76,7 +76,8 @@ impl<'t> Builder<'t> {
                 let anchored = self.anchors.get(&anchor_id).cloned();
                 let (node, bytes) =
                     anchored.ok_or_else(|| malformed("an alias contains itself"))?;
-                return self.count(bytes, line).map(|()| Some(node));
+                self.count(bytes, line)?;
+                return Ok(Some(node));
             }
             Event::Scalar { value, style, anchor_id, .. } => {
                 self.count(value.len(), line)?;
@@ -121,7 +122,10 @@ impl<'t> Builder<'t> {
 
     fn count(&mut self, bytes: usize, line: usize) -> Result<(), Malformed> {
         self.bytes += bytes;
-        let reason = || "it has too many values, or aliases that expand to too many".to_owned();
-        if self.bytes > BYTES_MAX { Err(Malformed { line, reason: reason() }) } else { Ok(()) }
+        if self.bytes > BYTES_MAX {
+            let reason = "it has too many values, or aliases that expand to too many".to_owned();
+            return Err(Malformed { line, reason });
+        }
+        Ok(())
     }
 }

@@ -56,11 +56,20 @@ pub(super) fn read(
         }
         Ok(Ok(root)) => Ok(root),
     };
-    let root = root.map_err(|error| findings.error(|| error)).ok()?;
+    let root = match root {
+        Ok(root) => root,
+        Err(error) => {
+            findings.error(|| error);
+            return None;
+        }
+    };
+
     let file = without_url_users(&path.to_string_lossy());
     let mut reader = Reader { file, findings, entries: Vec::new() };
-    for (key, value) in root.iter().flat_map(|root| pairs(root)) {
-        reader.top_level(&key, &value);
+    if let Some(root) = root {
+        for (key, value) in pairs(&root) {
+            reader.top_level(&key, &value);
+        }
     }
     Some(reader.entries)
 }
@@ -71,8 +80,10 @@ fn invisible(content: &str) -> Option<String> {
     (1..).zip(content.trim_start_matches('\u{feff}').lines()).find_map(|(number, line)| {
         let mut letters = line.chars().take_while(|it| *it != '#');
         // A soft hyphen and the joiners are legitimate in a name, but not in the syntax.
-        let is_unseen = |it: &char| {
-            it.is_whitespace() || is_invisible(*it) || "\u{ad}\u{200c}\u{200d}".contains(*it)
+        let is_unseen = |letter: &char| {
+            letter.is_whitespace()
+                || is_invisible(*letter)
+                || "\u{ad}\u{200c}\u{200d}".contains(*letter)
         };
         let code = u32::from(letters.find(|it| !it.is_ascii_whitespace() && is_unseen(it))?);
         Some(format!("line {number} contains the invisible character U+{code:04X}"))
@@ -142,7 +153,9 @@ impl Reader<'_> {
             "config-file" => None,
             name => Flag::find(name),
         };
-        match flag.filter(|flag| flag.name == name).map(key_of).filter(|key| *key != name) {
+        // The key is misplaced if it is the name of a flag whose own key is in a block.
+        let in_block = flag.filter(|flag| flag.name == name).map(key_of).filter(|key| *key != name);
+        match in_block {
             Some(_) if is_empty(value) => {}
             Some(key) => {
                 let reason = "it has no effect at the top level, as in etcd";
@@ -213,9 +226,15 @@ fn text(flag: Flag, node: &Node) -> Parsed<String> {
         }
         Value::Null | Value::Scalar(_) => scalar(node).unwrap_or_default(),
     };
+
     // Helm and jq write a large number as 8.589934592e+09.
-    let number = text.parse::<f64>().ok().filter(|it| it.fract() == 0.0 && it.abs() < 1e19);
-    let number = number.filter(|_| text.contains(['e', 'E', '.'])).map(|it| format!("{it:.0}"));
+    let is_float = text.contains(['e', 'E', '.']);
+    let number = match text.parse::<f64>() {
+        Ok(number) if is_float && number.fract() == 0.0 && number.abs() < 1e19 => {
+            Some(format!("{number:.0}"))
+        }
+        _ => None,
+    };
     let whole = number.as_deref().unwrap_or(text);
     Ok(match kind {
         // etcd reads YAML 1.1, in which these letters are booleans.

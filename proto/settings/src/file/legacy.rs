@@ -51,9 +51,10 @@ pub(crate) fn may_mean(misread: &str, working: &Path, meant: &Path) -> bool {
     };
     // A placeholder stands for any number of names.
     let before: Vec<_> = given.iter().take_while(|name| !is_placeholder(name)).collect();
-    let start = match before.is_empty() {
-        true => Vec::new(),
-        false => names(&before.iter().fold(working.to_owned(), |path, name| path.join(name))),
+    let start = if before.is_empty() {
+        Vec::new()
+    } else {
+        names(&before.iter().fold(working.to_owned(), |path, name| path.join(name)))
     };
     meant.starts_with(&start) && meant.ends_with(given.get(last + 1..).unwrap_or_default())
 }

@@ -93,6 +93,7 @@ impl Reader<'_> {
             // Another program reads this value, by its own rules.
             Err(_) => raw.trim().to_owned(),
         };
+
         if name == ENV_FILE {
             let refusal = refusal("names another file", "write everything into one file");
             return self.refuse(number, "", refusal);
@@ -115,13 +116,15 @@ impl Reader<'_> {
                 refusal(reason, "correct the name, or remove the line"),
             );
         }
+
         self.open_list = match name {
             _ if text.ends_with(',') => Some(OpenList::EndsWithComma),
             "METASTORE_INITIAL_CLUSTER" | "ETCD_INITIAL_CLUSTER" => Some(OpenList::Members),
             _ => None,
         };
         let before = self.lines.variables.insert(name.to_owned(), (number, text.clone()));
-        if let Some((first, _)) = before.filter(|(_, other)| *other != text)
+        if let Some((first, earlier_text)) = before
+            && earlier_text != text
             && Variable::find(name).is_some()
         {
             let reason = format!("line {number} overrides {name} of line {first}");
@@ -136,9 +139,12 @@ impl Reader<'_> {
             || name.starts_with(ETCD_PREFIX)
             || name.ends_with("_URLS")
             || is_proxy(name);
+        if is_variable {
+            return false;
+        }
         let first = text.split(',').next().unwrap_or(text);
         let is_url = || urls::urls(first).is_ok();
-        match self.open_list.filter(|_| !is_variable) {
+        match self.open_list {
             None => false,
             Some(OpenList::EndsWithComma) => !syntax::is_upper_name(name) || is_url(),
             Some(OpenList::Members) => is_url() && (!name.contains('_') || first.contains(":2380")),
@@ -149,8 +155,10 @@ impl Reader<'_> {
         self.has_error = true;
         let exact = Variable::find(name).map(|row| row.name);
         // Comparing names takes time, and a file may have half a million lines.
-        let meant = exact.or_else(|| meant(name).filter(|_| self.findings.has_space()));
-        if let Some(name) = meant.filter(|name| !self.lines.refused.contains(name)) {
+        let meant = if exact.is_none() && self.findings.has_space() { meant(name) } else { exact };
+        if let Some(name) = meant
+            && !self.lines.refused.contains(&name)
+        {
             self.lines.refused.push(name);
         }
         let Refusal { reason, remedy } = refusal;
@@ -165,11 +173,14 @@ impl Reader<'_> {
     }
 
     fn finish(mut self) -> Lines {
-        let foreign = self.foreign.map(|line| {
+        if let Some(line) = self.foreign {
             let reason =
                 format!("line {line} has no effect: its name does not begin with {PREFIX}");
-            self.finding(reason, "correct the name, or set the variable in the environment")
-        });
+            let warning =
+                self.finding(reason, "correct the name, or set the variable in the environment");
+            self.findings.warning(warning);
+        }
+
         let lack = match (self.lines.variables.get(DATA_DIR), self.foreign) {
             (Some((line, text)), _) => {
                 text.trim().is_empty().then(|| format!("line {line} is empty"))
@@ -177,11 +188,12 @@ impl Reader<'_> {
             (None, Some(line)) => Some(format!("line {line} has no effect")),
             (None, None) => self.lines.variables.is_empty().then(|| "it sets nothing".to_owned()),
         };
-        self.lines.lacks_data_dir = lack.filter(|_| !self.has_error).map(|lack| {
+        if let Some(lack) = lack
+            && !self.has_error
+        {
             let reason = format!("{lack}, and {DATA_DIR} is not set");
-            self.finding(reason, format!("set {DATA_DIR}"))
-        });
-        foreign.into_iter().for_each(|warning| self.findings.warning(warning));
+            self.lines.lacks_data_dir = Some(self.finding(reason, format!("set {DATA_DIR}")));
+        }
         self.lines
     }
 
@@ -198,7 +210,7 @@ fn of_file(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
 /// Whether a name without our prefix is that of another program's variable, and not a typo.
 fn is_foreign(name: &str) -> bool {
     is_proxy(name)
-        || syntax::is_upper_name(name) && !name.contains("METASTORE") && meant(name).is_none()
+        || (syntax::is_upper_name(name) && !name.contains("METASTORE") && meant(name).is_none())
 }
 
 /// `http_proxy` and its relatives are the only usual variables in lower case.

@@ -57,7 +57,10 @@ fn line(text: &str) -> Option<Line<'_>> {
     }
     let exported = text.strip_prefix("export").filter(|it| it.starts_with(char::is_whitespace));
     let text = exported.map_or(text, str::trim_start);
-    let (name, raw) = text.split_once('=').map_or((text, None), |(name, raw)| (name, Some(raw)));
+    let (name, raw) = match text.split_once('=') {
+        Some((name, raw)) => (name, Some(raw)),
+        None => (text, None),
+    };
     match (name.trim_end(), raw) {
         (name, Some(raw)) if is_name(name) => Some(Line::Assignment { name, raw }),
         // `export NAME` sets nothing.
@@ -86,12 +89,16 @@ fn continuation<'t>(
     let text = raw.trim_start();
     let reason = match text.chars().next().filter(|first| ['"', '\''].contains(first)) {
         Some(quote) => {
-            closing(text, quote).is_none().then_some(())?;
+            if closing(text, quote).is_some() {
+                return None;
+            }
             while rest.next_if(is_part).is_some_and(|(_, text)| !text.contains(quote)) {}
             "has a quote that is not closed: a value must be on one line"
         }
         None => {
-            without_comment(raw).ends_with('\\').then_some(())?;
+            if !without_comment(raw).ends_with('\\') {
+                return None;
+            }
             while rest.next_if(is_part).is_some_and(|(_, text)| text.trim_end().ends_with('\\')) {}
             "ends with a backslash: a value must be on one line"
         }

@@ -174,9 +174,8 @@ pub(super) fn password_of(
     errors: &mut Vec<ConfigError>,
 ) -> Option<Password> {
     if text.is_given() && file.is_given() {
-        errors.push(
-            text.finding(format!("{} is set, too", file.variable.name), "remove one of them"),
-        );
+        let reason = format!("{} is set, too", file.variable.name);
+        errors.push(text.finding(reason, "remove one of them"));
         return None;
     }
     let file = file.take_optional(errors, parse::text).map(PathBuf::from);
@@ -225,6 +224,7 @@ fn jwt<'t>(options: impl Iterator<Item = &'t str>) -> Parsed<JwtSettings> {
             return Err(refusal(format!("{name} is given twice"), "remove one of them"));
         }
     }
+
     // As in etcd, an option with an empty value is not set.
     let [method, pub_key, priv_key, ttl] =
         [method, pub_key, priv_key, ttl].map(|value| value.filter(|it| !it.is_empty()));

@@ -44,18 +44,17 @@ fn is_label(text: &str, bytes_max: usize) -> bool {
 
 fn domain(text: &str) -> Parsed<String> {
     let mut labels = text.strip_suffix('.').unwrap_or(text).split('.');
-    match text.len() <= NAME_BYTES_MAX && labels.all(|it| is_label(it, LABEL_BYTES_MAX)) {
-        true => Ok(text.to_owned()),
-        false => Err(refusal("not a DNS domain", "write for example cluster.example.com")),
+    if text.len() <= NAME_BYTES_MAX && labels.all(|it| is_label(it, LABEL_BYTES_MAX)) {
+        Ok(text.to_owned())
+    } else {
+        Err(refusal("not a DNS domain", "write for example cluster.example.com"))
     }
 }
 
 fn suffix(text: &str) -> Parsed<String> {
-    match is_label(text, SUFFIX_BYTES_MAX) {
-        true => Ok(format!("-{text}")),
-        false => Err(refusal(
-            "not a part of a DNS label",
-            "write at most 46 letters, digits and hyphens",
-        )),
+    if is_label(text, SUFFIX_BYTES_MAX) {
+        Ok(format!("-{text}"))
+    } else {
+        Err(refusal("not a part of a DNS label", "write at most 46 letters, digits and hyphens"))
     }
 }

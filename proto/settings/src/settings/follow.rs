@@ -46,9 +46,12 @@ impl FollowSettings {
             trusted_ca_file: file(&fields.follow_trusted_ca_file),
             ..PortTlsSettings::default()
         };
+
         let urls = fields.follow.take_optional(errors, parse_urls).unwrap_or_default();
         let given = [cert, &fields.follow_trusted_ca_file].into_iter().find(|it| it.is_given());
-        if let Some(given) = given.filter(|_| urls.iter().any(|it| it.starts_with("http://"))) {
+        if let Some(given) = given
+            && urls.iter().any(|it| it.starts_with("http://"))
+        {
             let reason = "METASTORE_FOLLOW has a URL without TLS";
             errors.push(given.finding(reason, "begin every URL with https://"));
         }

@@ -66,7 +66,10 @@ impl Priority {
 }
 
 fn number(text: &str) -> Parsed<i32> {
-    let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
+    let (sign, digits) = match text.strip_prefix('-') {
+        Some(digits) => (-1, digits),
+        None => (1, text),
+    };
     parse::count(0..=PRIORITY_MAX)(digits).map(|amount| sign * amount).map_err(|_range| {
         let remedy = format!(
             "write a number from -{PRIORITY_MAX} to {PRIORITY_MAX}, or NAME=NUMBER for each member"

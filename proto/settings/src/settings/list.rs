@@ -31,7 +31,8 @@ pub(super) fn each(
         Some(field.finding(format!("{item:?}: {}", refused.reason), refused.remedy))
     });
     errors.extend(refused.take(ERRORS_MAX));
-    if let more @ 1.. = items.count() {
+    let more = items.count();
+    if more > 0 {
         let reason = format!("{more} more items are not checked");
         errors.push(field.finding(reason, format!("correct the first {ERRORS_MAX} errors")));
     }

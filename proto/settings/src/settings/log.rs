@@ -85,10 +85,14 @@ fn rotation(text: &str) -> Parsed<LogRotation> {
         let found = object.iter().find(|(name, _)| name.eq_ignore_ascii_case(key));
         found.map(|(_, value)| value).filter(|value| !value.is_null())
     };
+    // A limit of 0 counts as not set.
     let limit = |key: &str| {
-        let number = find(key).map_or(Some(0), Value::as_u64);
-        let number = number.ok_or_else(|| refusal(format!("{key} is not a whole number"), remedy));
-        number.map(|number| (number > 0).then_some(number))
+        let Some(value) = find(key) else { return Ok(None) };
+        match value.as_u64() {
+            Some(0) => Ok(None),
+            Some(number) => Ok(Some(number)),
+            None => Err(refusal(format!("{key} is not a whole number"), remedy)),
+        }
     };
     let compress = find("compress").map_or(Some(false), Value::as_bool);
     Ok(LogRotation {

@@ -43,7 +43,10 @@ impl Settings {
 }
 
 fn bytes(number: u64) -> Option<String> {
-    let exact = (number > 0).then(|| counted(number, "byte", "bytes"))?;
+    if number == 0 {
+        return None;
+    }
+    let exact = counted(number, "byte", "bytes");
     Some(if number < 1024 { exact } else { format!("{exact}, {}", words::bytes(number)) })
 }
 

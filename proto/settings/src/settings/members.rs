@@ -32,6 +32,7 @@ pub(crate) fn listed(
         let remedy = format!("add {}, or correct METASTORE_NAME", pairs.join(","));
         return Err(refuse(format!("it does not have this member, {name}"), remedy));
     };
+
     // Members with the same name look like one member with several URLs, and each would bootstrap
     // its own cluster. So the advertised URLs must confirm that all belong to this one, as in etcd.
     let count = own.peer_urls.len();
@@ -52,9 +53,13 @@ pub(crate) fn listed(
 /// A URL whose host and port belong to two members.
 fn duplicate(cluster: &[ListedMember]) -> Option<&String> {
     let mut owners = BTreeMap::new();
-    cluster.iter().find_map(|member| {
-        let is_taken = |url| *owners.entry(url).or_insert(&member.name) != &member.name;
-        let at = member.peer_urls.iter().map(|url| urls::authority(url)).position(is_taken)?;
-        member.peer_urls.get(at)
-    })
+    for member in cluster {
+        for url in &member.peer_urls {
+            let owner = *owners.entry(urls::authority(url)).or_insert(&member.name);
+            if *owner != member.name {
+                return Some(url);
+            }
+        }
+    }
+    None
 }

@@ -12,8 +12,7 @@ use crate::value::{ListedMember, parse, urls};
 pub struct PodSettings {
     pub stateful_set: String,
     pub ordinal: u32,
-    /// What stands before and after a pod's name in its peer URL.
-    url: (String, String),
+    url: UrlPattern,
     /// The chart's number of pods, which `kubectl scale` does not change.
     pub replicas: u32,
     pub manage_members: bool,
@@ -24,6 +23,13 @@ pub struct PodSettings {
     /// The ordinal of the pod that survives a lost majority, and the number of that recovery.
     pub recover_from: Option<(u32, u32)>,
     pub restore: Option<RestoreSettings>,
+}
+
+/// What stands before and after a pod's name in its peer URL.
+#[derive(Clone, Debug, Default)]
+struct UrlPattern {
+    before: String,
+    after: String,
 }
 
 impl PodSettings {
@@ -39,7 +45,7 @@ impl PodSettings {
         let mut pod = Self {
             stateful_set: String::new(),
             ordinal: 0,
-            url: Default::default(),
+            url: UrlPattern::default(),
             replicas: fields.replicas.take(errors, parse::count(0..=u32::MAX)),
             manage_members: fields.manage_members.take(errors, parse::boolean),
             kubernetes_url: kubernetes_urls.and_then(|urls| urls.into_iter().next()),
@@ -57,6 +63,7 @@ impl PodSettings {
             }
             return None;
         };
+
         pod.stateful_set = stateful_set;
         pod.recover_from =
             survivor.as_ref().and_then(|(name, number)| Some((pod.ordinal_of(name)?, *number)));
@@ -73,6 +80,7 @@ impl PodSettings {
             let reason = "the members are the pods of METASTORE_STATEFUL_SET";
             errors.push(fields.initial_cluster.finding(reason, "remove one of the two variables"));
         }
+
         let Some(ordinal) = pod.ordinal_of(name) else {
             errors.push(fields.name.finding(no_pod, example));
             return None;
@@ -91,13 +99,13 @@ impl PodSettings {
     }
 
     pub fn url_of(&self, ordinal: u32) -> String {
-        format!("{}{}{}", self.url.0, self.name_of(ordinal), self.url.1)
+        format!("{}{}{}", self.url.before, self.name_of(ordinal), self.url.after)
     }
 
     /// The pod that has one of these peer URLs, with either scheme. `None`: a member outside the
     /// StatefulSet.
     pub fn ordinal_at(&self, peer_urls: &[String]) -> Option<u32> {
-        let (_scheme, after) = &self.url;
+        let after = &self.url.after;
         let at = |url: &String| self.ordinal_of(urls::authority(url).strip_suffix(after)?);
         peer_urls.iter().find_map(at)
     }
@@ -117,10 +125,13 @@ impl PodSettings {
 }
 
 /// The parts of a pod's only peer URL before and after its name, which is the host's first label.
-fn around(name: &str, peer_urls: &[String]) -> Option<(String, String)> {
+fn around(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
     let [url] = peer_urls else { return None };
     let after = urls::authority(url).strip_prefix(name)?;
-    after.starts_with(['.', ':']).then(|| (format!("{}://", urls::scheme(url)), after.to_owned()))
+    if !after.starts_with(['.', ':']) {
+        return None;
+    }
+    Some(UrlPattern { before: format!("{}://", urls::scheme(url)), after: after.to_owned() })
 }
 
 /// `POD` for the first recovery from that pod, and `POD:2` for the second.

@@ -91,8 +91,10 @@ fn check_prefix(name: &str) -> Parsed<()> {
     }
     let is_special = |letter: char| letter.is_whitespace() || "=*\"'“”‘’".contains(letter);
     let Some(letter) = name.chars().find(|it| is_special(*it)) else {
-        let invisible = || refusal("its prefix has an invisible character", r"write it as \xNN");
-        return (harmless(name) == name).then_some(()).ok_or_else(invisible);
+        if harmless(name) != name {
+            return Err(refusal("its prefix has an invisible character", r"write it as \xNN"));
+        }
+        return Ok(());
     };
     let bytes = letter.to_string().into_bytes();
     let escape = bytes.iter().map(|byte| format!(r"\x{byte:02x}")).collect::<Vec<_>>().concat();
@@ -106,8 +108,10 @@ fn check_prefix(name: &str) -> Parsed<()> {
 }
 
 fn keys(number: &str) -> Parsed<u64> {
-    let wrong = || refusal(format!("{number:?} is not a number of keys"), "write it in digits");
-    parse::is_whole_number(number).then(|| parse::bytes(number)).ok_or_else(wrong)?
+    if !parse::is_whole_number(number) {
+        return Err(refusal(format!("{number:?} is not a number of keys"), "write it in digits"));
+    }
+    parse::bytes(number)
 }
 
 fn bytes(text: &str) -> Parsed<u64> {

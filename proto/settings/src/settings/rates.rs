@@ -146,6 +146,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
         }
     };
     let what = limited(what.trim())?;
+
     let (rate, burst) = match rate.split_once('/') {
         Some((rate, burst)) => (rate.trim(), Some(burst.trim())),
         None => (rate.trim(), None),
@@ -158,6 +159,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
             return Err(refusal(reason, remedy));
         }
     }
+
     let unit = if parse::is_whole_number(rate) { Unit::Calls } else { Unit::Bytes };
     let rate = amount(rate, unit)?;
     if unit == Unit::Bytes && what.is_watch() {
@@ -182,8 +184,11 @@ fn missing_byte_suffix(text: &str) -> Option<char> {
         .trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
         .trim_start();
     let is_factor = !factor.is_empty() && !factor.ends_with(['b', 'B']);
-    let is_small = factor.starts_with(|letter: char| letter.is_ascii_lowercase());
-    (is_factor && parse::bytes(text).is_ok()).then_some(if is_small { 'b' } else { 'B' })
+    if !is_factor || parse::bytes(text).is_err() {
+        return None;
+    }
+    let is_lower_case = factor.starts_with(|letter: char| letter.is_ascii_lowercase());
+    Some(if is_lower_case { 'b' } else { 'B' })
 }
 
 fn amount(text: &str, unit: Unit) -> Parsed<u64> {
@@ -241,7 +246,10 @@ fn nearest(text: &str) -> String {
 /// The exempt clients of a list, without those that are invalid. Each error is reported.
 pub(crate) fn exempt(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<Exempt> {
     let mut clients = Vec::new();
-    each(field, errors, |text| exempt_client(text).map(|client| clients.push(client)));
+    each(field, errors, |text| {
+        clients.push(exempt_client(text)?);
+        Ok(())
+    });
     clients
 }
 

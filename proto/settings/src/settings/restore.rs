@@ -48,8 +48,12 @@ fn source(text: &str) -> Parsed<Location> {
 }
 
 fn until(text: &str) -> Parsed<Until> {
-    let revision = text.parse().ok().filter(|revision| *revision > 0).map(Until::Revision);
-    revision.or_else(|| parse_time(text).map(Until::Time)).ok_or_else(|| {
+    if let Ok(revision) = text.parse::<i64>()
+        && revision > 0
+    {
+        return Ok(Until::Revision(revision));
+    }
+    parse_time(text).map(Until::Time).ok_or_else(|| {
         refusal("neither a revision nor a time", "write a number, or 2026-03-01T12:00:00Z")
     })
 }

@@ -358,7 +358,8 @@ impl Settings {
         ];
         let defaults = self.effective.iter_mut().filter(|it| it.source == ValueSource::Default);
         for effective in defaults {
-            if let Some((_, text)) = computed.iter().find(|it| it.0 == effective.variable.name) {
+            let name = effective.variable.name;
+            if let Some((_, text)) = computed.iter().find(|(variable, _)| *variable == name) {
                 effective.text.clone_from(text);
             }
         }
@@ -396,15 +397,15 @@ impl MemberSettings {
             .unwrap_or_else(|| vec![PEER_URL.to_owned()]);
         let listed = urls::moved_to_tls(listed, &name, &advertise_peer_urls);
         let me = || ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() };
-        let told = fields
+        let client_urls = fields
             .advertise_client_urls
             .take_optional(errors, urls::advertised_client_urls)
             .unwrap_or_else(listened);
         Self {
             // Clients of other members must reach this one, too.
             advertise_client_urls: match listed.len() {
-                0 | 1 => told,
-                _ => urls::without_wildcards(told, &advertise_peer_urls),
+                0 | 1 => client_urls,
+                _ => urls::without_wildcards(client_urls, &advertise_peer_urls),
             },
             is_listed: !listed.is_empty(),
             cluster: if listed.is_empty() { vec![me()] } else { listed },

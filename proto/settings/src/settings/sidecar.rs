@@ -103,27 +103,30 @@ impl CompactionSettings {
     /// METASTORE_KEEP_DURATION. If one of these is set too, the setting that keeps more wins.
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let second = parse::duration_from(Duration::from_secs(1));
-        let keep_revisions = fields.keep_revisions.take(errors, parse::count(1..=i64::MAX));
-        let keep_duration = fields.keep_duration.take(errors, parse::duration);
-        let check_interval = fields.check_interval.take(errors, second);
+        let mut keep_revisions = fields.keep_revisions.take(errors, parse::count(1..=i64::MAX));
+        let mut keep_duration = fields.keep_duration.take(errors, parse::duration);
+        let mut check_interval = fields.check_interval.take(errors, second);
+
         let (revisions, time) = Self::retention(fields, errors);
-        let is_asked = revisions > 0 || !time.is_zero();
-        let is_default = !fields.keep_revisions.is_given();
-        let keep_revisions = if is_asked && is_default { 1 } else { keep_revisions };
-        let is_default = !fields.keep_duration.is_given();
-        let keep_duration = if is_asked && is_default { Duration::ZERO } else { keep_duration };
-        // etcd's interval: 5 minutes for a retention by revisions, otherwise the retention time.
-        let often = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
-        let is_default = !fields.check_interval.is_given();
+        let has_retention = revisions > 0 || !time.is_zero();
+        if has_retention && !fields.keep_revisions.is_given() {
+            keep_revisions = 1;
+        }
+        if has_retention && !fields.keep_duration.is_given() {
+            keep_duration = Duration::ZERO;
+        }
+        if has_retention && !fields.check_interval.is_given() {
+            // etcd checks every 5 minutes for a retention by revisions, and otherwise once in each
+            // retention time.
+            let of_etcd = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
+            check_interval = of_etcd.clamp(Duration::from_secs(1), check_interval);
+        }
         Self {
             auto_compact: fields.auto_compact.take(errors, parse::boolean),
-            has_retention: is_asked,
+            has_retention,
             keep_revisions: revisions.max(keep_revisions),
             keep_duration: time.max(keep_duration),
-            check_interval: match is_asked && is_default {
-                true => often.clamp(Duration::from_secs(1), check_interval),
-                false => check_interval,
-            },
+            check_interval,
         }
     }
 

@@ -10,9 +10,9 @@ use crate::table::flags::{ETCD_PREFIX, Flag, key_of};
 impl Settings {
     /// The finding, with each setting named as the operator wrote it or would write it.
     pub fn respelled(&self, finding: Finding) -> Finding {
-        let label = |it: &Effective| match &it.written {
+        let label = |effective: &Effective| match &effective.written {
             Some(written) => Some(written.to_string()),
-            None => self.spelling(it),
+            None => self.spelling(effective),
         };
         let of_table = self.effective_of(&finding.variable).and_then(label);
         Finding {
@@ -47,8 +47,10 @@ impl Settings {
         if let Some(written) = &effective.written {
             return Some(written.name.clone());
         }
-        let flag =
-            Flag::of_variable(effective.variable).filter(|_| !effective.source.is_given())?;
+        if effective.source.is_given() {
+            return None;
+        }
+        let flag = Flag::of_variable(effective.variable)?;
         match self.way {
             Way::Own => None,
             Way::Flags => Some(format!("--{}", flag.name)),

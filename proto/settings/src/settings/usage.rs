@@ -32,11 +32,8 @@ impl UsageSettings {
     pub fn public_depth(&self, port: &PortTlsSettings, requires_users: bool) -> u32 {
         let requires_certificates =
             port.serves_tls && (port.trusted_ca_file.is_some() || port.client_cert_auth);
-        self.public_depth.unwrap_or(if requires_users || requires_certificates {
-            0
-        } else {
-            OPEN_DEPTH
-        })
+        let auto = if requires_users || requires_certificates { 0 } else { OPEN_DEPTH };
+        self.public_depth.unwrap_or(auto)
     }
 }
 

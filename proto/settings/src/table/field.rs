@@ -53,7 +53,13 @@ impl Field {
         if self.text().is_empty() {
             return None;
         }
-        parse(self.text()).map_err(|refusal| errors.push(self.refused(refusal))).ok()
+        match parse(self.text()) {
+            Ok(value) => Some(value),
+            Err(refusal) => {
+                errors.push(self.refused(refusal));
+                None
+            }
+        }
     }
 
     fn refused(&self, refusal: Refusal) -> ConfigError {

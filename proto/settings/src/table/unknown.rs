@@ -55,16 +55,20 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
         let remedy = "to size core's cache, set METASTORE_BLOCK_CACHE_BYTES";
         return Verdict::Warning(Finding::of_name(name, "only the build reads it", remedy));
     }
+
     let of_etcd = name.strip_prefix(ETCD_PREFIX);
     let setting = match of_etcd {
         Some(setting) => setting.strip_prefix(EXPERIMENTAL).unwrap_or(setting),
         None => name.strip_prefix(PREFIX).unwrap_or(name),
     };
-    if let Some(ours) = of_etcd.and_then(|_| Variable::find(&format!("{PREFIX}{setting}"))) {
+    if of_etcd.is_some()
+        && let Some(ours) = Variable::find(&format!("{PREFIX}{setting}"))
+    {
         let is_of_etcd = Flag::of_etcd_variable(name).is_some();
         let reason = if is_of_etcd { UNREAD } else { "etcd has no such variable" };
         return Verdict::Warning(Finding::of_name(name, reason, format!("set {}", ours.name)));
     }
+
     let (reason, remedy) = match etcd::fate(setting) {
         Some(Fate::Ignored(reason)) => (reason, "remove it".to_owned()),
         Some(Fate::Moved(to, reason)) => (reason, format!("set {to} instead")),
@@ -107,8 +111,11 @@ pub(crate) fn other_store(
         _ => false,
     };
     let ours = format!("{PREFIX}{setting}");
+    if !is_elsewhere || is_set(&ours) {
+        return None;
+    }
     let reason = format!("{UNREAD}, so core could create an empty store of its own");
-    (is_elsewhere && !is_set(&ours)).then(|| Finding::of_name(name, reason, format!("set {ours}")))
+    Some(Finding::of_name(name, reason, format!("set {ours}")))
 }
 
 /// A variable that was to set the password of root, and is not read. Core would serve every client
@@ -125,12 +132,11 @@ pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Opti
         let remedy = format!("write {}=VALUE or {}=PATH", ours(""), ours("_FILE"));
         return Some(Finding::of_name(beginning, "there is no such variable", remedy));
     }
-    if password != ROOT {
+    if password != ROOT || is_set(&ours("")) || is_set(&ours("_FILE")) {
         return None;
     }
     let reason = format!("{UNREAD}, so every client could read and write all keys");
-    (!is_set(&ours("")) && !is_set(&ours("_FILE")))
-        .then(|| Finding::of_name(name, reason, format!("set {}", ours(rest))))
+    Some(Finding::of_name(name, reason, format!("set {}", ours(rest))))
 }
 
 /// A variable of etcd that was to protect a port, and is not read. This is an error until `is_set`
@@ -148,9 +154,11 @@ pub(crate) fn unread_tls(
     let guards =
         GUARDS.iter().any(|end| setting.ends_with(end)) || setting.contains("CERT_ALLOWED");
     let is_on = parse::boolean(text) != Ok(false) && (has_peers || !setting.starts_with("PEER_"));
+    if !guards || !is_on || is_set(ours) {
+        return None;
+    }
     let reason = format!("{UNREAD}, so the port would lack this protection");
-    (guards && is_on && !is_set(ours))
-        .then(|| Finding::of_name(name, reason, format!("set {ours}")))
+    Some(Finding::of_name(name, reason, format!("set {ours}")))
 }
 
 /// Whether Kubernetes set the variable for a Service whose name begins with `metastore` or `etcd`.

@@ -69,9 +69,13 @@ pub(crate) fn suites(text: &str) -> Parsed<Vec<CipherSuite>> {
 }
 
 fn suite(name: &str) -> Parsed<CipherSuite> {
-    let tls12 = TLS12.iter().find(|it| it.0 == name).map(|it| CipherSuite::Tls12(it.1));
-    tls12
-        .or_else(|| TLS13.contains(&name).then_some(CipherSuite::Tls13))
-        .or_else(|| WEAK.into_iter().find(|it| *it == name).map(CipherSuite::Weak))
-        .ok_or_else(|| refusal("not a list of Go's names of cipher suites", REMEDY))
+    if let Some((_, number)) = TLS12.into_iter().find(|(known, _)| *known == name) {
+        Ok(CipherSuite::Tls12(number))
+    } else if TLS13.contains(&name) {
+        Ok(CipherSuite::Tls13)
+    } else if let Some(weak) = WEAK.into_iter().find(|it| *it == name) {
+        Ok(CipherSuite::Weak(weak))
+    } else {
+        Err(refusal("not a list of Go's names of cipher suites", REMEDY))
+    }
 }

@@ -78,11 +78,11 @@ fn duration_part(text: &str) -> Parsed<(Duration, &str)> {
     let (number, after) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
     let (unit, rest) = after.split_at(after.find(is_number).unwrap_or(after.len()));
     let unit = UNITS.iter().find(|(names, _)| names.contains(&unit.trim()));
-    let seconds = number.parse::<f64>().ok().zip(unit).map(|(number, (_, unit))| number * unit);
-    let part = seconds.ok_or_else(|| {
-        refusal("not a duration", "write a number with a unit (ms, s, m, h, d), for example 500ms")
-    })?;
-    Ok((Duration::try_from_secs_f64(part).unwrap_or(Duration::MAX), rest))
+    let (Ok(number), Some((_, unit_seconds))) = (number.parse::<f64>(), unit) else {
+        let remedy = "write a number with a unit (ms, s, m, h, d), for example 500ms";
+        return Err(refusal("not a duration", remedy));
+    };
+    Ok((Duration::try_from_secs_f64(number * unit_seconds).unwrap_or(Duration::MAX), rest))
 }
 
 /// A duration; a number without a unit is milliseconds.
@@ -165,10 +165,11 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
     let (number, unit) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
     // Without a unit this is a number that `whole_number` has refused, such as 0900.
     let factor = byte_unit(unit.trim_start()).ok_or_else(refused)?;
+
     let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
-    let scale =
-        u32::try_from(decimals.len()).ok().filter(|len| *len == 0 || factor > 1 && *len < 10);
-    let scale = 10_u128.pow(scale.ok_or_else(refused)?);
+    let decimals_max = if factor > 1 { 9 } else { 0 };
+    let places = u32::try_from(decimals.len()).ok().filter(|places| *places <= decimals_max);
+    let scale = 10_u128.pow(places.ok_or_else(refused)?);
     let scaled: u64 = format!("{whole}{decimals}").parse().map_err(|_| refused())?;
     // Rounded up, as in Kubernetes: only 0 means 0.
     let bytes = (u128::from(scaled) * u128::from(factor)).div_ceil(scale);
@@ -219,9 +220,13 @@ pub(crate) fn retained_time(text: &str) -> Parsed<Duration> {
 /// nanoseconds.
 pub(crate) fn retained_revisions(text: &str) -> Parsed<i64> {
     let nanoseconds = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-    // Not a flag's number: etcd reads this one as decimal, also with a leading 0.
-    let number = text.parse().ok().filter(|number| *number >= 0);
-    number.or_else(|| signed_duration(text).map(nanoseconds).ok()).ok_or_else(|| {
+    // Unlike the numbers of other flags, etcd reads this one as decimal, also with a leading 0.
+    if let Ok(number) = text.parse::<i64>()
+        && number >= 0
+    {
+        return Ok(number);
+    }
+    signed_duration(text).map(nanoseconds).map_err(|_| {
         refusal(wrong_retention("not a number of revisions"), "write a number, for example 10000")
     })
 }
@@ -245,11 +250,13 @@ pub(crate) fn millionths(text: &str) -> Parsed<u32> {
     };
     // Refuse `inf`, but accept exponents: Helm writes a small fraction as 5e-05.
     let is_number = number.starts_with(|first: char| first.is_ascii_digit() || first == '.');
-    match number.parse::<f64>().ok().filter(|_| is_number).map(|number| number * factor) {
-        Some(part) if part > ALL => Err(refusal("more than all calls", "write at most 100%")),
-        // Rounded, so that 0.000001 is one in a million.
-        Some(part) => Ok(part.round() as u32),
-        None => {
+    match number.parse::<f64>().map(|number| number * factor) {
+        Ok(part) if is_number && part > ALL => {
+            Err(refusal("more than all calls", "write at most 100%"))
+        }
+        // The result is rounded, so that 0.000001 is one in a million.
+        Ok(part) if is_number => Ok(part.round() as u32),
+        _ => {
             let remedy = "write a number in a million, as in 10000, or 1%, or 0.01";
             Err(refusal("not a sampling rate", remedy))
         }

@@ -15,7 +15,13 @@ pub(crate) fn advertised_urls(text: &str) -> Parsed<Vec<String>> {
 
 /// Like [`advertised_urls`], with Unix sockets.
 pub(crate) fn advertised_client_urls(text: &str) -> Parsed<Vec<String>> {
-    advertised(text, |item| if is_unix(item) { Ok(unix_url(item)?.0) } else { Ok(url(item)?.text) })
+    advertised(text, |item| {
+        if is_unix(item) {
+            let (url, _path) = unix_url(item)?;
+            return Ok(url);
+        }
+        Ok(url(item)?.text)
+    })
 }
 
 fn advertised(text: &str, parse: impl Fn(&str) -> Parsed<String>) -> Parsed<Vec<String>> {
@@ -43,7 +49,8 @@ pub(crate) fn listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
 
 /// Like [`listen_urls`], with only those Unix sockets that members can call.
 pub(crate) fn listen_peer_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
-    urls(text).and_then(|_callable| listen_urls(text))
+    let _callable = urls(text)?;
+    listen_urls(text)
 }
 
 fn is_unix(text: &str) -> bool {
@@ -135,8 +142,10 @@ pub(crate) fn moved_to_tls(
         let peer_urls = urls.collect::<BTreeSet<_>>().into_iter().collect();
         ListedMember { name: member.name.clone(), peer_urls }
     };
-    let has_moved = |it: &ListedMember| {
-        it.name == name && it.peer_urls != advertised && with_tls(it).peer_urls == advertised
+    let has_moved = |member: &ListedMember| {
+        member.name == name
+            && member.peer_urls != advertised
+            && with_tls(member).peer_urls == advertised
     };
     if listed.iter().any(has_moved) { listed.iter().map(with_tls).collect() } else { listed }
 }
@@ -206,10 +215,10 @@ pub(crate) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> 
 fn each<T>(text: &str, parse: impl Fn(&str) -> Parsed<T>) -> Parsed<Vec<T>> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let parsed = items.map(parse).collect::<Parsed<Vec<T>>>()?;
-    match parsed.is_empty() {
-        true => Err(refusal("an empty list", "write at least one http://host:port")),
-        false => Ok(parsed),
+    if parsed.is_empty() {
+        return Err(refusal("an empty list", "write at least one http://host:port"));
     }
+    Ok(parsed)
 }
 
 /// `http://host:port`, or `https`.
@@ -236,10 +245,14 @@ fn url(text: &str) -> Parsed<Url> {
     if !["http", "https"].contains(&scheme.as_str()) {
         return Err(refused());
     }
+
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     let (host, port) = authority.rsplit_once(':').ok_or_else(refused)?;
-    let digits = port.bytes().all(|byte| byte.is_ascii_digit());
-    let port: u16 = port.parse().ok().filter(|_| digits).ok_or_else(refused)?;
+    // `parse` would also accept a sign.
+    if !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(refused());
+    }
+    let port: u16 = port.parse().map_err(|_| refused())?;
     let bare = match host.strip_prefix('[') {
         Some(opened) => ipv6(opened).ok_or_else(refused)?,
         None if is_host(host) => host,
@@ -251,18 +264,20 @@ fn url(text: &str) -> Parsed<Url> {
 /// As in etcd, members name a Unix socket like a host and a port.
 fn unix_peer_url(text: &str) -> Parsed<Url> {
     let name = text.strip_prefix("unix://").or_else(|| text.strip_prefix("unix:"));
-    let name = name.filter(|name| !name.ends_with('/'));
-    let parsed = name.and_then(|name| url(&format!("http://{name}")).ok());
-    parsed.map(|it| Url { text: format!("unix://{}", name.unwrap_or_default()), ..it }).ok_or_else(|| {
-        let reason =
-            "a member's Unix socket is a file NAME:NUMBER in the working directory, without TLS";
-        refusal(reason, "write for example unix://member-a:2380, or http://localhost:2380")
-    })
+    if let Some(name) = name
+        && !name.ends_with('/')
+        && let Ok(parsed) = url(&format!("http://{name}"))
+    {
+        return Ok(Url { text: format!("unix://{name}"), ..parsed });
+    }
+    let reason =
+        "a member's Unix socket is a file NAME:NUMBER in the working directory, without TLS";
+    Err(refusal(reason, "write for example unix://member-a:2380, or http://localhost:2380"))
 }
 
 fn ipv6(opened: &str) -> Option<&str> {
     let address = opened.strip_suffix(']')?;
-    address.parse::<Ipv6Addr>().ok().map(|_| address)
+    address.parse::<Ipv6Addr>().is_ok().then_some(address)
 }
 
 fn is_host(host: &str) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use metastore_domain::auth::Tables;
 use metastore_domain::standby::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
 use metastore_settings::{Login, Password, harmless, invisible_in_password, password_text};
@@ -65,6 +66,19 @@ pub enum Past {
     Read(Option<mvccpb::KeyValue>),
     Compacted,
     Future,
+}
+
+/// Whether auth is on, and the auth revision. A standby with the source's status has its users.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct AuthStatus {
+    pub is_enabled: bool,
+    pub revision: u64,
+}
+
+impl AuthStatus {
+    pub fn of(tables: &Tables) -> Self {
+        Self { is_enabled: tables.is_enabled(), revision: tables.switch().revision }
+    }
 }
 
 /// The result of HashKV.
@@ -332,13 +346,14 @@ impl SourceClient {
         Ok(())
     }
 
-    /// Whether auth is on, and the auth revision. `None`: the source is etcd 3.4, and has neither
-    /// users nor roles. With those it fails, because no call would reveal a changed password.
-    pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, SourceError> {
+    /// Returns `None` if the source is etcd 3.4, and has neither users nor roles. If that version
+    /// has any, this fails, because no call would reveal a changed password.
+    pub async fn auth_status(&self) -> Result<Option<AuthStatus>, SourceError> {
         if self.reports_auth_revision() {
             let send = async |channel, request| AuthClient::new(channel).auth_status(request).await;
             let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
-            return Ok(Some((status.enabled, status.auth_revision.max(1))));
+            let revision = status.auth_revision.max(1);
+            return Ok(Some(AuthStatus { is_enabled: status.enabled, revision }));
         }
         if self.has_users_or_roles().await? {
             let Self { url, version, .. } = self;

@@ -75,6 +75,11 @@ impl Link {
         drop(self.subscribe(is_for_renewals).wait_for(|now| !now.is_to(source)).await);
     }
 
+    /// Returns when renewals no longer use this connection.
+    pub async fn until_renewals_leave(&self, source: &Arc<SourceClient>) {
+        drop(self.renewing.subscribe().wait_for(|now| !now.is_to(source)).await);
+    }
+
     pub fn is_connected(&self) -> bool {
         matches!(*self.connected.borrow(), Connected::To(_))
     }

@@ -19,7 +19,7 @@ mod snapshot;
 mod take_over;
 mod watch;
 
-pub use client::{ANY_KEY, Hashed, Past, SourceClient, Token};
+pub use client::{ANY_KEY, AuthStatus, Hashed, Past, SourceClient, Token};
 pub use connect::Access;
 pub use error::{SourceError, Unchanged};
 pub use link::{Connected, Link};

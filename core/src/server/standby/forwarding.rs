@@ -1,4 +1,9 @@
 //! Keeps a working connection to the source for the requests that this member forwards.
+//!
+//! The source executes a forwarded request with the standby's own credentials, and does not check
+//! its caller. So this member forwards only while its copy of the source's users and roles is
+//! recent. Lease renewals need less than other requests, and keep their connection when those lose
+//! it (`source/link.rs`).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,97 +14,129 @@ use tokio::time::{Instant, sleep, timeout};
 use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, reconnect, within};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
-use crate::source::{Connected, Link, SourceClient, SourceError};
+use crate::source::{AuthStatus, Connected, Link, SourceClient, SourceError};
 
-/// How often the connection is checked, unless a request fails. A check takes at least the minimum.
+/// How often the connection is checked. A request that fails causes an earlier check.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest pause between two checks, however many requests fail.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// etcd appends an entry to its log for each poll of the auth revision.
+/// How often the source is asked for its auth status. etcd appends a log entry for each such call.
 const RIGHTS_INTERVAL: Duration = Duration::from_secs(2);
-/// Forwarding stops if a change of users is not copied within this time, which takes a snapshot.
+/// Forwarding stops if a change of users is not copied within this time. It is long, because each
+/// copy requires a snapshot of the source.
 const RIGHTS_LAG_MAX: Duration = Duration::from_secs(300);
 
-/// How current this member's users and roles are. The source does not check a forwarded request's
-/// caller.
+/// How recent this member's copy of the source's users and roles is.
 #[derive(Debug, Default)]
 struct Rights {
-    /// When they were last found usable.
-    asked_at: Option<Instant>,
-    /// The oldest auth revision of the source that this member lacks, and since when.
-    missing: Option<(u64, Instant)>,
+    /// When a check has last found the copy usable. `None` if the last check found it unusable.
+    usable_at: Option<Instant>,
+    /// The oldest change at the source that the copy is known to lack.
+    missing: Option<MissingChange>,
 }
 
-/// Returns at once if this member forwards nothing.
+#[derive(Debug, Clone, Copy)]
+struct MissingChange {
+    auth_revision: u64,
+    noticed_at: Instant,
+}
+
+/// Keeps this member connected to the source. Returns at once if it forwards nothing.
 pub(super) async fn connect(worker: &Worker, urls: &[String]) {
     tokio::select! {
-        () = try_each(worker, urls) => {}
-        _never = check_renewals(&worker.context.following.link) => {}
+        () = try_each_url(worker, urls) => {}
+        _never = check_renewal_connection(&worker.context.following.link) => {}
     }
 }
 
 /// Gives up a connection that only renewals use, if its member no longer responds.
-async fn check_renewals(link: &Link) -> Infallible {
+async fn check_renewal_connection(link: &Link) -> Infallible {
     loop {
         sleep(INTERVAL / 4).await;
-        if let Some(source) = link.for_renewals().filter(|_| !link.is_connected())
-            && within(INTERVAL, &source.url, source.status()).await.is_err()
-            && link.renews_at(&source)
-        {
+        let Some(source) = link.for_renewals() else { continue };
+        // `keep_connection` checks a connection that all requests use.
+        if link.is_connected() {
+            continue;
+        }
+        let has_failed = within(INTERVAL, &source.url, source.status()).await.is_err();
+        // Renewals may have moved to another connection during the call.
+        if has_failed && link.renews_at(&source) {
             link.set_for_renewals(None);
         }
     }
 }
 
-async fn try_each(worker: &Worker, urls: &[String]) {
+/// Uses one member of the source until it fails, and then continues with the next URL.
+async fn try_each_url(worker: &Worker, urls: &[String]) {
     let context = &worker.context;
+    let following = &context.following;
+    let link = &following.link;
     let mut retry = Retry::default();
     let mut rights = Rights::default();
-    let following = &context.following;
-    for url in urls.iter().cycle().take_while(|_| context.settings().follow.forward) {
-        let Err(mut failure) = keep(worker, url, &mut rights).await;
-        // Only the leader stops following: its watch may have the revision that is gone.
-        if let Failure::Stop { revision, .. } = failure {
-            let why =
-                format!("the source {url} cannot continue from the standby's revision {revision}");
-            failure = SourceError::Unavailable(why).into();
+    for url in urls.iter().cycle() {
+        if !context.settings().follow.forward {
+            return;
         }
+        let Err(failure) = keep_connection(worker, url, &mut rights).await;
+        let failure = without_stop(failure, url);
         let pause = retry.after(context, Task::Forwarding, &failure, urls.len()).pause;
+
         let has_failed = following.is_failing(Task::Forwarding);
-        following.link.suspend(if has_failed { Connected::Failed } else { Connected::Soon });
+        link.suspend(if has_failed { Connected::Failed } else { Connected::Soon });
         if !rights.allow_renewals() {
-            following.link.set_for_renewals(None);
+            link.set_for_renewals(None);
         }
-        match following.link.for_renewals() {
-            // Leases expire sooner than the longest pause ends.
-            Some(source) => {
-                drop(timeout(pause, following.link.until_given_up(&source, true)).await);
-            }
+
+        match link.for_renewals() {
+            // The pause ends early if renewals lose their connection: leases could expire in it.
+            Some(source) => drop(timeout(pause, link.until_renewals_leave(&source)).await),
             None => sleep(pause).await,
         }
     }
 }
 
-async fn keep(worker: &Worker, url: &str, rights: &mut Rights) -> Result<Infallible, Failure> {
+/// Turns a reason to stop following into an ordinary failure. Only the leader decides on a stop,
+/// because its watch may already have received the revision that the source no longer has.
+fn without_stop(failure: Failure, url: &str) -> Failure {
+    let Failure::Stop { revision, .. } = failure else { return failure };
+    let why = format!("the source {url} cannot continue from the standby's revision {revision}");
+    SourceError::Unavailable(why).into()
+}
+
+/// Connects to the member at `url`, offers the connection to forwarded requests, and checks it
+/// until it fails.
+async fn keep_connection(
+    worker: &Worker,
+    url: &str,
+    rights: &mut Rights,
+) -> Result<Infallible, Failure> {
     let context = &worker.context;
-    let following = &worker.context.following;
+    let link = &context.following.link;
     let source = Arc::new(reconnect(context, url).await?);
+
+    // Renewals get the connection first, and wait for a check only if the last one is too old.
     if !rights.allow_renewals() {
         check_rights(context, &source, rights).await?;
     }
-    following.link.set_for_renewals(Some(Arc::clone(&source)));
+    link.set_for_renewals(Some(Arc::clone(&source)));
+
+    // All other requests require a recent check of the rights, and a verified history.
     check_rights(context, &source, rights).await?;
-    let given_up = following.link.until_given_up(&source, true);
+    let given_up = link.until_renewals_leave(&source);
     Session::verify(worker, SourceClient::clone(&source), given_up).await?;
-    following.link.set(Connected::To(Arc::clone(&source)));
+    link.set(Connected::To(Arc::clone(&source)));
+
     loop {
-        following.succeed(Task::Forwarding);
+        context.following.succeed(Task::Forwarding);
         sleep(INTERVAL_MIN).await;
-        let _is_due = timeout(INTERVAL, following.link.suspected.notified()).await;
+        let _failed_request_or_timeout = timeout(INTERVAL, link.suspected.notified()).await;
         check_rights(context, &source, rights).await?;
         prompt_revision(&source).await?;
     }
 }
 
+/// Fails if this member's users and roles are too old for forwarding. A successful check is valid
+/// for [`RIGHTS_INTERVAL`].
 async fn check_rights(
     context: &Context,
     source: &SourceClient,
@@ -108,33 +145,41 @@ async fn check_rights(
     let follow = context.settings().follow.clone();
     let has_credentials = follow.login.is_some() || follow.tls.client_cert_file.is_some();
     // Without credentials, a source that has enabled auth refuses the forwarded calls itself.
-    let is_needed = has_credentials || !source.reports_auth_revision();
-    if !is_needed {
-        rights.asked_at = Some(Instant::now());
-    } else if rights.asked_at.is_none_or(|at| at.elapsed() > RIGHTS_INTERVAL) {
-        let of_source = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await;
-        if matches!(of_source, Err(SourceError::Refused(_))) {
-            rights.asked_at = None;
-        }
-        let own = context.replica.status.auth().brief();
-        if !rights.are_usable(own, of_source?.unwrap_or_default(), Instant::now()) {
-            let why = format!("the users of the source {} are not copied yet", source.url);
-            return Err(SourceError::Unavailable(why));
-        }
+    if !has_credentials && source.reports_auth_revision() {
+        rights.usable_at = Some(Instant::now());
+        return Ok(());
+    }
+    if rights.usable_at.is_some_and(|at| at.elapsed() <= RIGHTS_INTERVAL) {
+        return Ok(());
+    }
+
+    let response = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await;
+    // A refusal ends renewals too. A source that is only unavailable does not.
+    if matches!(response, Err(SourceError::Refused(_))) {
+        rights.usable_at = None;
+    }
+    // etcd 3.4 reports no status, and is supported only without users.
+    let at_source = response?.unwrap_or_default();
+    let at_standby = AuthStatus::of(&context.replica.status.auth());
+    if !rights.check(at_standby, at_source, Instant::now()) {
+        let why = format!("the users of the source {} are not copied yet", source.url);
+        return Err(SourceError::Unavailable(why));
     }
     Ok(())
 }
 
-/// Ends the leader's session if its member responds, but applies nothing, as when its disk hangs.
-/// Forwarded writes wait for its revisions, so the usual timeouts are too long.
+/// Ends the leader's session if the source's member responds but applies nothing, as when its disk
+/// hangs. Forwarded writes wait for that member's revisions, so the usual timeouts are too long.
 pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
     loop {
         let before = session.revision();
-        sleep(INTERVAL).await;
         let is_idle = || session.revision() == before;
-        if session.context.settings().follow.forward
-            && is_idle()
-            && let Err(error @ SourceError::Unavailable(_)) = prompt_revision(&session.source).await
+        sleep(INTERVAL).await;
+        if !session.context.settings().follow.forward || !is_idle() {
+            continue;
+        }
+        // A revision that arrives during the read shows that the member works.
+        if let Err(error @ SourceError::Unavailable(_)) = prompt_revision(&session.source).await
             && is_idle()
         {
             return error.into();
@@ -143,21 +188,33 @@ pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
 }
 
 impl Rights {
-    /// A source whose disks hang does not report its auth revision, but it still renews leases.
+    /// Whether the copy was current within [`RIGHTS_LAG_MAX`]. Renewals require no new check: a
+    /// source whose disks hang does not report its auth status, but it still renews leases.
     fn allow_renewals(&self) -> bool {
-        let current_at = self.asked_at.map(|at| self.missing.map_or(at, |(_, since)| since));
-        current_at.is_some_and(|at| at.elapsed() < RIGHTS_LAG_MAX)
+        let Some(usable_at) = self.usable_at else { return false };
+        let current_at = match self.missing {
+            Some(change) => change.noticed_at,
+            None => usable_at,
+        };
+        current_at.elapsed() < RIGHTS_LAG_MAX
     }
 
-    /// Each pair is whether auth is on, and the auth revision.
-    fn are_usable(&mut self, own: (bool, u64), of_source: (bool, u64), now: Instant) -> bool {
-        let still_missing = self.missing.filter(|(revision, _since)| own.1 < *revision);
-        self.missing = still_missing.or((own.1 < of_source.1).then_some((of_source.1, now)));
-        let is_late = self.missing.is_some_and(|(_revision, since)| now - since > RIGHTS_LAG_MAX);
+    /// Compares the two sides, and records the result. Returns whether the copy is usable.
+    fn check(&mut self, at_standby: AuthStatus, at_source: AuthStatus, now: Instant) -> bool {
+        if self.missing.is_some_and(|change| at_standby.revision >= change.auth_revision) {
+            self.missing = None;
+        }
+        if self.missing.is_none() && at_standby.revision < at_source.revision {
+            self.missing =
+                Some(MissingChange { auth_revision: at_source.revision, noticed_at: now });
+        }
+
+        let is_late = self.missing.is_some_and(|change| now - change.noticed_at > RIGHTS_LAG_MAX);
         // Until the standby enables auth too, every client would write with the standby's rights.
-        let are_usable = !is_late && (own.0 || !of_source.0);
-        self.asked_at = are_usable.then_some(now);
-        are_usable
+        let lacks_auth = at_source.is_enabled && !at_standby.is_enabled;
+        let is_usable = !is_late && !lacks_auth;
+        self.usable_at = if is_usable { Some(now) } else { None };
+        is_usable
     }
 }
 
@@ -169,17 +226,19 @@ mod tests {
     fn a_change_of_users_may_be_missing_for_five_minutes_and_enabled_auth_not_at_all() {
         let mut rights = Rights::default();
         let began = Instant::now();
-        for (own, of_source, at_s, are_usable) in [
-            ((false, 3), (true, 3), 0, false),
-            ((true, 3), (true, 4), 10, true),
-            ((true, 3), (true, 5), 300, true),
-            ((true, 3), (true, 5), 311, false),
-            ((true, 4), (true, 5), 312, true),
-            ((true, 4), (true, 5), 613, false),
-            ((true, 5), (true, 5), 614, true),
+        let on = |revision| AuthStatus { is_enabled: true, revision };
+        let off = |revision| AuthStatus { is_enabled: false, revision };
+        for (at_standby, at_source, at_s, is_usable) in [
+            (off(3), on(3), 0, false),
+            (on(3), on(4), 10, true),
+            (on(3), on(5), 300, true),
+            (on(3), on(5), 311, false),
+            (on(4), on(5), 312, true),
+            (on(4), on(5), 613, false),
+            (on(5), on(5), 614, true),
         ] {
             let now = began + Duration::from_secs(at_s);
-            assert_eq!(rights.are_usable(own, of_source, now), are_usable, "at {at_s} s");
+            assert_eq!(rights.check(at_standby, at_source, now), is_usable, "at {at_s} s");
         }
     }
 }

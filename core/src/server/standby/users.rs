@@ -14,6 +14,7 @@ use super::session::{Failure, Session};
 use crate::disk::faults::io_fault;
 use crate::disk::unnamed;
 use crate::replica::Scratch;
+use crate::source::AuthStatus;
 use crate::store::directory::Name;
 use crate::store::etcd::read::{self, Bolt};
 
@@ -26,12 +27,15 @@ const PAUSE_FACTOR: u32 = 4;
 pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     let status = &session.context.replica.status;
     let own = Arc::clone(&status.auth());
-    let of_source = session.source.auth_status().await?;
-    let has_none = own.users().next().is_none() && own.roles().next().is_none();
-    if of_source.map_or(has_none, |brief| brief == own.brief()) {
+    let at_source = session.source.auth_status().await?;
+    let is_current = match at_source {
+        Some(at_source) => at_source == AuthStatus::of(&own),
+        None => own.users().next().is_none() && own.roles().next().is_none(),
+    };
+    if is_current {
         return Ok(INTERVAL);
     }
-    if of_source.is_some_and(|(_is_enabled, revision)| revision < own.switch().revision) {
+    if at_source.is_some_and(|at_source| at_source.revision < own.switch().revision) {
         let url = &session.source.url;
         return Err(Failure::Local(format!(
             "the source {url} has older users than the standby, so it was probably restored; {}",
@@ -41,20 +45,21 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     let began = Instant::now();
     let (tables, _leases) = download(session).await?;
     let pause = INTERVAL.max(PAUSE_FACTOR * began.elapsed());
-    replace(session, &tables).await.map(|()| pause)
+    replace(session, &tables).await?;
+    Ok(pause)
 }
 
 /// Makes the standby's users and roles those of `tables`.
 pub(super) async fn replace(session: &Session<'_>, tables: &Tables) -> Result<(), Failure> {
     let own = Arc::clone(&session.context.replica.status.auth());
-    if own.brief() == tables.brief() {
+    let copied = AuthStatus::of(tables);
+    if AuthStatus::of(&own) == copied {
         return Ok(());
     }
     session.propose(Follow::Users(Box::new(own.difference(tables)))).await?;
-    let (is_enabled, auth_revision) = tables.brief();
     tracing::info!(
-        auth_revision,
-        is_enabled,
+        auth_revision = copied.revision,
+        is_enabled = copied.is_enabled,
         "the standby has copied the source's users and roles"
     );
     Ok(())

@@ -15,7 +15,7 @@ use crate::api::Worker;
 use crate::api::standby::{self, NEW_COPY};
 use crate::server::standby::history::History;
 use crate::server::standby::session::Failure;
-use crate::source::{Described, standing, voter_url};
+use crate::source::{AuthStatus, Described, standing, voter_url};
 
 /// etcd removes no member unless the others have been connected for 5 seconds.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(5200);
@@ -176,12 +176,12 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
     if !History::default().is_equal(session).await? {
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
     }
-    let (is_enabled, revision) = session.source.auth_status().await?.unwrap_or_default();
+    let at_source = session.source.auth_status().await?.unwrap_or_default();
     let status = &session.context.replica.status;
     let copied = session.context.until(|_state| {
         // Enabling auth is the only change that does not raise the auth revision.
-        let (is_enabled_here, own_revision) = status.auth().brief();
-        (own_revision, is_enabled_here) >= (revision, is_enabled)
+        let own = AuthStatus::of(&status.auth());
+        (own.revision, own.is_enabled) >= (at_source.revision, at_source.is_enabled)
     });
     let has_users = timeout(USERS_TIMEOUT, copied).await.is_ok();
     Ok((!has_users).then(|| {

@@ -30,7 +30,7 @@ pub(crate) async fn join(
     urls: &[String],
 ) -> Result<(), FetchError> {
     let Opening { settings, directory, status, .. } = opening;
-    let incarnation = directory.incarnation().map_err(|fault| fault.to_string())?.number;
+    let incarnation = directory.incarnation()?.number;
     let request = |peer_urls: &[String]| MembersRequest {
         kind: Kind::Join.into(),
         peer_urls: peer_urls.to_vec(),
@@ -39,26 +39,29 @@ pub(crate) async fn join(
         ..MembersRequest::default()
     };
     // As in etcd, the cluster may know this member by its entry in the list.
-    let mut own = vec![settings.member.advertise_peer_urls.as_slice()];
-    let listed = first_members
-        .members
-        .iter()
-        .find(|it| it.name == first_members.name && settings.pod.is_none());
-    own.extend(listed.map(|it| it.peer_urls.as_slice()));
-    own.dedup();
+    let mut own_url_lists = vec![settings.member.advertise_peer_urls.as_slice()];
+    if settings.pod.is_none()
+        && let Some(listed) = first_members.members.iter().find(|it| it.name == first_members.name)
+    {
+        own_url_lists.push(&listed.peer_urls);
+    }
+    own_url_lists.dedup();
+
     let mut reasons = Vec::new();
-    for (url, own) in urls.iter().flat_map(|url| own.iter().map(move |own| (url, own))) {
-        let response = async {
-            let mut client = dial(url).await?;
-            call_with_timeout(JOIN_TIMEOUT, client.members(request(own))).await
-        };
-        match response.await {
-            Ok(joined) => return receive(opening, &first_members.name, joined).await,
-            Err(status) => reasons.push(reason(settings, url, &status)),
+    for url in urls {
+        for own_urls in &own_url_lists {
+            let response = async {
+                let mut client = dial(url).await?;
+                call_with_timeout(JOIN_TIMEOUT, client.members(request(own_urls))).await
+            };
+            match response.await {
+                Ok(joined) => return receive(opening, &first_members.name, joined).await,
+                Err(status) => reasons.push(reason(settings, url, &status)),
+            }
         }
     }
     reasons.dedup();
-    Err(reasons.join("; ").into())
+    Err(FetchError::transfer(reasons.join("; ")))
 }
 
 /// Why the member at `url` has not let this one join.
@@ -87,7 +90,9 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     let incoming = opening.incoming();
     let MembersResponse { id, cluster_id, leader_urls, is_needed } = joined;
     Failpoint::JoinAccepted.reach();
-    directory.begin().and_then(|()| incoming.stage.create()).map_err(|fault| fault.to_string())?;
+    directory.begin()?;
+    incoming.stage.create()?;
+
     let share = open::disk_share(settings);
     // Keeps enough free space to avoid the alarm NOSPACE, which stops the writes of the whole
     // cluster. A running member keeps twice that reserve, but here a volume of the leader's size
@@ -103,5 +108,5 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
         SnapshotSource::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
     let peeked = source.get(settings, request, begins, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
-    open::adopt(opening, peeked, &identity).map_err(|fault| fault.to_string().into())
+    Ok(open::adopt(opening, peeked, &identity)?)
 }

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::force;
 use super::relocation::{snapshot_sources, urls_of_others};
 use super::resync::{self, listed_urls};
+use super::transfer::FetchError;
 use crate::api::Context;
 use crate::api::leader::transfers;
 use crate::replica::{MemberState, Role};
@@ -63,14 +64,15 @@ async fn keep_trying(context: &Context, incoming: &Incoming) {
     let mut logged = String::new();
     loop {
         context.replica.status.update(|state| state.holds_log = true);
-        let Err(why) = get(context, incoming).await else { return };
+        let Err(error) = get(context, incoming).await else { return };
         context.replica.status.update(|state| state.holds_log = false);
-        pause(why, &mut logged).await;
+        pause(&error, &mut logged).await;
     }
 }
 
 /// Logs why an attempt has failed, unless the one before it had the same reason.
-async fn pause(why: String, logged: &mut String) {
+async fn pause(error: &FetchError, logged: &mut String) {
+    let why = error.to_string();
     if why != *logged {
         tracing::error!(reason = why, "{NO_SNAPSHOT}");
         *logged = why;
@@ -78,18 +80,18 @@ async fn pause(why: String, logged: &mut String) {
     sleep(RETRY).await;
 }
 
-async fn get(context: &Context, incoming: &Incoming) -> Result<(), String> {
+async fn get(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
     let status = &context.replica.status;
     let settings = context.settings().clone();
     let members = status.members();
     let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
-    // The leader has the newest data.
+    // Linked members come first, and among them the leader, which has the newest data.
     peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != status.leader()));
     let urls: Vec<_> = peers.iter().flat_map(|peer| peer.checked_urls()).collect();
     let request = resync::request_while_serving(context, incoming)?;
     let request = FilesRequest { from_any_member: true, ..request };
     resync::get_newer(&settings, &urls, request, status.applied_index()).await?;
-    incoming.mark(Name::Complete).map_err(|fault| fault.to_string())
+    Ok(incoming.mark(Name::Complete)?)
 }
 
 /// Transfers leadership to a healthy voter whenever this member leads: new members get their
@@ -119,12 +121,12 @@ pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
     let incoming = opening.incoming();
     // The last survivor has no other member to ask.
     let is_forcing = settings.member.force_new_cluster > force::used(settings);
-    let is_due = fault.is_damaged_store() && !is_forcing;
-    let Some(identity) = is_due.then(|| directory.identity().ok().flatten()).flatten() else {
+    if !fault.is_damaged_store() || is_forcing {
         return Err(fault);
-    };
+    }
+    let Ok(Some(identity)) = directory.identity() else { return Err(fault) };
     let others = match status.members() {
-        members if members.is_empty() => inspect(opening, identity.member_id).0,
+        members if members.is_empty() => inspect(opening, identity.member_id).urls,
         members => urls_of_others(&members, identity.member_id),
     };
     // A snapshot that waits to be installed may be what is damaged.
@@ -145,7 +147,7 @@ pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
 pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
     let identity = opening.identity()?;
     let incoming = opening.incoming();
-    let (urls, opens) = inspect(opening, identity.member_id);
+    let Inspected { urls, opens } = inspect(opening, identity.member_id);
     // The log has the rest. Without this member the others may not be able to apply more.
     let applied_min = resync::log_base(opening)?;
     opening.status.set_waiting(
@@ -158,28 +160,35 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
         let request = FilesRequest { from_any_member: true, ..request };
         match resync::get_at_start(opening, &urls, request, applied_min).await {
             Ok(()) => return incoming.mark(Name::Complete),
-            Err(why) => pause(why, &mut logged).await,
+            Err(error) => pause(&error, &mut logged).await,
         }
     }
     Ok(())
 }
 
-/// What a start can learn in spite of a damaged store: the peer URLs of the other members, if there
-/// are any, and whether the store opens.
-fn inspect(
-    opening @ Opening { settings, directory, .. }: &Opening,
-    own: u64,
-) -> (Vec<String>, bool) {
+/// What a start can learn in spite of a damaged store.
+struct Inspected {
+    /// The peer URLs of the other members, if there are any.
+    urls: Vec<String>,
+    /// The damage does not keep the store from opening.
+    opens: bool,
+}
+
+fn inspect(opening: &Opening, own_id: u64) -> Inspected {
+    let Opening { settings, directory, .. } = opening;
     let mut urls = BTreeSet::from_iter(opening.incoming().recorded_urls());
     let peeked = open::peek(settings, &directory.state());
-    urls.extend(peeked.iter().flat_map(|(_, members)| urls_of_others(members, own)));
+    let members = match &peeked {
+        Ok((_applied, members)) => members.as_slice(),
+        Err(_) => &[],
+    };
+    urls.extend(urls_of_others(members, own_id));
     // The settings of a member that is alone by now may still list the others.
     if peeked.is_err() || !urls.is_empty() {
         urls.extend(listed_urls(settings));
     }
-    let members = peeked.as_ref().map_or(&[][..], |(_, members)| members);
-    (
-        snapshot_sources(settings, own, members, urls),
-        !peeked.is_err_and(|fault| fault.is_damaged_store()),
-    )
+    Inspected {
+        urls: snapshot_sources(settings, own_id, members, urls),
+        opens: !peeked.is_err_and(|fault| fault.is_damaged_store()),
+    }
 }

@@ -7,8 +7,10 @@
 //! | a majority has another history (`raft/log/lineage.rs`) | the same; the marker is `DIVERGED`, and the log is dropped |
 //!
 //! A member whose data differs writes `incoming/DIFFERS` and restarts; every start that finds the
-//! marker fetches a snapshot. `store/snapshot/incoming.rs` has the steps from there on. A member
-//! that catches up without the snapshot removes it.
+//! marker fetches a snapshot. `store/snapshot/incoming.rs` has the steps from there on. If a member
+//! catches up from the log after all, it removes the part of the snapshot that it has received.
+//!
+//! `join.rs` and `repair.rs` fetch their snapshots with the functions of this file too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,17 +40,18 @@ use crate::store::directory::{Identity, Name};
 use crate::store::snapshot::{Incoming, origin};
 
 const RETRY: Duration = Duration::from_secs(1);
-/// A sender that is silent for 10 s counts as gone. A live member answers a call every 2 s.
+/// A sender that is silent for this long counts as gone. A live member answers a call every 2 s.
 const SENDER_SILENT: Duration = Duration::from_secs(10);
 /// How often the commit index and the silence of a sender are checked while they matter.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const NO_SOURCE: &str = "no other member is known; list the members in METASTORE_INITIAL_CLUSTER, and in a copy \
-     only the copies";
+const NO_SOURCE: &str = "no other member is known; list the members in METASTORE_INITIAL_CLUSTER, \
+     and in a copy only the copies";
 /// Bytes that a member writes besides the snapshot when it opens it: the log, and the files in
 /// which RocksDB lists its tables.
 pub(super) const BESIDE_SNAPSHOT: u64 = 16 << 20;
 
-/// `kept_bytes` of the `free` bytes must stay free. The sender refuses a snapshot that is larger.
+/// A request for a snapshot that leaves `kept_bytes` of the `free` bytes unused. The sender refuses
+/// it if the snapshot is larger.
 pub(super) fn request(cluster_id: u64, member_id: u64, free: u64, kept_bytes: u64) -> FilesRequest {
     let room_bytes = free.saturating_sub(kept_bytes);
     FilesRequest { cluster_id, member_id, room_bytes, kept_bytes, ..FilesRequest::default() }
@@ -57,49 +60,71 @@ pub(super) fn request(cluster_id: u64, member_id: u64, free: u64, kept_bytes: u6
 /// The member that one attempt asks for a snapshot.
 ///
 /// Each member has its own tables, so another sender would begin from zero. The member that has
-/// sent a part is therefore asked for the rest, also if it no longer leads: what it has applied is
+/// sent a part is therefore asked for the rest, even if it no longer leads: what it has applied is
 /// committed. After an attempt that has brought nothing, the leader is asked.
-pub(super) struct SnapshotSource {
-    urls: Vec<String>,
-    /// The bytes that were here before the attempt, if it does not ask the leader.
-    had_bytes: Option<u64>,
+pub(super) enum SnapshotSource {
+    Leader {
+        urls: Vec<String>,
+    },
+    /// A member that does not lead, and has sent `received_bytes` before this attempt.
+    EarlierSender {
+        url: String,
+        received_bytes: u64,
+    },
 }
 
 impl SnapshotSource {
     pub(super) fn choose(settings: &Settings, former: &FormerUrls, leader_urls: &[String]) -> Self {
         let incoming = Incoming::of(&settings.member.data_dir);
-        let sender =
-            incoming.sender().text().filter(|url| !may_be_of_original(url, former, settings));
-        match sender.filter(|url| !leader_urls.contains(url)) {
-            Some(url) => Self { urls: vec![url], had_bytes: Some(incoming.received_bytes()) },
-            None => Self { urls: leader_urls.to_vec(), had_bytes: None },
+        if let Some(url) = incoming.sender().text()
+            && !may_be_of_original(&url, former, settings)
+            && !leader_urls.contains(&url)
+        {
+            return Self::EarlierSender { url, received_bytes: incoming.received_bytes() };
+        }
+        Self::Leader { urls: leader_urls.to_vec() }
+    }
+
+    fn urls(&self) -> &[String] {
+        match self {
+            Self::Leader { urls } => urls,
+            Self::EarlierSender { url, .. } => std::slice::from_ref(url),
         }
     }
 
-    /// As [`get`], until `is_lost` returns.
+    /// Runs [`fetch_verified`] with this member, and gives up if `sender_lost` completes first.
     pub(super) async fn get(
         &self,
         settings: &Settings,
         request: FilesRequest,
         begins: impl FnOnce(),
-        is_lost: impl Future<Output = ()>,
+        sender_lost: impl Future<Output = ()>,
     ) -> Result<(Applied, Vec<Member>), FetchError> {
-        let request = FilesRequest { from_any_member: self.had_bytes.is_some(), ..request };
-        let got = tokio::select! {
-            got = get(settings, &self.urls, request, begins) => got,
-            () = is_lost => Err("the sender is silent, and another member leads".to_owned().into()),
+        let from_any_member = matches!(self, Self::EarlierSender { .. });
+        let request = FilesRequest { from_any_member, ..request };
+        let fetched = tokio::select! {
+            fetched = fetch_verified(settings, self.urls(), request, begins) => fetched,
+            () = sender_lost => {
+                Err(FetchError::transfer("the sender is silent, and another member leads"))
+            }
         };
+
+        // If the earlier sender has sent nothing more, the next attempt asks the leader.
         let incoming = Incoming::of(&settings.member.data_dir);
-        if got.is_err() && self.had_bytes.is_some_and(|had| incoming.received_bytes() <= had) {
-            incoming.sender().remove().map_err(|fault| fault.to_string())?;
+        if fetched.is_err()
+            && let Self::EarlierSender { received_bytes, .. } = self
+            && incoming.received_bytes() <= *received_bytes
+        {
+            incoming.sender().remove()?;
         }
-        got
+        fetched
     }
 }
 
 /// Fetches a snapshot from the member at one of `urls`, verifies it, and checks that it opens.
-/// Calls `begins` when the sender has agreed. Damaged files are removed, and their sender is told.
-async fn get(
+/// Returns its applied entry and its members. Calls `begins` when the sender has agreed. Damaged
+/// files are removed, and their sender is told.
+async fn fetch_verified(
     settings: &Settings,
     urls: &[String],
     request: FilesRequest,
@@ -108,61 +133,63 @@ async fn get(
     let incoming = &Incoming::of(&settings.member.data_dir);
     let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
     Failpoint::SnapshotReceived.reach();
-    let new = incoming.clone();
+
     let began = Instant::now();
-    let verified = block_check::on_thread(move || new.verify()).await;
-    let verified = verified.and_then(|()| incoming.sender().remove());
-    match verified.and_then(|()| origin::write(&incoming.state(), sender.origin)) {
+    match verify_and_record(incoming, sender.origin).await {
         Ok(()) => {
             let bytes = incoming.received_bytes();
             let took_ms = began.elapsed().as_millis();
             tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
-            Ok(peek(incoming, settings).await?)
+            peek(incoming, settings).await
         }
         Err(fault) if fault.is_damaged_store() => {
             let url = sender.url;
             tracing::error!(
                 url,
                 damage = fault.cause(),
-                "the snapshot of another member is damaged, and is not installed; if this repeats, check the \
-                 disks of both members, and run etcdctl move-leader"
+                "the snapshot of another member is damaged, and is not installed; if this repeats, \
+                 check the disks of both members, and run etcdctl move-leader"
             );
             report_damage(&url, request).await;
             discard(incoming).await;
             // A sender of an earlier version would send the same files again at once.
             sleep(RETRY).await;
-            Err(format!("the snapshot from {url} is damaged").into())
+            Err(FetchError::transfer(format!("the snapshot from {url} is damaged")))
         }
-        Err(fault) => Err(fault.to_string().into()),
+        Err(fault) => Err(fault.into()),
     }
 }
 
-/// Runs [`open::peek`] on the snapshot. Removes damaged files, so that the
-/// next attempt does not keep them.
-async fn peek(incoming: &Incoming, settings: &Settings) -> Result<(Applied, Vec<Member>), String> {
-    let settings = settings.clone();
-    let new = incoming.clone();
-    let opened = spawn_blocking(move || {
-        open::peek(&settings, &new.state()).inspect_err(|fault| {
-            if fault.is_damaged_store() {
-                new.discard();
-            }
-        })
-    });
-    opened.await.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())
+/// Verifies every block of the snapshot. Then forgets its sender, and records its origin.
+async fn verify_and_record(incoming: &Incoming, data_origin: u64) -> Result<(), Fault> {
+    let snapshot = incoming.clone();
+    block_check::on_thread(move || snapshot.verify()).await?;
+    incoming.sender().remove()?;
+    origin::write(&incoming.state(), data_origin)
 }
 
-/// Whether the partial snapshot can be deleted: this member has applied the entry `goal` without
-/// it, or the disk needs the space.
-fn is_dispensable(incoming: &Incoming, status: &MemberStatus, goal: Option<u64>) -> bool {
-    goal.is_some_and(|goal| status.applied_index() >= goal)
-        || free_bytes(incoming.stage.path()) < free_bytes_to_keep(status)
+/// Runs [`open::peek`] on the snapshot. Removes damaged files, so that the next attempt does not
+/// keep them.
+async fn peek(
+    incoming: &Incoming,
+    settings: &Settings,
+) -> Result<(Applied, Vec<Member>), FetchError> {
+    let settings = settings.clone();
+    let incoming = incoming.clone();
+    let peeking = spawn_blocking(move || {
+        let peeked = open::peek(&settings, &incoming.state());
+        if peeked.as_ref().is_err_and(Fault::is_damaged_store) {
+            incoming.discard();
+        }
+        peeked
+    });
+    Ok(peeking.await??)
 }
 
 async fn discard(incoming: &Incoming) {
-    let new = incoming.clone();
+    let incoming = incoming.clone();
     // There may be thousands of files, and this thread accepts the connections of clients.
-    drop(spawn_blocking(move || new.discard()).await);
+    drop(spawn_blocking(move || incoming.discard()).await);
 }
 
 /// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole
@@ -175,67 +202,98 @@ fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
 pub(super) async fn when_behind(context: &Arc<Context>) {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     loop {
-        // An attempt was broken off, perhaps by a restart.
-        let has_part = incoming.state().exists();
-        let mut goal = None;
-        while has_part && !context.replica.status.state().is_behind {
-            goal = goal.or_else(|| context.replica.status.reported_commit());
-            if is_dispensable(&incoming, &context.replica.status, goal) {
-                discard(&incoming).await;
-                break;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        discard_unneeded_part(context, &incoming).await;
         context.until(|state| state.is_behind).await;
         tracing::warn!(
             "the leader has removed log entries that this member needs next, so this member fetches \
              a snapshot from the leader"
         );
-        // Checks before each attempt, because a new leader may still have the entries.
+        // This is checked before each attempt, because a new leader may still have the entries.
         while context.replica.status.state().is_behind {
-            let Err(why) = get_while_serving(context, &incoming).await else { return };
-            tracing::warn!(
-                reason = why,
-                "cannot fetch a snapshot from the leader, core tries again"
-            );
-            sleep(RETRY).await;
+            let Err(error) = get_while_serving(context, &incoming).await else { return };
+            pause_after(&error).await;
         }
     }
 }
 
-async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(), String> {
-    let leader = context.peers.get(context.replica.status.leader()).ok_or("there is no leader")?;
+/// An interrupted attempt may have left a part of a snapshot. This removes it once the member has
+/// caught up without it, or the disk needs the space. If the member falls behind first, the part
+/// stays for the next attempt.
+async fn discard_unneeded_part(context: &Context, incoming: &Incoming) {
+    if !incoming.state().exists() {
+        return;
+    }
+    let status = &context.replica.status;
+    // This is the first commit index that a leader reports, so later writes do not move it.
+    let mut goal = None;
+    while !status.state().is_behind {
+        if goal.is_none() {
+            goal = status.reported_commit();
+        }
+        let has_caught_up = goal.is_some_and(|goal| status.applied_index() >= goal);
+        if has_caught_up || free_bytes(incoming.stage.path()) < free_bytes_to_keep(status) {
+            discard(incoming).await;
+            return;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Logs a failed attempt, and waits until the next one may begin.
+async fn pause_after(error: &FetchError) {
+    tracing::warn!(
+        reason = error.to_string(),
+        "cannot fetch a snapshot from the leader, core tries again"
+    );
+    sleep(RETRY).await;
+}
+
+/// Makes one attempt, and marks the snapshot as complete if it succeeds.
+async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
+    let Some(leader) = context.peers.get(context.replica.status.leader()) else {
+        return Err(FetchError::transfer("there is no leader"));
+    };
     let settings = context.settings().clone();
     let request = request_while_serving(context, incoming)?;
     let source =
         SnapshotSource::choose(&settings, &context.peers.former_urls(), &leader.checked_urls());
-    let members = context.replica.status.members();
-    let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
-    let sender = peers.find(|peer| source.urls.iter().any(|url| peer.urls.contains(url)));
-    let is_lost = another_leads(context, sender.map_or(leader.id, |peer| peer.id));
-    source.get(&settings, request, || {}, is_lost).await.map_err(|error| error.text)?;
-    incoming.mark(Name::Complete).map_err(|fault| fault.to_string())
+    let sender = member_at(context, source.urls()).unwrap_or(leader.id);
+    source.get(&settings, request, || {}, when_sender_lost(context, sender)).await?;
+    Ok(incoming.mark(Name::Complete)?)
 }
 
+/// The id of the other member that has one of these peer URLs.
+fn member_at(context: &Context, urls: &[String]) -> Option<u64> {
+    let members = context.replica.status.members();
+    let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
+    let peer = peers.find(|peer| urls.iter().any(|url| peer.urls.contains(url)))?;
+    Some(peer.id)
+}
+
+/// Creates the directory for the snapshot, and a request for the space that is free there.
 pub(super) fn request_while_serving(
-    Context { identity, replica, .. }: &Context,
+    context: &Context,
     incoming: &Incoming,
-) -> Result<FilesRequest, String> {
-    incoming.stage.create().map_err(|fault| fault.to_string())?;
+) -> Result<FilesRequest, Fault> {
+    incoming.stage.create()?;
     let free = incoming.available_bytes();
-    let kept = free_bytes_to_keep(&replica.status);
-    Ok(request(identity.cluster_id, identity.member_id, free, kept))
+    let kept = free_bytes_to_keep(&context.replica.status);
+    Ok(request(context.identity.cluster_id, context.identity.member_id, free, kept))
 }
 
 /// Returns when the sender is gone, and another member leads. The new leader may need this member
 /// for its quorum, so this member must not wait for the sender until the transfer ends.
-async fn another_leads(context: &Context, sender: u64) {
-    let is_gone = || {
-        let silent_ms = i64::try_from(SENDER_SILENT.as_millis()).unwrap_or(i64::MAX);
-        let heard_at = context.peers.get(sender).map_or(0, |peer| peer.contact_at());
-        clock::monotonic_ms() - heard_at > silent_ms
+async fn when_sender_lost(context: &Context, sender: u64) {
+    let another_leads = || {
+        let leader = context.replica.status.leader();
+        leader != 0 && leader != sender
     };
-    while [0, sender].contains(&context.replica.status.leader()) || !is_gone() {
+    let is_gone = || {
+        let silent_ms_max = i64::try_from(SENDER_SILENT.as_millis()).unwrap_or(i64::MAX);
+        let heard_at_ms = context.peers.get(sender).map_or(0, |peer| peer.contact_at());
+        clock::monotonic_ms() - heard_at_ms > silent_ms_max
+    };
+    while !(another_leads() && is_gone()) {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -264,82 +322,95 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
     let incoming = opening.incoming();
     let identity = opening.identity()?;
     let has_diverged = incoming.stage.has(Name::Diverged);
-    let (applied_min, members) = match open::peek(settings, &directory.state()) {
+    let (applied_index, members) = match open::peek(settings, &directory.state()) {
+        Ok((applied, members)) => (applied.index, members),
+        // The log and the settings replace what a damaged store cannot tell.
         Err(fault) if fault.is_damaged_store() && settings.member.cluster.len() > 1 => {
             (log_base(opening)?, Vec::new())
         }
-        peeked => peeked.map(|(applied, members)| (applied.index, members))?,
+        Err(fault) => return Err(fault),
     };
-    // The other members may have new URLs, which only the settings know.
-    let own = identity.member_id;
-    let stored = snapshot_sources(settings, own, &members, urls_of_others(&members, own));
-    let urls = [stored, listed_urls(settings)].concat();
     // The indexes of another history mean nothing.
-    let applied_min = if has_diverged { 0 } else { applied_min };
+    let applied_min = if has_diverged { 0 } else { applied_index };
+
+    let own_id = identity.member_id;
+    let mut urls = snapshot_sources(settings, own_id, &members, urls_of_others(&members, own_id));
+    // The other members may have new URLs, which only the settings know.
+    urls.extend(listed_urls(settings));
+
     let request = || request_at_start(&identity, &incoming);
     status.set_waiting(
         "this member's data differs from the majority's; fetching a snapshot from the leader",
     );
-    while let Err(why) = get_at_start(opening, &urls, request(), applied_min).await {
-        tracing::warn!(reason = why, "cannot fetch a snapshot from the leader, core tries again");
-        sleep(RETRY).await;
+    while let Err(error) = get_at_start(opening, &urls, request(), applied_min).await {
+        pause_after(&error).await;
     }
     status.set_waiting("");
     incoming.mark(Name::Complete)
 }
 
-/// The entry after which the log begins. The log must be closed.
-pub(super) fn log_base(Opening { directory, ballast, .. }: &Opening) -> Result<u64, Fault> {
-    Ok(FileLog::open(&directory.log(), Arc::clone(ballast))?.load()?.terms.base().index)
+/// The index of the entry after which the log begins. The log must be closed.
+pub(super) fn log_base(opening: &Opening) -> Result<u64, Fault> {
+    let mut log = FileLog::open(&opening.directory.log(), Arc::clone(&opening.ballast))?;
+    Ok(log.load()?.terms.base().index)
 }
 
-pub(super) fn request_at_start(own: &Identity, incoming: &Incoming) -> FilesRequest {
-    request(own.cluster_id, own.member_id, incoming.available_bytes(), BESIDE_SNAPSHOT)
+pub(super) fn request_at_start(identity: &Identity, incoming: &Incoming) -> FilesRequest {
+    request(identity.cluster_id, identity.member_id, incoming.available_bytes(), BESIDE_SNAPSHOT)
 }
 
-pub(super) fn listed_urls(Settings { member, .. }: &Settings) -> Vec<String> {
-    let others = member.cluster.iter().filter(|it| it.name != member.name);
-    others.flat_map(|it| it.peer_urls.clone()).collect()
+/// The peer URLs of the other members, as the settings list them.
+pub(super) fn listed_urls(settings: &Settings) -> Vec<String> {
+    let others = settings.member.cluster.iter().filter(|it| it.name != settings.member.name);
+    others.flat_map(|member| member.peer_urls.clone()).collect()
 }
 
-/// As [`get_newer`], before the data is open.
+/// Runs [`get_newer`] before the data is open. A directory that may be a copy must first be called
+/// by another member (`relocation.rs`).
 pub(super) async fn get_at_start(
-    Opening { settings, calls, .. }: &Opening,
+    opening: &Opening,
     urls: &[String],
     request: FilesRequest,
     applied_min: u64,
-) -> Result<(), String> {
-    let own = &settings.member.advertise_peer_urls;
-    if settings.has_stored_peer_urls() && !is_called(calls, own, urls).await {
-        return Err(UNCONFIRMED.to_owned());
+) -> Result<(), FetchError> {
+    let Opening { settings, calls, .. } = opening;
+    let own_urls = &settings.member.advertise_peer_urls;
+    if settings.has_stored_peer_urls() && !is_called(calls, own_urls, urls).await {
+        return Err(FetchError::transfer(UNCONFIRMED));
     }
     get_newer(settings, urls, request, applied_min).await
 }
 
-/// Fetches a snapshot from the first member whose data includes the entry `applied_min`: the log
-/// may not have earlier ones any more. The error has the reason of each URL.
+/// Fetches a snapshot from the first member whose data includes the entry `applied_min`. An older
+/// snapshot is useless, because this member's log may no longer have the entries that follow it.
+/// The error lists the reason of each URL.
 pub(super) async fn get_newer(
     settings: &Settings,
     urls: &[String],
     request: FilesRequest,
     applied_min: u64,
-) -> Result<(), String> {
-    let mut reasons = Vec::new();
-    let mut urls = Vec::from_iter(urls);
+) -> Result<(), FetchError> {
     // The member that has sent a part comes first.
-    let sender = Incoming::of(&settings.member.data_dir).sender().text();
-    urls.sort_by_key(|url| Some(*url) != sender.as_ref());
-    for url in urls {
-        let why = match get(settings, std::slice::from_ref(url), request.clone(), || {}).await {
-            Ok((new, _)) if new.index >= applied_min => return Ok(()),
+    let earlier_sender = Incoming::of(&settings.member.data_dir).sender().text();
+    let (first, rest): (Vec<_>, Vec<_>) =
+        urls.iter().partition(|url| Some(*url) == earlier_sender.as_ref());
+
+    let mut reasons = Vec::new();
+    for url in first.into_iter().chain(rest) {
+        let fetched = fetch_verified(settings, std::slice::from_ref(url), request.clone(), || {});
+        let why = match fetched.await {
+            Ok((applied, _members)) if applied.index >= applied_min => return Ok(()),
             Ok(_older) => format!("{url}: the member has not applied all entries yet"),
-            Err(error) => error.text,
+            Err(error) => error.to_string(),
         };
         if !reasons.contains(&why) {
             reasons.push(why);
         }
     }
-    Err(if reasons.is_empty() { NO_SOURCE.to_owned() } else { reasons.join("; ") })
+    if reasons.is_empty() {
+        return Err(FetchError::transfer(NO_SOURCE));
+    }
+    Err(FetchError::transfer(reasons.join("; ")))
 }
 
 /// Removes the state's origin once a consistency check has confirmed the state.

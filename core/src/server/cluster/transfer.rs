@@ -7,15 +7,17 @@
 //! again. The file `SENDER` says whose tables they are.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_domain::Fault;
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::{FilePart, FilesRequest, Reason, Received, Table};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
@@ -40,19 +42,51 @@ pub(crate) struct Sender {
 
 /// Why a snapshot has not arrived.
 #[derive(Debug, thiserror::Error)]
-#[error("{text}")]
+#[error("{cause}")]
 pub(crate) struct FetchError {
-    pub text: String,
+    cause: Cause,
     /// A sender has refused, because the snapshot would not fit on this member's volume.
     pub lacks_space: bool,
     /// A sender has refused to resume. Other errors may come from a broken connection.
     is_final: bool,
 }
 
-impl From<String> for FetchError {
-    fn from(text: String) -> Self {
-        Self { text, lacks_space: false, is_final: false }
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    /// This member cannot store, verify or open the snapshot.
+    #[error(transparent)]
+    Local(Fault),
+    /// The transfer has failed, or has not begun. The sentence is only shown.
+    #[error("{0}")]
+    Transfer(String),
+}
+
+impl FetchError {
+    /// The transfer has failed or has not begun, for this reason.
+    pub(super) fn transfer(why: impl Into<String>) -> Self {
+        Self { cause: Cause::Transfer(why.into()), lacks_space: false, is_final: false }
     }
+}
+
+impl From<Fault> for FetchError {
+    fn from(fault: Fault) -> Self {
+        Self { cause: Cause::Local(fault), lacks_space: false, is_final: false }
+    }
+}
+
+/// A thread of the pool has panicked, or the runtime is shutting down.
+impl From<JoinError> for FetchError {
+    fn from(error: JoinError) -> Self {
+        Fault::system(error.to_string()).into()
+    }
+}
+
+/// Why a stream of parts has ended.
+#[derive(PartialEq, Eq)]
+enum StreamEnd {
+    Complete,
+    /// The sender must be asked for the rest.
+    Interrupted,
 }
 
 /// The files that have arrived so far.
@@ -85,12 +119,18 @@ pub(super) async fn fetch(
     let has = Received::default();
     let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
+
     let mut had = Received::default();
     let mut until = Instant::now() + FILES_KEPT;
-    while !files.take(&url, &mut parts).await.map_err(|why| format!("{url}: {why}"))? {
+    loop {
+        let failed = |why: &dyn Display| FetchError::transfer(format!("{url}: {why}"));
+        let end = files.take(&url, &mut parts).await.map_err(|error| failed(&error))?;
+        if end == StreamEnd::Complete {
+            break;
+        }
         if files.has == had {
             if Instant::now() > until {
-                return Err(format!("{url}: each connection ends before any data has come").into());
+                return Err(failed(&"each connection ends before any data has come"));
             }
             sleep(RETRY).await;
         } else {
@@ -100,6 +140,7 @@ pub(super) async fn fetch(
         let rest = FilesRequest { has: Some(files.has.clone()), ..request.clone() };
         (url, parts) = ask_again(urls, &rest, until).await?;
     }
+
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|error| files.fault("sync", &error))?;
     Ok(Sender { url, origin: files.origin })
@@ -123,20 +164,21 @@ async fn ask(
     urls: &[String],
     request: &FilesRequest,
 ) -> Result<(String, Streaming<FilePart>), FetchError> {
-    let mut error = FetchError::from(String::new());
+    let mut is_final = false;
+    let mut lacks_space = false;
     let mut reasons = Vec::new();
     let mut tried = HashSet::new();
     for url in urls.iter().filter(|url| tried.insert(*url)) {
         match call(url, request.clone()).await {
             Ok(parts) => return Ok((url.clone(), parts)),
             Err(status) => {
-                error.is_final |= matches!(status.code(), Code::NotFound | Code::PermissionDenied);
-                error.lacks_space |= peer_errors::reason(&status) == Reason::VolumeTooSmall;
+                is_final |= matches!(status.code(), Code::NotFound | Code::PermissionDenied);
+                lacks_space |= peer_errors::reason(&status) == Reason::VolumeTooSmall;
                 reasons.push(format!("{} (at {url})", status.message()));
             }
         }
     }
-    Err(FetchError { text: reasons.join("; "), ..error })
+    Err(FetchError { cause: Cause::Transfer(reasons.join("; ")), lacks_space, is_final })
 }
 
 /// Asks for the rest while the sender keeps it.
@@ -154,34 +196,41 @@ async fn ask_again(
 }
 
 impl Files<'_> {
-    /// Writes the parts that arrive. Returns `false` if the leader is to be asked for the rest.
-    async fn take(&mut self, url: &str, parts: &mut Streaming<FilePart>) -> Result<bool, String> {
+    /// Writes the parts that arrive.
+    async fn take(
+        &mut self,
+        url: &str,
+        parts: &mut Streaming<FilePart>,
+    ) -> Result<StreamEnd, FetchError> {
         loop {
             let next = timeout(PART_TIMEOUT, parts.message()).await.map_err(|_late| {
-                format!("the member sends no data: timeout after {PART_TIMEOUT:?}; check its disk and the network")
+                FetchError::transfer(format!(
+                    "the member sends no data: timeout after {PART_TIMEOUT:?}; check its disk and \
+                     the network"
+                ))
             })?;
             let mut part = match next {
                 Ok(Some(part)) => part,
-                Ok(None) => return Ok(false),
+                Ok(None) => return Ok(StreamEnd::Interrupted),
                 Err(status) => {
                     tracing::info!(
                         error = status.message(),
                         "the connection to the leader broke while its data came, and is made again"
                     );
-                    return Ok(false);
+                    return Ok(StreamEnd::Interrupted);
                 }
             };
             if part.is_end {
                 self.origin = part.origin;
                 self.end_file().await?;
                 self.wait_for_sync().await?;
-                return Ok(true);
+                return Ok(StreamEnd::Complete);
             }
             if self.has.transfer == 0 {
                 self.begin(url, part.transfer, std::mem::take(&mut part.tables)).await?;
             }
             if part.name.is_empty() {
-                return Ok(false);
+                return Ok(StreamEnd::Interrupted);
             }
             self.write(part).await?;
         }
@@ -189,7 +238,12 @@ impl Files<'_> {
 
     /// A transfer begins. Keeps the first of its tables if they are here already, and removes all
     /// other files.
-    async fn begin(&mut self, url: &str, transfer: u64, listed: Vec<Table>) -> Result<(), String> {
+    async fn begin(
+        &mut self,
+        url: &str,
+        transfer: u64,
+        listed: Vec<Table>,
+    ) -> Result<(), FetchError> {
         let directory = self.directory.to_owned();
         let url = url.to_owned();
         let kept = spawn_blocking(move || {
@@ -198,8 +252,7 @@ impl Files<'_> {
             drop(Record::of(&directory, Name::Sender).write(url));
             kept
         });
-        let kept = kept.await.map_err(|error| error.to_string())?;
-        let kept = kept.map_err(|error| self.fault("compare", &error))?;
+        let kept = kept.await?.map_err(|error| self.fault("compare", &error))?;
         self.has.transfer = transfer;
         if let Some(newest) = kept.last() {
             self.has.name = newest.name.clone();
@@ -213,7 +266,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    async fn write(&mut self, part: FilePart) -> Result<(), String> {
+    async fn write(&mut self, part: FilePart) -> Result<(), FetchError> {
         if part.name != self.has.name {
             self.end_file().await?;
             self.begin_file(part.name)?;
@@ -223,14 +276,14 @@ impl Files<'_> {
         // part is empty.
         let Some(file) = self.file.clone() else { return Ok(()) };
         // On a thread of its own: while a disk hangs, the connection has to answer pings.
-        let written = spawn_blocking(move || (&*file).write_all(&part.data)).await;
-        let written = written.map_err(|error| error.to_string())?;
+        let written = spawn_blocking(move || (&*file).write_all(&part.data)).await?;
         written.map_err(|error| self.fault("write", &error))
     }
 
-    fn begin_file(&mut self, name: String) -> Result<(), String> {
+    fn begin_file(&mut self, name: String) -> Result<(), FetchError> {
         if name.contains('/') || name.starts_with('.') {
-            return Err(format!("the leader has sent a file with the name {name:?}"));
+            let why = format!("the leader has sent a file with the name {name:?}");
+            return Err(FetchError::transfer(why));
         }
         let file = File::create(self.directory.join(unfinished(&name)));
         self.file = Some(Arc::new(file.map_err(|error| self.fault("write", &error))?));
@@ -239,7 +292,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    async fn end_file(&mut self) -> Result<(), String> {
+    async fn end_file(&mut self) -> Result<(), FetchError> {
         self.wait_for_sync().await?;
         if let Some(file) = self.file.take() {
             let syncing = spawn_blocking(move || file.sync_all());
@@ -248,17 +301,16 @@ impl Files<'_> {
         Ok(())
     }
 
-    async fn wait_for_sync(&mut self) -> Result<(), String> {
+    async fn wait_for_sync(&mut self) -> Result<(), FetchError> {
         let Some((name, syncing)) = self.syncing.take() else { return Ok(()) };
-        let synced = syncing.await.map_err(|error| error.to_string())?;
-        synced.map_err(|error| self.fault("sync", &error))?;
+        syncing.await?.map_err(|error| self.fault("sync", &error))?;
         Failpoint::SnapshotFileReceived.reach();
         let from = self.directory.join(unfinished(&name));
         let to = self.directory.join(&name);
         std::fs::rename(from, to).map_err(|error| self.fault("rename", &error))
     }
 
-    fn fault(&self, verb: &'static str, error: &std::io::Error) -> String {
-        io_fault(self.directory, verb, error).to_string()
+    fn fault(&self, verb: &'static str, error: &std::io::Error) -> FetchError {
+        io_fault(self.directory, verb, error).into()
     }
 }

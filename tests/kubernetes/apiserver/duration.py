@@ -1,4 +1,4 @@
-"""How often and how long the stories of accidents run. METASTORE_ACCIDENTS_LONG=1 selects the long run."""
+"""How often and how long the tests of procedures and tenants run. METASTORE_ACCIDENTS_LONG=1 selects the long run."""
 
 import os
 

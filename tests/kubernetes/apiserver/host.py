@@ -7,7 +7,7 @@ import urllib.request
 from pathlib import Path
 
 from kubernetes.apiserver.control_plane import free_port
-from kubernetes.apiserver.stories import until
+from kubernetes.apiserver.workloads import until
 
 SECONDS = 60
 

@@ -1,1 +1,1 @@
-"""What the scenarios use: a `release` of the chart on the node, its `pods`, a `load` of clients, and `faults`."""
+"""What the tests use: a `release` of the chart on the node, its `pods`, a `load` of clients, and `faults`."""

@@ -20,7 +20,7 @@ _numbers = itertools.count()
 @contextlib.contextmanager
 def dropping(hook: str, *matches: str) -> Iterator[None]:
     """The node's firewall drops these packets: `forward` sees those between pods, and `input` those to the node."""
-    table = f"inet fault{next(_numbers)}"
+    table = f"inet fault{os.getpid()}_{next(_numbers)}"
     rules = "".join(f"{it} drop\n" for it in matches)
     command(
         "nft",

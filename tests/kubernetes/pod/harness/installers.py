@@ -11,7 +11,7 @@ MANAGER = "gitops"
 
 
 def upgrade(namespace: Namespace, name: str, chart: Path, values: Path) -> None:
-    # The schemas cost seconds of CPU, and cluster/stories.py has the server validate the chart.
+    # The schemas cost seconds of CPU, and apiserver/test_on_the_pod.py has the server validate the chart.
     namespace.run("helm", "upgrade", "--install", name, chart, f"--values={values}", "--disable-openapi-validation")
 
 

@@ -1,10 +1,10 @@
-"""The results of scenarios, and their table of waits."""
+"""The table of waits, which has a row for each step of a test."""
 
 import time
 from collections import Counter
 from dataclasses import dataclass, field
 
-COLUMNS = ["scenario", "step", "longest pause", "failed calls", "all ready after", "start to ready", "sidecar's memory"]
+COLUMNS = ["test", "step", "longest pause", "failed calls", "all ready after", "start to ready", "sidecar's memory"]
 NOTHING = "–"
 
 
@@ -21,14 +21,6 @@ class Step:
     sidecar_mib: float = 0
 
 
-@dataclass
-class Result:
-    name: str
-    steps: list[Step] = field(default_factory=list)
-    failure: str = ""
-    skipped: str = ""
-
-
 def cells_of(cells: list[str]) -> str:
     """A row of a table in Markdown."""
     return f"| {' | '.join(' '.join(cell.replace('|', '/').split()) for cell in cells)} |"
@@ -42,11 +34,5 @@ def row(name: str, step: Step) -> str:
     )
 
 
-def table(results: list[Result]) -> str:
-    lines = [cells_of(COLUMNS), "|---" * len(COLUMNS) + "|"]
-    for result in results:
-        lines += [row(result.name, it) for it in result.steps]
-        if reason := result.failure or result.skipped:
-            verdict = "FAILED" if result.failure else "skipped"
-            lines.append(cells_of([f"`{result.name}`", f"{verdict}: {reason[:300]}", *[NOTHING] * (len(COLUMNS) - 2)]))
-    return "\n".join(lines)
+def table(rows: list[str]) -> str:
+    return "\n".join([cells_of(COLUMNS), "|---" * len(COLUMNS) + "|", *rows])

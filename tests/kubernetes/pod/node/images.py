@@ -1,6 +1,6 @@
 """The node's images. It reaches no registry, so they are imported from archives.
 
-Inside the node, `python -m node.images ARCHIVES TAG…` imports those of core and of the sidecar.
+Inside the node, `python -m kubernetes.pod.node.images ARCHIVES TAG…` imports those of core and of the sidecar.
 """
 
 import hashlib

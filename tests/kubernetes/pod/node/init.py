@@ -1,4 +1,4 @@
-"""The first process of the node: python -m node.init STATE ARCHIVES FAMILY. It ends if one of the daemons does."""
+"""The first process of the node: python -m kubernetes.pod.node.init STATE ARCHIVES FAMILY. It ends if a daemon does."""
 
 import os
 import shutil

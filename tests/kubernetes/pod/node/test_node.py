@@ -8,6 +8,8 @@ from framework.commands import command
 
 from kubernetes.pod.node import network
 
+pytestmark = pytest.mark.gate
+
 OWN_NETWORK = ["unshare", "--map-root-user", "--net"]
 
 

@@ -6,6 +6,7 @@ import signal
 import time
 from pathlib import Path
 
+import pytest
 from framework.commands import command
 from framework.core import Core
 from framework.pages import Page
@@ -16,10 +17,11 @@ from kubernetes.pod.harness import faults, manual
 from kubernetes.pod.harness.checks import fails, no_restart, same_members
 from kubernetes.pod.harness.etcdctl import etcdctl
 from kubernetes.pod.harness.pods import Pod
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node.volumes import IN_MEMORY
-from kubernetes.pod.scenarios.single_disk import has_ballast
+from kubernetes.pod.test_single_disk import has_ballast
+
+pytestmark = pytest.mark.extended
 
 QUOTA = "etcd_server_quota_backend_bytes"
 
@@ -39,8 +41,7 @@ def lose_a_volume(at: Release, title: str, force: bool) -> None:
     assert {name for name, _ in at.members().items() - before.items()} == {at.pod_name(leader)}
 
 
-@scenario()
-def install_three(at: Release) -> None:
+def test_install_three(at: Release) -> None:
     with at.step("`helm install` with three members"):
         at.apply({"replicaCount": 3})
     assert all(it.starts == 1 for pod in at.pods().values() for it in pod.containers.values()), "a container restarted"
@@ -49,20 +50,17 @@ def install_three(at: Release) -> None:
         at.test()
 
 
-@scenario()
-def kill_leader(at: Release) -> None:
+def test_kill_leader(at: Release) -> None:
     at.install()
     kill_the_leader(at)
 
 
-@scenario()
-def wipe_volume(at: Release) -> None:
+def test_wipe_volume(at: Release) -> None:
     at.install()
     lose_a_volume(at, "the leader's pod and volume are lost", force=True)
 
 
-@scenario()
-def hang_core(at: Release) -> None:
+def test_hang_core(at: Release) -> None:
     at.install()
     pod = at.pod(at.leader())
     with same_members(at), no_restart(at, 0, 1, 2), at.step("the leader's core hangs until its clients have left"):
@@ -72,8 +70,7 @@ def hang_core(at: Release) -> None:
         pod["core"].signal(signal.SIGCONT)
 
 
-@scenario()
-def evict(at: Release) -> None:
+def test_evict(at: Release) -> None:
     def is_evicted(pod: Pod) -> bool:
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}}
         try:
@@ -95,8 +92,7 @@ def evict(at: Release) -> None:
         assert at.pod(leader) is not first and at.pod(leader).was_ready(second.deleted)
 
 
-@scenario()
-def first_pod_loses_volume(at: Release) -> None:
+def test_first_pod_loses_volume(at: Release) -> None:
     at.install(1)
     at.scale(3)
     at.settle()
@@ -104,16 +100,14 @@ def first_pod_loses_volume(at: Release) -> None:
         at.wipe(0)
 
 
-@scenario()
-def delete_all(at: Release) -> None:
+def test_delete_all(at: Release) -> None:
     at.install()
     for force in (False, True):
         with same_members(at), at.step("all pods are deleted at once" + (", by force" if force else "")):
             at.delete(0, 1, 2, force=force)
 
 
-@scenario()
-def cut_off(at: Release) -> None:
+def test_cut_off(at: Release) -> None:
     at.install()
     leader = at.leader()
     pod = at.pod(leader)
@@ -130,8 +124,7 @@ def serves_new_clients(at: Release) -> None:
     until(lambda: etcdctl(at.service_address(), "put", "new", "client"), "the Service accepts a write")
 
 
-@scenario()
-def full_disk(at: Release) -> None:
+def test_full_disk(at: Release) -> None:
     at.install()
     leader = at.leader()
     pod, disk = at.pod(leader), at.disk(leader)
@@ -145,8 +138,7 @@ def full_disk(at: Release) -> None:
         (disk / "filler").unlink()
 
 
-@scenario()
-def grow_volume(at: Release) -> None:
+def test_grow_volume(at: Release) -> None:
     # A tmpfs grows without CAP_SYS_RESOURCE, which a mounted ext4 needs. Its pages count as the container's memory.
     at.install(3, {"persistence": {"storageClass": IN_MEMORY}, "core": {"ballastBytes": "16MiB"}})
     quota = until(lambda: at.metric(0, QUOTA), "core has a quota")
@@ -156,8 +148,7 @@ def grow_volume(at: Release) -> None:
         until(lambda: all(at.metric(it, QUOTA) > 1.9 * quota for it in range(3)), "each quota has doubled")
 
 
-@scenario()
-def damaged_log(at: Release) -> None:
+def test_damaged_log(at: Release) -> None:
     at.install()
     before = at.members()
     with at.step("the Raft log of a stopped member is damaged"), faults.down(at, 1):
@@ -169,8 +160,7 @@ def damaged_log(at: Release) -> None:
     until(lambda: at.metric(1, "metastore_data_set_aside_timestamp_seconds"), "the metric of the alert is set")
 
 
-@scenario()
-def lose_majority(at: Release) -> None:
+def test_lose_majority(at: Release) -> None:
     at.install()
     # Only the leader is sure to have every acknowledged write.
     at.move_leader(1)
@@ -188,8 +178,7 @@ def lose_majority(at: Release) -> None:
         at.apply({"recoverFrom": ""})
 
 
-@scenario()
-def lost_pods_return(at: Release) -> None:
+def test_lost_pods_return(at: Release) -> None:
     """Follows docs/operations/recovery.md. The lost pods' volumes are intact, and have a write that pod 0 lacks."""
     at.apply({"replicaCount": 3})
     at.settle()

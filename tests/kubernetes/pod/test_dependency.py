@@ -4,6 +4,7 @@ import json
 import shutil
 from pathlib import Path
 
+import pytest
 from framework import archives
 from framework.commands import command
 from framework.kubelets import CTR
@@ -14,9 +15,10 @@ from kubernetes.apiserver.api import names
 from kubernetes.pod.harness import manual
 from kubernetes.pod.harness.checks import fails
 from kubernetes.pod.harness.etcdctl import etcdctl
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import SMALL, Release
 from kubernetes.pod.node.images import CHART
+
+pytestmark = pytest.mark.extended
 
 PAGE = Page("deploy/bitnami.md")
 PROCEDURE = "docs/deploy/bitnami.md#replace-a-dependency"
@@ -120,11 +122,9 @@ def replace_and_go_back(at: Release, helm: str) -> None:
     assert (of_metastore / "data" / "IDENTITY").exists()
 
 
-@scenario()
-def replace_dependency(at: Release) -> None:
+def test_replace_dependency(at: Release) -> None:
     replace_and_go_back(at, "helm4")
 
 
-@scenario()
-def replace_dependency_with_helm3(at: Release) -> None:
+def test_replace_dependency_with_helm3(at: Release) -> None:
     replace_and_go_back(at, "helm3")

@@ -1,19 +1,22 @@
 """Upgrades from released commits, each with its own chart, Dockerfile and programs."""
 
+import fcntl
 import os
-import threading
 from pathlib import Path
 
+import pytest
 from framework.commands import command
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import no_restart, quorum_is_spared, same_members
-from kubernetes.pod.harness.registry import Skipped, scenario
 from kubernetes.pod.harness.release import STRICT, Release
+from kubernetes.pod.harness.variants import variants
 from kubernetes.pod.node import images
-from kubernetes.pod.node.paths import ROOT
-from kubernetes.pod.scenarios.rollouts import stands_still
+from kubernetes.pod.node.paths import HOME, ROOT
+from kubernetes.pod.test_rollouts import stands_still
+
+pytestmark = pytest.mark.extended
 
 # Its chart has one pod and no peer port.
 SINGLE_POD_RELEASE = "c39ef61"
@@ -24,16 +27,15 @@ ON_DELETE_RELEASE = "2624985"
 RELEASE_0_2 = "5a593b7"
 LAST_RELEASE = "bbfde19"
 
-# Scenarios run in threads, and the images of all releases are imported under one name before they are tagged.
-LOADING = threading.Lock()
-
 
 def released_chart(at: Release, commit: str) -> Path:
     """Loads the images of a released commit, with the commit as their tag, and returns its chart."""
     programs = Path(os.environ.get("METASTORE_RELEASED_DIR", "/nonexistent")) / commit
     if not all((programs / f"metastore-{it}").exists() for it in images.PARTS):
-        raise Skipped(f"METASTORE_RELEASED_DIR must contain a directory {commit} with both programs of that commit")
-    with LOADING:
+        pytest.skip(f"METASTORE_RELEASED_DIR must contain a directory {commit} with both programs of that commit")
+    # Tests run side by side, and the images of all releases are imported under one name before they are tagged.
+    with open(HOME / "images.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
         images.load(images.build(programs, command("git", "-C", ROOT, "show", f"{commit}:Dockerfile")), commit)
     return chart_of(at, commit)
 
@@ -44,8 +46,7 @@ def chart_of(at: Release, commit: str) -> Path:
     return archive
 
 
-@scenario()
-def upgrade_single_pod(at: Release) -> None:
+def test_upgrade_single_pod(at: Release) -> None:
     at.install(1, {"image": {"tag": SINGLE_POD_RELEASE}}, released_chart(at, SINGLE_POD_RELEASE))
     with at.step(f"`helm upgrade` from one member of {SINGLE_POD_RELEASE} to three"):
         at.apply({"replicaCount": 3, "image": {"tag": ""}})
@@ -61,8 +62,8 @@ def upgrade_three_pods(at: Release, commit: str) -> None:
     assert not any(it["core"].spec["image"].endswith(commit) for it in at.pods().values())
 
 
-@scenario(rendered=True)
-def upgrade_to_controller(at: Release) -> None:
+@variants("rendered")
+def test_upgrade_to_controller(at: Release) -> None:
     upgrade_three_pods(at, ROLLING_UPDATE_RELEASE)
 
 
@@ -75,23 +76,23 @@ def upgrade_and_roll_back(at: Release, commit: str) -> None:
             at.roll_back()
 
 
-@scenario(rendered=True)
-def upgrade_from_on_delete(at: Release) -> None:
+@variants("rendered")
+def test_upgrade_from_on_delete(at: Release) -> None:
     upgrade_and_roll_back(at, ON_DELETE_RELEASE)
 
 
-@scenario(rendered=True)
-def upgrade_from_0_2(at: Release) -> None:
+@variants("rendered")
+def test_upgrade_from_0_2(at: Release) -> None:
     upgrade_and_roll_back(at, RELEASE_0_2)
 
 
-@scenario(rendered=True)
-def upgrade_released(at: Release) -> None:
+@variants("rendered")
+def test_upgrade_released(at: Release) -> None:
     upgrade_and_roll_back(at, LAST_RELEASE)
 
 
-@scenario(rendered=True)
-def upgrade_with_pod_down(at: Release) -> None:
+@variants("rendered")
+def test_upgrade_with_pod_down(at: Release) -> None:
     """The old pods cannot wait for the quorum. Without `lookup`, the operator has to choose the strict order."""
     at.install(3, {"image": {"tag": ON_DELETE_RELEASE}}, released_chart(at, ON_DELETE_RELEASE))
     title = f"an upgrade of {ON_DELETE_RELEASE} while pod 0 is down"
@@ -114,18 +115,15 @@ def upgrade_only_chart(at: Release, commit: str) -> None:
         at.rollout_status()
 
 
-@scenario()
-def earlier_images(at: Release) -> None:
+def test_earlier_images(at: Release) -> None:
     upgrade_only_chart(at, ON_DELETE_RELEASE)
 
 
-@scenario()
-def released_images(at: Release) -> None:
+def test_released_images(at: Release) -> None:
     upgrade_only_chart(at, LAST_RELEASE)
 
 
-@scenario()
-def upgrade_under_quota(at: Release) -> None:
+def test_upgrade_under_quota(at: Release) -> None:
     """The values of a release without the controller must also admit the controller's pod."""
     at.kubectl("create", "quota", "cpu", "--hard=limits.cpu=20")
     least = {"limits": [{"type": "Container", "min": {"memory": "64Mi"}}]}

@@ -2,25 +2,28 @@
 
 import re
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import fails, no_restart, quorum_is_spared, same_members
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
+from kubernetes.pod.harness.variants import variants
 from kubernetes.pod.node.images import CHART
 from kubernetes.pod.node.paths import ROOT
-from kubernetes.pod.scenarios.acceptance import NO_REGISTRY, cannot_pull
-from kubernetes.pod.scenarios.rollouts import three_serving
-from kubernetes.pod.scenarios.single import WRITES_PER_SECOND
+from kubernetes.pod.test_acceptance import NO_REGISTRY, cannot_pull
+from kubernetes.pod.test_rollouts import three_serving
+from kubernetes.pod.test_single import WRITES_PER_SECOND
+
+pytestmark = pytest.mark.extended
 
 PAGE = ROOT / "docs/operations/upgrade.md"
 # For Helm's attempt, and again for its rollback.
 ATOMIC_SECONDS = 90
 
 
-@scenario(strict=True)
-def stuck_install(at: Release) -> None:
+@variants("strict")
+def test_stuck_install(at: Release) -> None:
     at.apply({"replicaCount": 3, "core": {"image": {"registry": NO_REGISTRY}}})
     until(lambda: len(cannot_pull(at)) == 3, "no pod can pull its image")
     assert "timed out" in fails(lambda: at.rollout_status(seconds=2))
@@ -30,8 +33,8 @@ def stuck_install(at: Release) -> None:
     at.start_load()
 
 
-@scenario(strict=True)
-def rollout_restart(at: Release) -> None:
+@variants("strict")
+def test_rollout_restart(at: Release) -> None:
     three_serving(at)
     old = at.pods()
     with same_members(at), quorum_is_spared(at), at.step("`kubectl rollout restart`"):
@@ -69,11 +72,9 @@ def helm_waits(at: Release, helm: str, atomic: str) -> None:
         upgrade("--set=podLabels.rolled=once")
 
 
-@scenario()
-def helm3_waits(at: Release) -> None:
+def test_helm3_waits(at: Release) -> None:
     helm_waits(at, "helm3", "--atomic")
 
 
-@scenario()
-def helm4_waits(at: Release) -> None:
+def test_helm4_waits(at: Release) -> None:
     helm_waits(at, "helm4", "--rollback-on-failure")

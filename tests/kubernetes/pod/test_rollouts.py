@@ -1,21 +1,24 @@
 """Upgrades that change the pods of three members, also while pods are broken."""
 
+import pytest
 from framework.waiting import throughout, until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import no_restart, quorum_is_spared, same_members
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
+from kubernetes.pod.harness.variants import variants
 from kubernetes.pod.node import images
-from kubernetes.pod.scenarios.failures import QUOTA, serves_new_clients
-from kubernetes.pod.scenarios.single import WRITES_PER_SECOND, WRONG
+from kubernetes.pod.test_failures import QUOTA, serves_new_clients
+from kubernetes.pod.test_single import WRITES_PER_SECOND, WRONG
+
+pytestmark = pytest.mark.extended
 
 # For how long a rollout must stand still: more than twice minReadySeconds.
 STILL_SECONDS = 25
 
 
 def three_serving(at: Release, values: dict | None = None) -> None:
-    """With a light load, because the scenario spends most of its time waiting."""
+    """With a light load, because the test spends most of its time waiting."""
     at.writes_per_second = WRITES_PER_SECOND
     at.install(3, values)
 
@@ -33,20 +36,18 @@ def roll(at: Release, title: str, values: dict) -> None:
     assert sorted(old, key=lambda it: old[it].deleted) == ([1, 0, 2] if at.is_strict else [2, 1, 0])
 
 
-@scenario(strict=True)
-def roll_image(at: Release) -> None:
+@variants("strict")
+def test_roll_image(at: Release) -> None:
     roll(at, "a new image", {"image": {"tag": images.NEXT}})
     assert all(it["core"].spec["image"].endswith(images.NEXT) for it in at.pods().values())
 
 
-@scenario()
-def change_setting(at: Release) -> None:
+def test_change_setting(at: Release) -> None:
     roll(at, "a setting that needs a restart", {"core": {"maxTxnOps": 7}})
     assert all(it["core"].variables()["METASTORE_MAX_TXN_OPS"] == "7" for it in at.pods().values())
 
 
-@scenario()
-def reload_setting(at: Release) -> None:
+def test_reload_setting(at: Release) -> None:
     at.install()
     with no_restart(at, 0, 1, 2), at.step("a setting that is reloaded"):
         at.apply({"core": {"quotaBackendBytes": "300MiB"}})
@@ -64,8 +65,8 @@ def stands_still(at: Release, but: int, waiting: int | None = None) -> None:
     assert not until(lambda: [at.reports_completion()], "the controller answers")[0], "the rollout counts as complete"
 
 
-@scenario(rendered=True, strict=True)
-def wrong_template(at: Release) -> None:
+@variants("rendered", "strict")
+def test_wrong_template(at: Release) -> None:
     three_serving(at)
     old = at.pods()
     with same_members(at), quorum_is_spared(at), at.step("a wrong template stops at the first pod; its rollback"):
@@ -79,8 +80,8 @@ def wrong_template(at: Release) -> None:
     assert [it for it in old if at.pod(it) is not old[it]] == [first]
 
 
-@scenario(rendered=True, strict=True)
-def lost_secret(at: Release) -> None:
+@variants("rendered", "strict")
+def test_lost_secret(at: Release) -> None:
     for name in ("first", "second"):
         at.kubectl("create", "secret", "generic", name, "--from-literal=OWNER=shop")
     three_serving(at, {"extraEnvVarsSecret": "first"})
@@ -92,8 +93,8 @@ def lost_secret(at: Release) -> None:
         at.apply({"extraEnvVarsSecret": "second"})
 
 
-@scenario(rendered=True, strict=True)
-def roll_with_pod_cut_off(at: Release) -> None:
+@variants("rendered", "strict")
+def test_roll_with_pod_cut_off(at: Release) -> None:
     three_serving(at)
     waiting = None if at.is_strict else 2
     for ordinal in range(3):
@@ -112,16 +113,14 @@ def roll_beside(at: Release, cut: int, waiting: int | None) -> None:
     serves_new_clients(at)
 
 
-@scenario()
-def roll_and_scale(at: Release) -> None:
+def test_roll_and_scale(at: Release) -> None:
     at.install(1)
     for replicas in (3, 1):
         with at.step(f"{at.replicas} → {replicas} with a new template"):
             at.apply({"replicaCount": replicas, "podLabels": {"members": str(replicas)}})
 
 
-@scenario()
-def roll_without_persistence(at: Release) -> None:
+def test_roll_without_persistence(at: Release) -> None:
     three_serving(at, {"persistence": {"enabled": False}})
     assert at.is_strict
     with quorum_is_spared(at), at.step("a rollout without persistence"):

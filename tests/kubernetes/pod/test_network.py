@@ -1,20 +1,22 @@
-"""Names and addresses. No scenario enforces the NetworkPolicy: Debian and conda-forge have no controller for it."""
+"""Names and addresses. No test enforces the NetworkPolicy: Debian and conda-forge have no controller for it."""
 
 import signal
 import socket
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import same_members
 from kubernetes.pod.harness.etcdctl import etcdctl
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node import dns, network
 
+pytestmark = pytest.mark.extended
 
-@scenario(alone=True)
-def wildcard_domain(at: Release) -> None:
+
+@pytest.mark.node(alone=True)
+def test_wildcard_domain(at: Release) -> None:
     assert socket.gethostbyname(f"any.name.{dns.WILDCARD_DOMAIN}.") == network.stacks()[0].stranger
     dns.set_search_domain(dns.WILDCARD_DOMAIN)
     try:
@@ -30,8 +32,8 @@ def wildcard_domain(at: Release) -> None:
         dns.set_search_domain(dns.DOMAIN)
 
 
-@scenario(alone=True)
-def dns_down(at: Release) -> None:
+@pytest.mark.node(alone=True)
+def test_dns_down(at: Release) -> None:
     at.install()
     with same_members(at), faults.dropping("input", "udp dport 53", "tcp dport 53"):
         core = at.pod(at.leader())["core"]
@@ -40,8 +42,7 @@ def dns_down(at: Release) -> None:
             until(lambda: core.starts == 2, "core is restarted")
 
 
-@scenario()
-def wrong_cluster_domain(at: Release) -> None:
+def test_wrong_cluster_domain(at: Release) -> None:
     at.apply({"replicaCount": 3, "clusterDomain": "elsewhere.test"})
     until(lambda: "clusterDomain" in at.pod(1).logs("core") + at.pod(1).logs("sidecar"), "a log names the value")
     with at.step("three members are installed with a wrong `clusterDomain`; an upgrade corrects it"):
@@ -63,11 +64,11 @@ def serves_at_every_address(at: Release, family: str, versions: list[int]) -> No
         at.apply({"podLabels": {"rolled": "once"}})
 
 
-@scenario(family="ipv6")
-def ipv6_only(at: Release) -> None:
+@pytest.mark.node(family="ipv6")
+def test_ipv6_only(at: Release) -> None:
     serves_at_every_address(at, "IPv6 only", [6])
 
 
-@scenario(family="dual")
-def dual_stack(at: Release) -> None:
+@pytest.mark.node(family="dual")
+def test_dual_stack(at: Release) -> None:
     serves_at_every_address(at, "IPv4 and IPv6", [4, 6])

@@ -1,21 +1,24 @@
 """Kubernetes deletes pod 2 while pod 0 is down: when its preStop hook waits for the quorum, and when it does not.
 
-The hook's limit is longer than the deadline of `until`, so a pod that waits by mistake fails its scenario.
+The hook's limit is longer than the deadline of `until`, so a pod that waits by mistake fails its test.
 """
 
 import signal
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import fails, quorum_is_spared, same_members
 from kubernetes.pod.harness.pods import Pod
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
-from kubernetes.pod.scenarios.acceptance import NO_REGISTRY, cannot_pull
-from kubernetes.pod.scenarios.failures import serves_new_clients
-from kubernetes.pod.scenarios.rollouts import stands_still, three_serving
-from kubernetes.pod.scenarios.single import QUICK_LIVENESS
+from kubernetes.pod.harness.variants import variants
+from kubernetes.pod.test_acceptance import NO_REGISTRY, cannot_pull
+from kubernetes.pod.test_failures import serves_new_clients
+from kubernetes.pod.test_rollouts import stands_still, three_serving
+from kubernetes.pod.test_single import QUICK_LIVENESS
+
+pytestmark = pytest.mark.extended
 
 NEW = {"podLabels": {"rolled": "once"}}
 WRONG_IMAGE = {"core": {"image": {"registry": NO_REGISTRY}}}
@@ -48,18 +51,16 @@ def roll_beside_pod_0(at: Release, values: dict) -> None:
     assert pod["core"].exits == pod["sidecar"].exits == [0]
 
 
-@scenario(rendered=True)
-def roll_with_pod_down(at: Release) -> None:
+@variants("rendered")
+def test_roll_with_pod_down(at: Release) -> None:
     roll_beside_pod_0(at, {})
 
 
-@scenario()
-def wait_with_plain_sidecar(at: Release) -> None:
+def test_wait_with_plain_sidecar(at: Release) -> None:
     roll_beside_pod_0(at, {"sidecar": {"native": False}, "core": {"preStopSeconds": 0}})
 
 
-@scenario()
-def undo_with_pod_down(at: Release) -> None:
+def test_undo_with_pod_down(at: Release) -> None:
     three_serving(at)
     title = "a wrong template while pod 0 is down; `kubectl rollout undo`"
     with same_members(at), quorum_is_spared(at, waiting=2), at.step(title):
@@ -73,8 +74,7 @@ def undo_with_pod_down(at: Release) -> None:
         at.rollout_status()
 
 
-@scenario()
-def wait_has_a_limit(at: Release) -> None:
+def test_wait_has_a_limit(at: Release) -> None:
     three_serving(at, {"rollout": {"waitSeconds": 20}})
     with same_members(at), at.step("pod 0 is down for longer than `rollout.waitSeconds`"), faults.down(at, 0):
         pod = until_waiting(at, NEW)
@@ -83,8 +83,7 @@ def wait_has_a_limit(at: Release) -> None:
         until(lambda: at.pod(2).is_ready, "its successor restores the quorum")
 
 
-@scenario()
-def uninstall_does_not_wait(at: Release) -> None:
+def test_uninstall_does_not_wait(at: Release) -> None:
     three_serving(at)
     # The load does not look the Service up again.
     same_address = {"service": {"clusterIP": at.service_address()}}
@@ -98,8 +97,7 @@ def uninstall_does_not_wait(at: Release) -> None:
         at.apply(same_address)
 
 
-@scenario()
-def only_a_rollout_waits(at: Release) -> None:
+def test_only_a_rollout_waits(at: Release) -> None:
     """With `OnDelete`, the pods stay outdated."""
     three_serving(at, {"updateStrategy": {"type": "OnDelete"}, **QUICK_LIVENESS})
     with same_members(at), at.step("while pod 0 is down: a deletion, a failed liveness probe, 3 → 2 → 0 → 3"):
@@ -117,8 +115,7 @@ def only_a_rollout_waits(at: Release) -> None:
         at.scale(3)
 
 
-@scenario()
-def roll_with_hung_core(at: Release) -> None:
+def test_roll_with_hung_core(at: Release) -> None:
     """The controller deletes the pod without the time for the wait."""
     three_serving(at, {"terminationGracePeriodSeconds": 30})
     with same_members(at), quorum_is_spared(at, waiting=2), at.step("a rollout while the core of pod 0 hangs"):

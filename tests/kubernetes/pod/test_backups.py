@@ -1,15 +1,17 @@
-"""The scenario of backups and restores. It runs the commands as docs/operations/backup.md and restore.md have them."""
+"""The test of backups and restores. It runs the commands as docs/operations/backup.md and restore.md have them."""
 
 import re
 import time
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.load import Load
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node.paths import ROOT
+
+pytestmark = pytest.mark.extended
 
 PAGES = "".join((ROOT / "docs" / "operations" / it).read_text() for it in ("backup.md", "restore.md"))
 LOG_INTERVAL_SECONDS = 10
@@ -51,8 +53,7 @@ def keep_restored_calls(at: Release, load: Load, lost_at: float) -> float:
     return lost_at - min(missing, default=lost_at)
 
 
-@scenario()
-def lose_all_volumes(at: Release) -> None:
+def test_lose_all_volumes(at: Release) -> None:
     make_claim(at, "backups")
     at.install(3, {"backup": {"url": "file:///backup", "existingClaim": "backups"}})
     until_backed_up(at)

@@ -1,4 +1,4 @@
-"""The scenarios of a standby. They run the commands as docs/deploy/sites.md has them."""
+"""The tests of a standby. They run the commands as docs/deploy/sites.md has them."""
 
 import contextlib
 import json
@@ -6,6 +6,7 @@ import re
 import subprocess
 from collections.abc import Iterator
 
+import pytest
 import yaml
 from framework.waiting import until
 
@@ -14,10 +15,11 @@ from kubernetes.chart.stage import merged
 from kubernetes.pod.harness import manual
 from kubernetes.pod.harness.checks import fails, no_restart, same_members
 from kubernetes.pod.harness.load import Load
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node import network
 from kubernetes.pod.node.paths import ROOT
+
+pytestmark = pytest.mark.extended
 
 PAGE = (ROOT / "docs" / "deploy" / "sites.md").read_text()
 WRITES_PER_SECOND = 50
@@ -92,8 +94,7 @@ def lose(at: Release) -> None:
     at.kubectl("delete", "secret", f"{at.stateful_set}-client-tls")
 
 
-@scenario()
-def two_sites(at: Release) -> None:
+def test_two_sites(at: Release) -> None:
     first, second = sites(at)
     first.install(3, {"auth": {"enabled": True}})
 
@@ -131,8 +132,7 @@ def two_sites(at: Release) -> None:
     second.test()
 
 
-@scenario()
-def read_only_standby(at: Release) -> None:
+def test_read_only_standby(at: Release) -> None:
     def until_it_has_the_writes() -> None:
         acknowledged = first.load.acknowledged()
         for ordinal in second.pods():
@@ -188,8 +188,7 @@ def etcd(at: Release, address: str, keys: Certificates) -> Iterator[str]:
             process.kill()
 
 
-@scenario()
-def take_over_from_etcd(at: Release) -> None:
+def test_take_over_from_etcd(at: Release) -> None:
     address = network.stacks()[0].node
     keys = Certificates(at.directory / "keys", [address])
     _, second = sites(at)

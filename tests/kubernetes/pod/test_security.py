@@ -1,17 +1,19 @@
-"""The scenarios of TLS and users. They follow docs/operations/chart-security.md."""
+"""The tests of TLS and users. They follow docs/operations/chart-security.md."""
 
 import base64
 import json
 import socket
 import ssl
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.apiserver.certificates import Certificates
 from kubernetes.pod.harness.checks import no_restart, same_members
 from kubernetes.pod.harness.etcdctl import etcdctl
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
+
+pytestmark = pytest.mark.extended
 
 PORTS = {"client": 2379, "peer": 2380}
 SECRETS = ["", "-client-ca", "-client-tls", "-peer-ca", "-peer-tls"]
@@ -44,8 +46,7 @@ def refusal_without_user(at: Release) -> str:
         return str(error)
 
 
-@scenario()
-def secure_install(at: Release) -> None:
+def test_secure_install(at: Release) -> None:
     with at.step("`helm install` with `auth.enabled`"):
         at.apply({"replicaCount": 3, "auth": {"enabled": True}})
     assert "user name is empty" in refusal_without_user(at)
@@ -69,8 +70,7 @@ def peer_schemes(at: Release) -> set[str]:
     return {url.partition(":")[0] for it in members for url in it["peerURLs"]}
 
 
-@scenario()
-def plain_to_tls(at: Release) -> None:
+def test_plain_to_tls(at: Release) -> None:
     at.install()
     assert "upgrade with auth.peer.migration=listen first" in at.refusal({"auth": {"enabled": True}})
     for migration, scheme in (("listen", "http"), ("advertise", "https"), ("", "https")):
@@ -80,8 +80,7 @@ def plain_to_tls(at: Release) -> None:
         until_served(at, "peer")
 
 
-@scenario()
-def replace_peer_ca(at: Release) -> None:
+def test_replace_peer_ca(at: Release) -> None:
     def change(data: dict[str, bytes]) -> None:
         patch = json.dumps({"data": {key: base64.b64encode(it).decode() for key, it in data.items()}})
         at.kubectl("patch", "secret", f"{at.stateful_set}-peer-ca", "--patch", patch)

@@ -4,6 +4,7 @@ import os
 import time
 from pathlib import Path
 
+import pytest
 from framework.commands import Failed
 from framework.waiting import until
 
@@ -11,10 +12,9 @@ from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import no_restart
 from kubernetes.pod.harness.fill import fill, fill_with_leases
 from kubernetes.pod.harness.pods import Container
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node.volumes import quantity
-from kubernetes.pod.scenarios.single import kill, serving
+from kubernetes.pod.test_single import kill, serving
 
 BALLAST_BYTES = 128 << 20
 KEYS = 1_000_000
@@ -76,8 +76,7 @@ def free(at: Release) -> None:
     until(lambda: not has_alarm(at), "the alarm is cleared")
 
 
-@scenario("always")
-def disk_full(at: Release) -> None:
+def test_disk_full(at: Release) -> None:
     with_ballast(at)
     with at.step("another program fills the volume to 4 %, core is killed, and the space comes back"):
         disk = nearly_full(at)
@@ -92,8 +91,7 @@ def disk_full(at: Release) -> None:
         free(at)
 
 
-@scenario("always")
-def disk_full_to_the_last_byte(at: Release) -> None:
+def test_disk_full_to_the_last_byte(at: Release) -> None:
     with_ballast(at)
     pod, tables = at.pod(), set(at.disk().rglob("*.sst"))
     with at.step("another program takes every byte, core is killed, and the space comes back"):
@@ -111,8 +109,7 @@ def disk_full_to_the_last_byte(at: Release) -> None:
         free(at)
 
 
-@scenario("always")
-def volume_lost(at: Release) -> None:
+def test_volume_lost(at: Release) -> None:
     serving(at)
     load, at.load, at.cluster_id = at.load, None, None
     load.stop()
@@ -130,8 +127,7 @@ def working_set(container: Container) -> int:
     return int(container.memory("memory.usage_in_bytes", "memory.current")) - int(inactive)
 
 
-@scenario("always")
-def memory(at: Release) -> None:
+def test_memory(at: Release) -> None:
     def check(when: str) -> None:
         for name, container in at.pod().containers.items():
             used, asked = working_set(container), quantity(container.spec["resources"]["requests"]["memory"])
@@ -167,12 +163,14 @@ def vanished(at: Release, size: int, volume: str) -> None:
         until(lambda: not has_alarm(at), "the alarm is cleared")
 
 
-@scenario("named")
-def vanished_large(at: Release) -> None:
+@pytest.mark.extended
+@pytest.mark.named
+def test_vanished_large(at: Release) -> None:
     vanished(at, 1 << 20, "2Gi")
 
 
-@scenario("named")
-def vanished_small(at: Release) -> None:
+@pytest.mark.extended
+@pytest.mark.named
+def test_vanished_small(at: Release) -> None:
     """A delete copies values of this size."""
     vanished(at, 100, "1Gi")

@@ -1,4 +1,7 @@
-"""Two API servers move from etcd to a standby one after the other, under load, and the standby takes over."""
+"""Two API servers move from etcd to a standby one after the other, under load, and the standby takes over.
+
+The stores use TLS and contain 5,000 objects. Informers must get each write once and in order.
+"""
 
 import contextlib
 import os
@@ -7,19 +10,23 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from kubernetes.apiserver.api_server import ApiServer
+from kubernetes.apiserver.running import kubernetes_programs, running
 from kubernetes.apiserver.stores import Etcd, Standby, Store, store_keys
 from kubernetes.apiserver.traffic import Traffic
 
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("environment")]
 
-def move_without_an_outage(directory: Path) -> str:
+
+def test_move_without_an_outage(directory: Path) -> None:
     seed = int(os.environ.get("METASTORE_TESTS_SEED") or random.randrange(1 << 32))
-    print(f"== the move without an outage: METASTORE_TESTS_SEED={seed}", flush=True)
+    print(f"METASTORE_TESTS_SEED={seed}", flush=True)
     with contextlib.ExitStack() as stack:
         etcd = stack.enter_context(running(Etcd(directory / "etcd", store_keys(directory / "keys"))))
         etcd.wait_for_voters()
-        programs = Path(os.environ["METASTORE_KUBERNETES_DIR"])
-        servers = [ApiServer(directory / f"server-{number}", programs, etcd) for number in (1, 2)]
+        servers = [ApiServer(directory / f"server-{number}", kubernetes_programs(), etcd) for number in (1, 2)]
         for server in servers:
             stack.enter_context(running(server)).start_on(etcd)
         traffic = stack.enter_context(contextlib.closing(Traffic(servers, seed)))
@@ -46,7 +53,7 @@ def move_without_an_outage(directory: Path) -> str:
         for server, before in zip(servers, cache_lists, strict=True):
             again = sorted(server.cache_lists().items() - before.items())
             assert not again, f"watch caches of {server.name} have listed again: {again}"
-        return f"{traffic.check(standby)}; none of {sum(map(len, cache_lists))} watch caches listed again"
+        print(f"{traffic.check(standby)}; none of {sum(map(len, cache_lists))} watch caches listed again")
 
 
 def take_over(traffic: Traffic, etcd: Etcd, standby: Standby, seed: int, saved: Path) -> None:
@@ -74,14 +81,3 @@ def step(traffic: Traffic, outcome: str) -> Iterator[None]:
     print(f"  {outcome}, {time.monotonic() - begun:.0f} s", flush=True)
     for failure, count in traffic.new_failures().items():
         print(f"    {count} × {failure}", flush=True)
-
-
-@contextlib.contextmanager
-def running(processes: Store | ApiServer) -> Iterator[Store | ApiServer]:
-    try:
-        yield processes
-    except Exception:
-        print(processes.logs(), flush=True)
-        raise
-    finally:
-        processes.close()

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
+import pytest
 from framework.commands import Failed
 from framework.waiting import until
 
@@ -12,9 +13,12 @@ from kubernetes.apiserver import history
 from kubernetes.apiserver.api import names
 from kubernetes.apiserver.backed_up import BackedUp
 from kubernetes.apiserver.clients import MAPS, NAMESPACE, Informer, by_name, config_map, version_of
-from kubernetes.apiserver.flood import POD
-from kubernetes.apiserver.stories import Cluster, refusal
+from kubernetes.apiserver.flood import POD, SETTINGS
+from kubernetes.apiserver.running import cluster_on, running
 from kubernetes.apiserver.traffic import assert_equal, stored
+from kubernetes.apiserver.workloads import Cluster, refusal
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("environment")]
 
 PREFIX = f"/registry/configmaps/{NAMESPACE}/"
 OBJECTS = 200
@@ -22,7 +26,19 @@ NAMESPACES = "/api/v1/namespaces"
 APPLY = ("--apply", "--wait", 1)
 
 
-def maps_from_history(at: Cluster, store: BackedUp) -> str:
+@pytest.fixture(scope="module")
+def store(directory):
+    with running(BackedUp(directory, SETTINGS)) as store:
+        yield store
+
+
+@pytest.fixture(scope="module")
+def at(directory, store):
+    with cluster_on(store, directory) as at:
+        yield at
+
+
+def test_maps_from_history(at: Cluster, store: BackedUp) -> None:
     with informed(at, store) as informer:
         wanted = create_maps(at, "history")
         revision = store.revision()
@@ -31,10 +47,10 @@ def maps_from_history(at: Cluster, store: BackedUp) -> str:
         assert (shown["deleted"]["count"], shown["written"]) == (OBJECTS, 0), shown
         assert not wanted.keys() & stored(store, MAPS).keys(), "the command has written without --apply"
         bring_back(at, store, informer, wanted, "--to-revision", revision)
-    return f"an informer got {OBJECTS} ConfigMaps back as events, and no watch cache listed again"
+    print(f"an informer got {OBJECTS} ConfigMaps back as events, and no watch cache listed again")
 
 
-def maps_from_a_backup(at: Cluster, store: BackedUp) -> str:
+def test_maps_from_a_backup(at: Cluster, store: BackedUp) -> None:
     """The ConfigMaps are newer than the sidecar's first backup, so they come from the stored log."""
     store.wait_for_backup(1)
     with informed(at, store) as informer:
@@ -51,7 +67,7 @@ def maps_from_a_backup(at: Cluster, store: BackedUp) -> str:
             assert "--from" in str(failed), f"the error does not give the command that uses a backup: {failed}"
         store.wait_for_backup(compacted)
         bring_back(at, store, informer, wanted, "--to-time", moment)
-    return f"after a compaction, an informer got {OBJECTS} ConfigMaps back as they were at {moment}"
+    print(f"after a compaction, an informer got {OBJECTS} ConfigMaps back as they were at {moment}")
 
 
 def moment_between_writes() -> str:
@@ -127,7 +143,7 @@ def assert_restored(found: dict[str, dict], wanted: dict[str, dict]) -> None:
     assert all(version_of(found[name]) > version_of(it) for name, it in wanted.items())
 
 
-def namespace_from_history(at: Cluster, store: BackedUp) -> str:
+def test_namespace_from_history(at: Cluster, store: BackedUp) -> None:
     # The name of the neighbour begins with that of the deleted namespace.
     team, neighbour = at.namespace("team-a"), at.namespace("team-ab")
     paths = populate(at, "team-a")
@@ -151,7 +167,7 @@ def namespace_from_history(at: Cluster, store: BackedUp) -> str:
     # Both require that the informers of the admission plugins have the namespace and the service account again.
     pod = {"metadata": {"name": "new"}, "spec": POD | {"serviceAccountName": "worker"}}
     until(lambda: at.api.post(f"{team}/pods", pod), "the namespace admits a new Pod")
-    return f"one command wrote {done['written']} keys, with {len(paths)} kinds of objects and nothing of the neighbour"
+    print(f"one command wrote {done['written']} keys, with {len(paths)} kinds of objects and nothing of the neighbour")
 
 
 def populate(at: Cluster, namespace: str) -> list[str]:

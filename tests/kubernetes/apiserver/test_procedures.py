@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from framework.waiting import throughout, until
 
 from kubernetes.apiserver import manual
@@ -12,7 +13,10 @@ from kubernetes.apiserver.backed_up import BackedUp
 from kubernetes.apiserver.controlled import LEASE
 from kubernetes.apiserver.duration import ROUNDS, STAY_SECONDS
 from kubernetes.apiserver.manual import Shell, blocks
-from kubernetes.apiserver.stories import Cluster, refusal
+from kubernetes.apiserver.running import cluster_on, running, scratch
+from kubernetes.apiserver.workloads import Cluster, refusal
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("environment")]
 
 UNAVAILABLE = 69
 ROUNDS_PER_RESTART = 2
@@ -81,32 +85,6 @@ class StuckCrd(DeletedCrd):
 ACCIDENTS = {"namespace": DeletedNamespace, "stuck-namespace": StuckNamespace, "crd": DeletedCrd, "stuck-crd": StuckCrd}
 
 
-def from_history(at: Cluster, store: BackedUp) -> str:
-    return run_rounds(at, "history", Shell(store, at.plane), ROUNDS, lambda: None)
-
-
-def from_a_snapshot(at: Cluster, store: BackedUp) -> str:
-    file = at.plane.directory / "now.db"
-
-    def save_and_compact() -> None:
-        store.save_snapshot(file)
-        store.compact()
-
-    return run_rounds(at, "snapshot", Shell(store, at.plane, manual.SNAPSHOT, file), 1, save_and_compact)
-
-
-def from_backups(at: Cluster, store: BackedUp) -> str:
-    """Requires an API server that compacts."""
-
-    def wait_for_compaction() -> None:
-        revision = store.revision()
-        until(lambda: store.compacted() >= revision, "the API server has compacted the deletes")
-        store.wait_for_backup(revision)
-
-    shell = Shell(store, at.plane, manual.BACKUPS, store.backups)
-    return run_rounds(at, "backups", shell, ROUNDS, wait_for_compaction)
-
-
 def run_rounds(at: Cluster, name: str, shell: Shell, count: int, after_deletes: Callable[[], None]) -> str:
     """Each round has its own objects, deletes and undos. All rounds share the last wait, because a loss is final."""
     every = [kind(at, f"{name}-{it}-{number}") for number in range(count) for it, kind in ACCIDENTS.items()]
@@ -155,45 +133,37 @@ def assert_stay(*applications: Application) -> None:
     are_complete()
 
 
-def with_the_lease_taken(at: Cluster, store: BackedUp) -> str:
-    take, release = blocks("If you cannot stop kube-controller-manager")
-    shell, accident = Shell(store, at.plane), DeletedNamespace(at, "lease")
-    accident.wait_for_controllers()
-    delete(accident)
-    shell.run(take)
-    assert not at.plane.has_controllers(), "the controller manager runs without its Lease"
-    # A supervisor would do this.
-    at.plane.start_controllers()
-    accident.restore(shell)
-    assert at.api.get(LEASE)["spec"]["holderIdentity"] == "undo"
-    shell.run(release)
-    assert_complete(accident)
-    assert_stay(accident)
-    return f"the controller manager exits and waits for its Lease, and {len(accident.wanted)} objects stay"
+# It is the first test, so that the shared cluster does not run beside its own.
+def test_from_backups() -> None:
+    """It has a cluster of its own, whose API server compacts."""
+
+    def wait_for_compaction() -> None:
+        revision = store.revision()
+        until(lambda: store.compacted() >= revision, "the API server has compacted the deletes")
+        store.wait_for_backup(revision)
+
+    with (
+        scratch() as directory,
+        running(BackedUp(directory, {})) as store,
+        cluster_on(store, directory, {"etcd-compaction-interval": "5s"}) as at,
+    ):
+        shell = Shell(store, at.plane, manual.BACKUPS, store.backups)
+        print(run_rounds(at, "backups", shell, ROUNDS, wait_for_compaction))
 
 
-def namespace_named_like_a_resource(at: Cluster, store: BackedUp) -> str:
-    (apply,) = blocks("Other keys match the name")
-    shell, accident = Shell(store, at.plane), DeletedNamespace(at, "configmaps")
-    others = {"/api/v1/namespaces/default/configmaps": "other", "/api/v1/namespaces/default/secrets": accident.name}
-    for path, name in others.items():
-        at.api.post(path, {"metadata": {"name": name}})
-    accident.wait_for_controllers()
-    delete(accident)
-    for path, name in others.items():
-        at.api.delete(f"{path}/{name}")
-    at.plane.stop_controllers()
-    accident.find_revision(shell)
-    shown = shell.run(accident.DRY_RUN, **accident.variables)
-    assert "/registry/configmaps/default/other" in shown and "/registry/secrets/default/configmaps" in shown, shown
-    shell.run(apply, **accident.variables)
-    at.plane.start_controllers()
-    assert_complete(accident)
-    assert all(refusal(at.api.get, f"{path}/{name}").code == 404 for path, name in others.items())
-    return f"{len(accident.wanted)} objects are back, and the {len(others)} other keys that match are not"
+@pytest.fixture(scope="module")
+def store(directory):
+    with running(BackedUp(directory, {})) as store:
+        yield store
 
 
-def beside_the_controller_manager(at: Cluster, store: BackedUp) -> str:
+@pytest.fixture(scope="module")
+def at(directory, store):
+    with cluster_on(store, directory) as at:
+        yield at
+
+
+def test_beside_the_controller_manager(at: Cluster, store: BackedUp) -> None:
     """Whether the garbage collector deletes an object depends on a race, so both exit codes are correct."""
     shell = Shell(store, at.plane)
     accidents = [DeletedNamespace(at, f"beside-{number}") for number in range(3)]
@@ -225,10 +195,62 @@ def beside_the_controller_manager(at: Cluster, store: BackedUp) -> str:
         lambda: all(name.startswith("pods/") for it in accidents for name in it.differences()),
         "a second undo with --overwrite has restored the objects",
     )
-    return f"{len(lost)} of {len(accidents)} undos lose objects and exit with {UNAVAILABLE}; the others lose nothing"
+    print(f"{len(lost)} of {len(accidents)} undos lose objects and exit with {UNAVAILABLE}; the others lose nothing")
 
 
 def lost_objects(application: Application, report: dict) -> list[str]:
     """Omits objects that a controller created before the undo could write them, which are reported as conflicts."""
     conflicts = {f"{key.split('/')[2]}/{key.split('/')[-1]}" for key in report["conflicts"]["keys"]}
     return [it for it in application.differences() if it in application.wanted and it not in conflicts]
+
+
+def test_with_the_lease_taken(at: Cluster, store: BackedUp) -> None:
+    take, release = blocks("If you cannot stop kube-controller-manager")
+    shell, accident = Shell(store, at.plane), DeletedNamespace(at, "lease")
+    accident.wait_for_controllers()
+    delete(accident)
+    shell.run(take)
+    assert not at.plane.has_controllers(), "the controller manager runs without its Lease"
+    # A supervisor would do this.
+    at.plane.start_controllers()
+    accident.restore(shell)
+    assert at.api.get(LEASE)["spec"]["holderIdentity"] == "undo"
+    shell.run(release)
+    assert_complete(accident)
+    assert_stay(accident)
+    print(f"the controller manager exits and waits for its Lease, and {len(accident.wanted)} objects stay")
+
+
+def test_namespace_named_like_a_resource(at: Cluster, store: BackedUp) -> None:
+    (apply,) = blocks("Other keys match the name")
+    shell, accident = Shell(store, at.plane), DeletedNamespace(at, "configmaps")
+    others = {"/api/v1/namespaces/default/configmaps": "other", "/api/v1/namespaces/default/secrets": accident.name}
+    for path, name in others.items():
+        at.api.post(path, {"metadata": {"name": name}})
+    accident.wait_for_controllers()
+    delete(accident)
+    for path, name in others.items():
+        at.api.delete(f"{path}/{name}")
+    at.plane.stop_controllers()
+    accident.find_revision(shell)
+    shown = shell.run(accident.DRY_RUN, **accident.variables)
+    assert "/registry/configmaps/default/other" in shown and "/registry/secrets/default/configmaps" in shown, shown
+    shell.run(apply, **accident.variables)
+    at.plane.start_controllers()
+    assert_complete(accident)
+    assert all(refusal(at.api.get, f"{path}/{name}").code == 404 for path, name in others.items())
+    print(f"{len(accident.wanted)} objects are back, and the {len(others)} other keys that match are not")
+
+
+def test_from_a_snapshot(at: Cluster, store: BackedUp) -> None:
+    file = at.plane.directory / "now.db"
+
+    def save_and_compact() -> None:
+        store.save_snapshot(file)
+        store.compact()
+
+    print(run_rounds(at, "snapshot", Shell(store, at.plane, manual.SNAPSHOT, file), 1, save_and_compact))
+
+
+def test_from_history(at: Cluster, store: BackedUp) -> None:
+    print(run_rounds(at, "history", Shell(store, at.plane), ROUNDS, lambda: None))

@@ -1,21 +1,22 @@
 """Releases come and go."""
 
+import pytest
 import yaml
 from framework.commands import Failed
 from framework.pages import Page, filled
 from framework.waiting import throughout, until
 
 from kubernetes.apiserver.api import names
-from kubernetes.apiserver.stories import missing
+from kubernetes.apiserver.workloads import missing
 from kubernetes.pod.harness import installers, manual
 from kubernetes.pod.harness.checks import no_restart, same_members
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node.images import CHART
 
+pytestmark = pytest.mark.extended
 
-@scenario()
-def two_releases(at: Release) -> None:
+
+def test_two_releases(at: Release) -> None:
     other = at.another("other")
     other.apply({"replicaCount": 3})
     at.install()
@@ -27,8 +28,7 @@ def two_releases(at: Release) -> None:
     assert not at.stored_writes(0, other.load)
 
 
-@scenario()
-def reinstall(at: Release) -> None:
+def test_reinstall(at: Release) -> None:
     at.install()
     # The load does not look the Service up again.
     same_address = {"service": {"clusterIP": at.service_address()}}
@@ -38,8 +38,7 @@ def reinstall(at: Release) -> None:
         at.apply(same_address)
 
 
-@scenario()
-def reinstall_without_auth(at: Release) -> None:
+def test_reinstall_without_auth(at: Release) -> None:
     at.install(3, {"auth": {"enabled": True}})
     same_address = {"service": {"clusterIP": at.service_address()}}
     with same_members(at), at.step("`helm install` on the kept volumes forgets `auth.enabled`; an upgrade corrects it"):
@@ -51,8 +50,7 @@ def reinstall_without_auth(at: Release) -> None:
         at.apply({"auth": {"enabled": True}})
 
 
-@scenario()
-def immutable_claim_template(at: Release) -> None:
+def test_immutable_claim_template(at: Release) -> None:
     """The chart compares its claim template with the one that the API server has stored."""
     selector = {"matchLabels": {}, "matchExpressions": [{"key": "a", "operator": "Exists", "values": []}]}
     persistence = {"storageClass": "-", "labels": {"a": "1"}, "annotations": {"b": ""}, "selector": selector}
@@ -65,8 +63,7 @@ def immutable_claim_template(at: Release) -> None:
     assert at.kubectl("get", "services", "--output=json") == services
 
 
-@scenario()
-def template_and_apply(at: Release) -> None:
+def test_template_and_apply(at: Release) -> None:
     """The second apply changes what the pod of `helm test` mounts, which Kubernetes would refuse."""
     block = Page("deploy/kubernetes.md").block("GitOps tools")
     at.kubectl("create", "secret", "generic", "root", "--from-literal=etcd-root-password=word")
@@ -124,11 +121,9 @@ def life(at: Release, helm: str) -> None:
         assert is_kept()
 
 
-@scenario()
-def life_with_helm3(at: Release) -> None:
+def test_life_with_helm3(at: Release) -> None:
     life(at, "helm3")
 
 
-@scenario()
-def life_with_helm4(at: Release) -> None:
+def test_life_with_helm4(at: Release) -> None:
     life(at, "helm4")

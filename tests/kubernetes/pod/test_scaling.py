@@ -5,17 +5,18 @@ import os
 import random
 import time
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import no_restart, same_members
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
 from kubernetes.pod.node import control_plane, network
 
+pytestmark = pytest.mark.extended
 
-@scenario()
-def scale(at: Release) -> None:
+
+def test_scale(at: Release) -> None:
     at.install(1)
     with no_restart(at, 0):
         for replicas in (3, 5, 3, 1, 3):
@@ -26,8 +27,7 @@ def scale(at: Release) -> None:
                 at.scale(replicas)
 
 
-@scenario()
-def scale_by_helm(at: Release) -> None:
+def test_scale_by_helm(at: Release) -> None:
     at.install(1)
     with no_restart(at, 0):
         for replicas in (3, 1):
@@ -35,8 +35,7 @@ def scale_by_helm(at: Release) -> None:
                 at.apply({"replicaCount": replicas})
 
 
-@scenario()
-def scale_to_zero(at: Release) -> None:
+def test_scale_to_zero(at: Release) -> None:
     at.install()
     with same_members(at), at.step("`kubectl scale` 3 → 0 → 3"):
         at.scale(0)
@@ -44,8 +43,7 @@ def scale_to_zero(at: Release) -> None:
         at.scale(3)
 
 
-@scenario()
-def random_scalings(at: Release) -> None:
+def test_random_scalings(at: Release) -> None:
     seed = int(os.environ.get("SEED") or random.randrange(1 << 32))
     print(f"random_scalings: SEED={seed}", flush=True)
     rng = random.Random(seed)
@@ -75,8 +73,8 @@ def api_unreachable() -> contextlib.AbstractContextManager[None]:
     return faults.dropping("input", f"ip saddr {network.stacks()[0].pods} tcp dport {control_plane.PORT}")
 
 
-@scenario(alone=True)
-def api_away(at: Release) -> None:
+@pytest.mark.node(alone=True)
+def test_api_away(at: Release) -> None:
     at.install()
     with at.step("3 → 5 while the pods cannot reach the API for 20 s"), api_unreachable():
         at.scale(5)
@@ -91,8 +89,7 @@ def api_away(at: Release) -> None:
         time.sleep(20)
 
 
-@scenario()
-def without_rbac(at: Release) -> None:
+def test_without_rbac(at: Release) -> None:
     at.install(3, {"rbac": {"create": False}})
     assert not at.kubectl("get", "roles,rolebindings", "--output=name")
     with at.step("`rbac.create=false`: a volume is lost"):

@@ -6,6 +6,7 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from framework.waiting import throughout, until
 
 from kubernetes.apiserver.api import Refused
@@ -14,8 +15,11 @@ from kubernetes.apiserver.controlled import LEASE
 from kubernetes.apiserver.duration import LEASE_SECONDS
 from kubernetes.apiserver.flood import MESSAGE_BYTES, NAMESPACE, NO_SPACE, POD, event
 from kubernetes.apiserver.members import Member
+from kubernetes.apiserver.running import cluster_on, running
 from kubernetes.apiserver.stores import Store, store_keys
-from kubernetes.apiserver.stories import Cluster, refusal
+from kubernetes.apiserver.workloads import Cluster, refusal
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("environment")]
 
 PREFIX = "/tenant-1/"
 EVENTS_PREFIX = f"{PREFIX}events/"
@@ -23,7 +27,7 @@ FLAGS = {"etcd-prefix": PREFIX.rstrip("/")}
 KIB = 1024
 MAPS = "/api/v1/namespaces/default/configmaps"
 WRITERS = 6
-# More than the deletes of a story free, and less than half of the smallest allowance.
+# More than the deletes of a test free, and less than half of the smallest allowance.
 SLIGHT_EXCESS_BYTES = 24 * KIB
 
 
@@ -59,16 +63,49 @@ class Shared(Store):
         self.set_quotas({PREFIX: KIB**3})
 
 
-def slightly_above_its_quota(at: Cluster, store: Shared) -> str:
+@pytest.fixture(scope="module")
+def store(directory):
+    with running(Shared(directory)) as store:
+        yield store
+
+
+@pytest.fixture(scope="module")
+def at(directory, store):
+    with cluster_on(store, directory, FLAGS) as at:
+        yield at
+
+
+def test_events_fill_a_nested_quota(at: Cluster, store: Shared) -> None:
+    """Without the nested quota, the flood would fill the tenant's quota."""
+    holder, events = lease_holder(at), f"{at.namespace(NAMESPACE)}/events"
+    store.lift_quota()
+    size, room = store.used(), 256 * KIB
+    store.set_quotas({PREFIX: size + room, EVENTS_PREFIX: room // 2})
+    before, accepted, count = store.used(EVENTS_PREFIX), 0, 2 * room // MESSAGE_BYTES
+    for number in range(count):
+        try:
+            at.api.post(events, event(f"flood-{number}", MESSAGE_BYTES))
+            accepted += 1
+        except Refused as refused:
+            assert refused.message == NO_SPACE, refused
+    used = store.used(EVENTS_PREFIX)
+    assert abs(used - room // 2) < room / 40, f"Events are refused at {used} of {room // 2} bytes"
+    assert store.used() - size > (used - before) * 0.9, "the Events do not count toward the tenant's quota"
+    at.api.post(MAPS, {"metadata": {"name": "after-the-flood"}, "data": {"text": "x" * (room // 4)}})
+    assert_renews(at, holder)
+    print(f"{accepted} of {count} Events take {used:,} bytes, and the tenant still creates a ConfigMap")
+
+
+def test_slightly_above_its_quota(at: Cluster, store: Shared) -> None:
     store.lift_quota()
     populate(at, "slightly")
-    return work_above(at, store, "slightly", store.used() - SLIGHT_EXCESS_BYTES)
+    print(work_above(at, store, "slightly", store.used() - SLIGHT_EXCESS_BYTES))
 
 
-def far_above_its_quota(at: Cluster, store: Shared) -> str:
+def test_far_above_its_quota(at: Cluster, store: Shared) -> None:
     store.lift_quota()
     populate(at, "far")
-    return work_above(at, store, "far", store.used() // 4)
+    print(work_above(at, store, "far", store.used() // 4))
 
 
 def populate(at: Cluster, name: str) -> None:
@@ -155,24 +192,3 @@ def assert_renews(at: Cluster, holder: str) -> None:
     renewed = at.api.get(LEASE)["spec"]["renewTime"]
     until(lambda: at.api.get(LEASE)["spec"]["renewTime"] > renewed, "the controller manager has renewed its Lease")
     assert lease_holder(at) == holder
-
-
-def events_fill_a_nested_quota(at: Cluster, store: Shared) -> str:
-    """Without the nested quota, the flood would fill the tenant's quota."""
-    holder, events = lease_holder(at), f"{at.namespace(NAMESPACE)}/events"
-    store.lift_quota()
-    size, room = store.used(), 256 * KIB
-    store.set_quotas({PREFIX: size + room, EVENTS_PREFIX: room // 2})
-    before, accepted, count = store.used(EVENTS_PREFIX), 0, 2 * room // MESSAGE_BYTES
-    for number in range(count):
-        try:
-            at.api.post(events, event(f"flood-{number}", MESSAGE_BYTES))
-            accepted += 1
-        except Refused as refused:
-            assert refused.message == NO_SPACE, refused
-    used = store.used(EVENTS_PREFIX)
-    assert abs(used - room // 2) < room / 40, f"Events are refused at {used} of {room // 2} bytes"
-    assert store.used() - size > (used - before) * 0.9, "the Events do not count toward the tenant's quota"
-    at.api.post(MAPS, {"metadata": {"name": "after-the-flood"}, "data": {"text": "x" * (room // 4)}})
-    assert_renews(at, holder)
-    return f"{accepted} of {count} Events take {used:,} bytes, and the tenant still creates a ConfigMap"

@@ -6,12 +6,13 @@ import re
 import signal
 import time
 
+import pytest
 from framework.waiting import throughout, until
 
 from kubernetes.pod.harness.checks import no_restart
 from kubernetes.pod.harness.pods import Container, Pod
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
+from kubernetes.pod.harness.variants import variants
 from kubernetes.pod.node import images
 from kubernetes.pod.node.volumes import quantity
 
@@ -58,8 +59,8 @@ def assert_confined(container: Container) -> None:
     assert int(limit) == quantity(container.spec["resources"]["limits"]["memory"])
 
 
-@scenario("always", renamed=True)
-def install(at: Release) -> None:
+@variants("metastore", default=pytest.mark.gate)
+def test_install(at: Release) -> None:
     at.values, at.writes_per_second = {}, WRITES_PER_SECOND
     with at.step("`helm install` with no values"):
         at.apply({})
@@ -71,8 +72,8 @@ def install(at: Release) -> None:
         assert_confined(container)
 
 
-@scenario("always", renamed=True)
-def hang_for_good(at: Release) -> None:
+@variants("metastore")
+def test_hang_for_good(at: Release) -> None:
     pod = serving(at, LIVENESS)
     with at.step(f"core hangs for good; liveness has a window of {WINDOW_SECONDS} s and fails for {BUDGET_SECONDS} s"):
         pod["core"].signal(signal.SIGSTOP)
@@ -83,8 +84,8 @@ def hang_for_good(at: Release) -> None:
     assert pod["sidecar"].starts == 1
 
 
-@scenario("always", renamed=True)
-def hang_30_seconds(at: Release) -> None:
+@variants("metastore")
+def test_hang_30_seconds(at: Release) -> None:
     pod = serving(at)
     with no_restart(at, 0), at.step("core hangs for 30 s"):
         pod["core"].signal(signal.SIGSTOP)
@@ -94,16 +95,16 @@ def hang_30_seconds(at: Release) -> None:
     assert not [it for it in at.namespace.warnings() if "Liveness" in it and "has not answered" in it]
 
 
-@scenario("always", renamed=True)
-def kill_core(at: Release) -> None:
+@variants("metastore")
+def test_kill_core(at: Release) -> None:
     pod = serving(at)
     with at.step("`kill -9` of core"):
         kill(pod["core"])
     assert pod["core"].starts == 2 and pod["sidecar"].starts == 1
 
 
-@scenario("always", renamed=True)
-def kill_sidecar(at: Release) -> None:
+@variants("metastore")
+def test_kill_sidecar(at: Release) -> None:
     pod = serving(at, LIVENESS)
     with at.step("`kill -9` of the sidecar"):
         kill(pod["sidecar"])
@@ -117,8 +118,7 @@ def assert_connections_stayed(at: Release) -> None:
     assert not errors, errors
 
 
-@scenario("always")
-def sidecar_loops(at: Release) -> None:
+def test_sidecar_loops(at: Release) -> None:
     def write(text: str) -> None:
         at.kubectl("patch", "configmap", f"{at.stateful_set}-run", "--patch", json.dumps({"data": {"run.env": text}}))
 
@@ -138,8 +138,7 @@ def sidecar_loops(at: Release) -> None:
     assert_connections_stayed(at)
 
 
-@scenario("always")
-def wrong_environment(at: Release) -> None:
+def test_wrong_environment(at: Release) -> None:
     at.apply(WRONG)
     until(lambda: at.pod()["sidecar"].exits[:2] == [64, 64], "the sidecar has refused twice")
     assert at.pod()["core"].starts == 0 and TYPO in at.pod().logs("sidecar")
@@ -160,14 +159,12 @@ def drain_pod(at: Release) -> None:
     assert served, "no write was served during preStop"
 
 
-@scenario("always")
-def drain(at: Release) -> None:
+def test_drain(at: Release) -> None:
     serving(at)
     drain_pod(at)
 
 
-@scenario("always")
-def plain_sidecar(at: Release) -> None:
+def test_plain_sidecar(at: Release) -> None:
     pod = serving(at, {"sidecar": {"native": False}})
     assert "initContainers" not in pod.spec
     with at.step("`sidecar.native=false`: `kill -9` of core"):
@@ -176,8 +173,7 @@ def plain_sidecar(at: Release) -> None:
     assert pod["core"].exits == [137, 0] and pod["sidecar"].exits == [0]
 
 
-@scenario("always")
-def upgrade_one(at: Release) -> None:
+def test_upgrade_one(at: Release) -> None:
     serving(at)
     with no_restart(at, 0), at.step("a setting that is reloaded"):
         at.apply({"sidecar": {"disk": {"warnFree": "99%"}}})
@@ -194,8 +190,7 @@ def upgrade_one(at: Release) -> None:
     assert new["core"].spec["image"].endswith(images.NEXT)
 
 
-@scenario("always")
-def refused_at_install(at: Release) -> None:
+def test_refused_at_install(at: Release) -> None:
     mistakes = {
         "maxTxnOpps": {"core": {"maxTxnOpps": 1}},
         "METASTORE_NAME": {"extraEnvVars": [{"name": "METASTORE_NAME", "value": "x"}]},

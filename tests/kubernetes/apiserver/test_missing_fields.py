@@ -1,6 +1,10 @@
 """The comparison of a rendered pod with a stored one finds missing and changed fields, and allows defaults of the API."""
 
-from kubernetes.apiserver.stories import missing
+import pytest
+
+from kubernetes.apiserver.workloads import missing
+
+pytestmark = pytest.mark.gate
 
 RENDERED = {
     "terminationGracePeriodSeconds": 60,

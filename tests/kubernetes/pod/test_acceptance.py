@@ -4,11 +4,11 @@ from framework.waiting import until
 
 from kubernetes.pod.harness import installers
 from kubernetes.pod.harness.checks import no_restart, quorum_is_spared, same_members
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
+from kubernetes.pod.harness.variants import variants
 from kubernetes.pod.node.images import CHART
-from kubernetes.pod.scenarios.failures import kill_the_leader, lose_a_volume
-from kubernetes.pod.scenarios.security import refusal_without_user
+from kubernetes.pod.test_failures import kill_the_leader, lose_a_volume
+from kubernetes.pod.test_security import refusal_without_user
 
 NO_REGISTRY = "registry.invalid"
 FILES = {"certFilename": "tls.crt", "certKeyFilename": "tls.key"}
@@ -34,8 +34,8 @@ def cannot_pull(at: Release) -> list[int]:
     return [n for n, pod in at.pods().items() if any(it.waits_for in CANNOT_PULL for it in pod.containers.values())]
 
 
-@scenario("always", rendered=True)
-def first_days(at: Release) -> None:
+@variants("rendered")
+def test_first_days(at: Release) -> None:
     at.apply({"replicaCount": 3, "auth": security(at), "image": {"registry": NO_REGISTRY}})
     until(lambda: len(cannot_pull(at)) == 3, "no pod can pull its image")
     with at.step("three members with `auth.enabled` cannot pull their images; an upgrade corrects the registry"):

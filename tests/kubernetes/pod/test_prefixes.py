@@ -3,15 +3,17 @@
 import json
 from datetime import UTC, datetime
 
+import pytest
 from framework.waiting import until
 
 from kubernetes.pod.harness.checks import fails, no_restart
 from kubernetes.pod.harness.fill import fill
-from kubernetes.pod.harness.registry import scenario
 from kubernetes.pod.harness.release import Release
-from kubernetes.pod.scenarios.backups import make_claim, until_backed_up
-from kubernetes.pod.scenarios.single import serving
-from kubernetes.pod.scenarios.single_disk import count
+from kubernetes.pod.test_backups import make_claim, until_backed_up
+from kubernetes.pod.test_single import serving
+from kubernetes.pod.test_single_disk import count
+
+pytestmark = pytest.mark.extended
 
 KEYS = 20_000
 # Each of these characters has a meaning in the list of quotas, or in the sidecar's file.
@@ -23,8 +25,7 @@ def undo(at: Release, *options: str) -> dict:
     return json.loads(at.kubectl("exec", at.pod_name(0), "--container=core", "--", *command))
 
 
-@scenario()
-def reload_quota(at: Release) -> None:
+def test_reload_quota(at: Release) -> None:
     def set_limit(keys: int) -> None:
         at.apply({"prefixQuotas": [{"prefix": ODD_PREFIX.replace("\\", "\\\\"), "keys": keys}]})
 
@@ -42,8 +43,7 @@ def reload_quota(at: Release) -> None:
         until(lambda: put("second"), "the prefix grows")
 
 
-@scenario()
-def undo_a_delete(at: Release) -> None:
+def test_undo_a_delete(at: Release) -> None:
     def delete() -> int:
         return at.ask(0, "del", "--prefix", "fill/")["header"]["revision"]
 

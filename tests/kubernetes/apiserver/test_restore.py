@@ -1,60 +1,56 @@
-#!/usr/bin/env python3
-"""Moves an API server's data from etcd with `restore`, and later restores an older backup under it.
-
-Then two API servers move from another etcd without an outage (cluster/live_move.py).
-Run by tests/kubernetes/pod/run --moved, which names the programs.
-"""
+"""An API server's data moves from etcd with `restore`, and later an older backup is restored under it."""
 
 import contextlib
-import os
-import tempfile
 import time
-from pathlib import Path
 
-from kubernetes.apiserver import stories
+import pytest
+
+from kubernetes.apiserver import workloads
 from kubernetes.apiserver.api import Mirror, Refused, names
 from kubernetes.apiserver.control_plane import ControlPlane
 from kubernetes.apiserver.host import Host
-from kubernetes.apiserver.live_move import move_without_an_outage
 from kubernetes.apiserver.patient import PatientApi
-from kubernetes.apiserver.stories import Cluster, config_map, until
+from kubernetes.apiserver.running import kubernetes_programs, running
+from kubernetes.apiserver.workloads import Cluster, config_map, until
 
-TOLD = [stories.objects, stories.custom_resources, stories.leases, stories.watches, stories.events_expire]
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("environment")]
+
+WORKLOADS = [
+    workloads.objects,
+    workloads.custom_resources,
+    workloads.leases,
+    workloads.watches,
+    workloads.events_expire,
+]
 ROLES = "/apis/rbac.authorization.k8s.io/v1/clusterroles"
 PART = {"stories.example.org/part": "true"}
 # The API server reconnects with a back-off, and so do the informers behind it.
 SECONDS = 120
 
 
-def main() -> None:
-    move_with_an_outage()
-    with tempfile.TemporaryDirectory(prefix="metastore-moved.") as directory:
-        print(f"  well: {move_without_an_outage(Path(directory))}", flush=True)
-    print("all stories went well")
+@pytest.fixture
+def host(directory, programs, etcd_tools):
+    with running(Host(directory / "host", programs, etcd_tools)) as host:
+        host.start("etcd")
+        yield host
 
 
-def move_with_an_outage() -> None:
-    with contextlib.ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="metastore-moved.")))
-        programs, tools = Path(os.environ["METASTORE_CORE_BIN"]).parent, Path(os.environ["METASTORE_ETCDCTL_DIR"])
-        host = stack.enter_context(contextlib.closing(Host(directory / "host", programs, tools)))
-        plane = ControlPlane(directory, Path(os.environ["METASTORE_KUBERNETES_DIR"]), host.url)
-        stack.callback(plane.close)
+@pytest.fixture
+def at(directory, host):
+    with contextlib.closing(ControlPlane(directory, kubernetes_programs(), host.url)) as plane:
         plane.api = PatientApi(plane.port, plane.certificates, "admin")
-        try:
-            host.start("etcd")
-            at = Cluster(None, plane, plane.start())
-            print(f"== the move from etcd: {move(at, host)}", flush=True)
-            for story in TOLD:
-                print(f"== {story.__name__}: {story(at)}", flush=True)
-            print(f"== an older backup: {go_back(at, host)}", flush=True)
-        except Exception:
-            print(host.logs(), *(plane.log(name) for name in plane.running), sep="\n")
-            raise
+        yield Cluster(None, plane, plane.start())
+
+
+def test_move_with_an_outage_and_go_back(at: Cluster, host: Host) -> None:
+    print(f"the move from etcd: {move(at, host)}")
+    for workload in WORKLOADS:
+        print(f"{workload.__name__}: {workload(at)}")
+    print(f"an older backup: {go_back(at, host)}")
 
 
 def move(at: Cluster, host: Host) -> str:
-    stories.boot(at)
+    workloads.boot(at)
     maps = f"{at.namespace('moved')}/configmaps"
     for number in range(100):
         at.api.post(maps, config_map(f"item-{number}", n=str(number)))
@@ -70,7 +66,7 @@ def move(at: Cluster, host: Host) -> str:
     assert first == second, f"the hash {first} became {second}"
     at.plane.start()
     assert at.api.get(maps, labelSelector="of=stories")["items"] == before
-    until(lambda: stories.renewed(at), SECONDS, "the controller manager does not get its lease")
+    until(lambda: workloads.renewed(at), SECONDS, "the controller manager does not get its lease")
     return f"the hash is {first} before and after, and {len(before)} objects have their versions"
 
 
@@ -130,7 +126,3 @@ def go_back(at: Cluster, host: Host) -> str:
     assert all(it.poll() is None for it in at.plane.running.values()), "a program of Kubernetes has ended"
     seconds = time.monotonic() - begun
     return f"a watcher, the cache and the controller manager dropped the newer objects in {seconds:.0f} s"
-
-
-if __name__ == "__main__":
-    main()

@@ -3,6 +3,7 @@
 //! They are in the column `meta`: a release without users refuses a directory or a snapshot with a
 //! column that it does not know, even an empty one.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use metastore_domain::KeyRange;
@@ -18,9 +19,10 @@ const USER: &[u8] = b"auth/user/";
 const ROLE: &[u8] = b"auth/role/";
 pub(super) const TOKEN: &[u8] = b"token/";
 const CLOCK: &[u8] = b"token-clock";
-/// The first key and the end of the rows of the tables, and of those of the tokens.
-pub(super) const TABLES: [&[u8]; 2] = [b"auth/", b"auth0"];
-pub(super) const TOKENS: [&[u8]; 2] = [CLOCK, b"token0"];
+/// The rows of the switch, the users and the roles.
+pub(super) const TABLES: Range<&[u8]> = b"auth/"..b"auth0";
+/// The rows of the tokens and of their clock.
+pub(super) const TOKENS: Range<&[u8]> = CLOCK..b"token0";
 
 /// The parts of the row's key, and its value; `None` if the row is to be removed.
 pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
@@ -41,7 +43,9 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
     Some(if key == SWITCH {
         let pb::Switch { is_enabled, revision, disabled_at, changes } =
             Message::decode(value).ok()?;
-        (revision > 0 && changes > 0).then_some(())?;
+        if revision == 0 || changes == 0 {
+            return None;
+        }
         Row::Switch(Switch { is_enabled, revision, disabled_at, changes })
     } else if key == CLOCK {
         Row::Clock(decode_number(value)?)
@@ -77,7 +81,10 @@ fn encode_role(role: &Role) -> Vec<u8> {
 
 fn decode_role(value: &[u8]) -> Option<Role> {
     let permission = |pb::Permission { access, key, range_end }| {
-        let access = Access::from_wire(access).filter(|_| !key.is_empty())?;
+        if key.is_empty() {
+            return None;
+        }
+        let access = Access::from_wire(access)?;
         Some(Permission { access, range: KeyRange::from_wire(key, range_end) })
     };
     let permissions = pb::Role::decode(value).ok()?.permissions.into_iter().map(permission);
@@ -93,6 +100,9 @@ fn encode_token(token: &Token) -> Vec<u8> {
 
 pub(super) fn decode_token(value: &[u8]) -> Option<Token> {
     let pb::Token { user, issued_at, used_ms, renewals } = Message::decode(value).ok()?;
-    let renewals = renewals.try_into().ok().filter(|_| issued_at > 0 && !user.is_empty())?;
+    if issued_at == 0 || user.is_empty() {
+        return None;
+    }
+    let renewals = renewals.try_into().ok()?;
     Some(Token { user: user.into(), issued_at, used_ms, renewals })
 }

@@ -156,8 +156,8 @@ pub fn decode_event<'r>(key: &[u8], row: &'r [u8]) -> Option<EventRow<'r>> {
     let (rows, rest) = rest.split_at_checked(8)?;
     let (bytes, rest) = rest.split_at_checked(8)?;
     let (key_len, rest) = rest.split_first_chunk::<4>()?;
-    let (user_key, ended) =
-        rest.split_at_checked(usize::try_from(u32::from_be_bytes(*key_len)).ok()?)?;
+    let key_len = usize::try_from(u32::from_be_bytes(*key_len)).ok()?;
+    let (user_key, ended) = rest.split_at_checked(key_len)?;
     Some(EventRow {
         at: decode_position(key)?,
         is_delete: match *kind {
@@ -174,8 +174,8 @@ pub fn decode_event<'r>(key: &[u8], row: &'r [u8]) -> Option<EventRow<'r>> {
 /// Decodes a lease: id, TTL, and remaining seconds at the last checkpoint (0 without a checkpoint).
 pub fn decode_lease(key: &[u8], row: &[u8]) -> Option<(i64, i64, i64)> {
     let (ttl, left) = row.split_at_checked(size_of::<i64>())?;
-    let left = if left.is_empty() { Some(0) } else { decode_number(left) };
-    Some((decode_number(key)?, decode_number(ttl)?, left?))
+    let left = if left.is_empty() { 0 } else { decode_number(left)? };
+    Some((decode_number(key)?, decode_number(ttl)?, left))
 }
 
 pub fn encode_alarms(alarms: &Alarms) -> Vec<u8> {

@@ -1,11 +1,11 @@
-//! All columns with the layout of their rows. The page to read first when bytes are in question.
+//! All columns, and the layout of their rows. Read this file first to understand stored bytes.
 //!
 //! RocksDB calls a column a column family. Numbers are big endian, so that the order of bytes is
 //! the order of numbers. These bytes stay as they are for ever: numbers of columns and layouts are
 //! never used again for something else, and [`FORMAT`] guards the directory.
 //! `docs/reference/storage-format.md` has examples.
 //!
-//! Words of the table:
+//! The table uses these terms:
 //!
 //! * *position*: the revision of a change and its index in that revision, 8 + 8 bytes;
 //! * *row*: a position, then fields 2 to 6 of `mvccpb.KeyValue`. In place of a large value it has

@@ -95,7 +95,8 @@ impl Readers {
 struct Wait {
     timeout: Duration,
     /// The time waited, and the bytes read, at the last progress.
-    progress: (Duration, usize),
+    waited_at_progress: Duration,
+    read_at_progress: usize,
     /// The wait ends at this many free bytes. Only the next compaction frees what is overwritten
     /// meanwhile, after a wait of its own. So the two together take at most 5/9 of the space.
     free_min: u64,
@@ -103,17 +104,23 @@ struct Wait {
 
 impl Wait {
     fn new(timeout: Duration, bytes_read: usize, free_bytes: u64) -> Self {
-        Self { timeout, progress: (Duration::ZERO, bytes_read), free_min: free_bytes / 3 * 2 }
+        Self {
+            timeout,
+            waited_at_progress: Duration::ZERO,
+            read_at_progress: bytes_read,
+            free_min: free_bytes / 3 * 2,
+        }
     }
 
     fn goes_on(&mut self, waited: Duration, bytes_read: usize, pressure: Pressure) -> bool {
         if pressure.free_bytes <= self.free_min && waited >= GRACE {
             return false;
         }
-        if bytes_read.wrapping_sub(self.progress.1) >= PROGRESS_BYTES {
-            self.progress = (waited, bytes_read);
+        if bytes_read.wrapping_sub(self.read_at_progress) >= PROGRESS_BYTES {
+            self.waited_at_progress = waited;
+            self.read_at_progress = bytes_read;
         }
-        let extension = if pressure.is_needed { Duration::ZERO } else { self.progress.0 };
+        let extension = if pressure.is_needed { Duration::ZERO } else { self.waited_at_progress };
         waited < (self.timeout + extension).min(self.timeout * EXTENSION_MAX)
     }
 }

@@ -160,7 +160,8 @@ impl Store {
         let reads = self.engine().newest();
         let state = StateRow::read(reads)?;
         let versions = state.totals.forgotten.rows.abs_diff(since.totals.forgotten.rows);
-        Ok((versions + births::deletes(reads, since.compacted.max(0)..state.compacted)?, state))
+        let tombstones = births::deletes(reads, since.compacted.max(0)..state.compacted)?;
+        Ok((versions + tombstones, state))
     }
 
     fn reclaim_values(
@@ -181,6 +182,8 @@ impl Store {
             if how == Thoroughness::Thrifty { self.engine().file_bytes_max() } else { 0 };
         let mut files = self.engine().files(Column::Values)?;
         files.sort_by(|one, other| one.first.cmp(&other.first));
+
+        // The run of neighbouring files that the next file may join.
         let mut open: Option<Rewrite> = None;
         for span in files {
             let unreadable = self.unreadable_values(compacted, &span)?;
@@ -188,10 +191,17 @@ impl Store {
                 !unreadable.is_empty() && how.rewrites(unreadable.len() as u64, span.rows);
             let is_small =
                 span.bytes < bytes_max / SMALL_SHARE && span.rows < MERGED_ROWS_MAX / SMALL_SHARE;
-            let next = Rewrite { span, files: 1, unreadable, frees_space };
-            match (&mut open, (frees_space || is_small).then_some(next)) {
-                (Some(open), Some(next)) if open.joins(&next, bytes_max) => open.join(next),
-                (_, next) => is_complete &= self.drop_values(std::mem::replace(&mut open, next))?,
+            let file = Rewrite { span, files: 1, unreadable, frees_space };
+            if !frees_space && !is_small {
+                // The file stays as it is, and so ends the run of neighbours.
+                is_complete &= self.drop_values(open.take())?;
+            } else if let Some(open) = &mut open
+                && open.joins(&file, bytes_max)
+            {
+                open.join(file);
+            } else {
+                let finished = open.replace(file);
+                is_complete &= self.drop_values(finished)?;
             }
         }
         is_complete &= self.drop_values(open)?;
@@ -240,9 +250,9 @@ impl Store {
         let end = successor(&file.last);
         let mut cursor = self.engine().newest().scan(Column::Garbage, &file.first, Some(&end))?;
         while let Some((position, row)) = cursor.row() {
-            let ended = codec::decode_position(row);
-            if ended.ok_or_else(|| codec::damaged_row(Column::Garbage, position))?.main <= compacted
-            {
+            let damaged = || codec::damaged_row(Column::Garbage, position);
+            let ended_at = codec::decode_position(row).ok_or_else(damaged)?;
+            if ended_at.main <= compacted {
                 found.push(Bytes::copy_from_slice(position));
             }
             cursor.advance()?;

@@ -77,19 +77,21 @@ impl Store {
             take_over: take_over(reads)?,
             hand_over: hand_over(reads)?,
         };
+
         // A standby without its role would accept writes.
         let has_served = machine.take_over.is_some_and(|it| it.serves());
-        let lacks_role = match (machine.standby, machine.hand_over) {
-            (Some(_), hand_over) => has_served && hand_over.is_none(),
-            (None, hand_over) => {
-                !has_served && (machine.take_over.is_some() || hand_over.is_some())
-            }
+        let lacks_role = if machine.standby.is_some() {
+            // A cluster that has taken over becomes a standby again only by a hand-over.
+            has_served && machine.hand_over.is_none()
+        } else {
+            !has_served && (machine.take_over.is_some() || machine.hand_over.is_some())
         };
         if machine.level() != level || lacks_role {
             return Err(
                 damaged("the data in column meta does not match its feature level").of_rows()
             );
         }
+
         self.counts().load(reads)?;
         let applied = Applied { index: state.applied_index, term: state.applied_term };
         let configuration = reads.get(Column::Meta, META_CONFIGURATION)?.unwrap_or_default();
@@ -148,9 +150,10 @@ fn membership(reads: &dyn Reads) -> Result<Membership, Fault> {
     };
     let mut found = Membership::default();
     for (id, member) in read_all(reads, Column::Members, decode)? {
-        match member {
-            Some(member) => _ = found.members.insert(id, member),
-            None => _ = found.removed.insert(id),
+        if let Some(member) = member {
+            found.members.insert(id, member);
+        } else {
+            found.removed.insert(id);
         }
     }
     Ok(found)
@@ -167,7 +170,7 @@ fn alarms(reads: &dyn Reads) -> Result<Alarms, Fault> {
 
 /// A row whose key and value are a number each.
 fn two_numbers(key: &[u8], row: &[u8]) -> Option<(i64, i64)> {
-    decode_number(key).zip(decode_number(row))
+    Some((decode_number(key)?, decode_number(row)?))
 }
 
 /// Decodes every row of a column.

@@ -11,8 +11,8 @@ use super::codec::encode_number;
 /// the first), and whether it agreed (1).
 pub(super) fn encode_standby(standby: &Standby) -> Vec<u8> {
     let stopped = standby.stopped.map_or(0, |it| it as u8);
-    let (revision, is_equal) =
-        standby.comparison.map_or((0, false), |it| (it.revision, it.is_equal));
+    let Comparison { revision, is_equal } =
+        standby.comparison.unwrap_or(Comparison { revision: 0, is_equal: false });
     let id = standby.source_cluster_id.to_be_bytes();
     let bump = encode_number(standby.source_bump.unwrap_or(0));
     [&id[..], &bump, &[stopped], &encode_number(revision), &[is_equal.into()]].concat()
@@ -34,16 +34,18 @@ pub(super) fn decode_standby(row: &[u8]) -> Option<Standby> {
 /// The row `meta/take-over`: the attempt (8), the source's cluster id (8), the revision of its bump
 /// (8; 0 for none), its last revision (8), the phase (1), and why it was undone (1; otherwise 0).
 /// A byte 1 follows if the source is metastore.
-pub(super) fn encode_take_over(it: &TakeOver) -> Vec<u8> {
-    let phase = match it.phase {
+pub(super) fn encode_take_over(take_over: &TakeOver) -> Vec<u8> {
+    let TakeOver { attempt, phase, source_kind, source_cluster_id, source_bump, revision } =
+        *take_over;
+    let phase = match phase {
         Phase::Fencing => [1, 0],
         Phase::Undone(cause) => [2, cause as u8],
         Phase::Settling => [3, 0],
         Phase::Finished => [4, 0],
     };
-    let ids = [it.attempt, it.source_cluster_id].map(u64::to_be_bytes);
-    let revisions = [it.source_bump.unwrap_or(0), it.revision].map(i64::to_be_bytes);
-    let kind: &[u8] = if it.source_kind == SourceKind::Metastore { &[1] } else { &[] };
+    let ids = [attempt, source_cluster_id].map(u64::to_be_bytes);
+    let revisions = [source_bump.unwrap_or(0), revision].map(i64::to_be_bytes);
+    let kind: &[u8] = if source_kind == SourceKind::Metastore { &[1] } else { &[] };
     [ids.as_flattened(), revisions.as_flattened(), &phase, kind].concat()
 }
 
@@ -73,8 +75,9 @@ pub(super) fn decode_take_over(row: &[u8]) -> Option<TakeOver> {
 
 /// The row `meta/hand-over`: how often the cluster has handed over (8), the cluster id of its
 /// newest successor (8), and how often that one had handed over (8).
-pub(super) fn encode_hand_over(it: &HandOver) -> Vec<u8> {
-    [it.count, it.successor.cluster_id, it.successor.hand_overs].map(u64::to_be_bytes).concat()
+pub(super) fn encode_hand_over(hand_over: &HandOver) -> Vec<u8> {
+    let HandOver { count, successor } = *hand_over;
+    [count, successor.cluster_id, successor.hand_overs].map(u64::to_be_bytes).concat()
 }
 
 pub(super) fn decode_hand_over(row: &[u8]) -> Option<HandOver> {

@@ -88,8 +88,11 @@ impl StateRow {
             return None;
         };
         let signed: Vec<i64> = signed.iter().map(|it| i64::from_be_bytes(*it)).collect();
-        let [revision, compacted, live_rows, live_bytes, end_bytes, dr, db, fr, fb] = *signed
+        let [revision, compacted, live_rows, live_bytes, end_bytes, ref history @ ..] = *signed
         else {
+            return None;
+        };
+        let [dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] = *history else {
             return None;
         };
         let is_possible =
@@ -103,8 +106,8 @@ impl StateRow {
                 live_rows,
                 live_bytes,
                 end_bytes,
-                dead: DeadTotals { rows: dr, bytes: db },
-                forgotten: DeadTotals { rows: fr, bytes: fb },
+                dead: DeadTotals { rows: dead_rows, bytes: dead_bytes },
+                forgotten: DeadTotals { rows: forgotten_rows, bytes: forgotten_bytes },
             },
         })
     }

@@ -32,8 +32,12 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     pub fn new(engine: Arc<dyn Engine>) -> Self {
-        let (counts, readers, scanned_bytes) = Default::default();
-        Self { engine, counts, readers, scanned_bytes }
+        Self {
+            engine,
+            counts: Arc::default(),
+            readers: Arc::default(),
+            scanned_bytes: Arc::default(),
+        }
     }
 
     pub fn engine(&self) -> &dyn Engine {
@@ -54,11 +58,9 @@ impl Store {
     pub fn is_cached(&self, key: &[u8]) -> bool {
         let Ok(row) = self.engine.cached(Column::Latest, key) else { return false };
         let version = row.as_ref().and_then(|row| codec::decode_row(key, (**row).as_ref()));
-        version.is_none_or(|version| {
-            let position = codec::encode_position(version.modified);
-            version.is_whole()
-                || matches!(self.engine.cached(Column::Values, &position), Ok(Some(_)))
-        })
+        let Some(version) = version else { return true };
+        let position = codec::encode_position(version.modified);
+        version.is_whole() || matches!(self.engine.cached(Column::Values, &position), Ok(Some(_)))
     }
 
     /// Reads the live versions of many keys at once. The result is valid until the next write, so a

@@ -72,7 +72,8 @@ impl Aside {
     pub fn free_space(&self) -> Result<bool, Fault> {
         let large = [Name::State, Name::Log];
         let is_there = large.iter().any(|name| self.kept.has(*name));
-        self.kept.discard(&large).map(|()| is_there)
+        self.kept.discard(&large)?;
+        Ok(is_there)
     }
 
     pub fn delete(&self) -> Result<(), Fault> {

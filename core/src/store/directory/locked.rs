@@ -69,6 +69,13 @@ pub struct Incarnation {
     pub is_moving: bool,
 }
 
+impl Incarnation {
+    /// Earlier releases do not set `is_used`, but store the peer URLs once they have data.
+    fn has_had_data(&self) -> bool {
+        self.is_used || !self.advertised.is_empty()
+    }
+}
+
 /// The settings that must be the same at all first members.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Environment {
@@ -148,10 +155,11 @@ impl Directory {
 
     /// Records that the directory has data. To be called before its member answers any other.
     pub fn mark_used(&self) -> Result<(), Fault> {
-        match self.incarnation()? {
-            incarnation if incarnation.is_used || !incarnation.advertised.is_empty() => Ok(()),
-            incarnation => self.write_incarnation(&Incarnation { is_used: true, ..incarnation }),
+        let incarnation = self.incarnation()?;
+        if incarnation.has_had_data() {
+            return Ok(());
         }
+        self.write_incarnation(&Incarnation { is_used: true, ..incarnation })
     }
 
     /// Writes the file `VOLUME`. Durable on return.
@@ -239,7 +247,8 @@ pub fn identity_of_any_format(directory: &Path) -> Result<Option<Identity>, Faul
 
 /// The cluster that the data in `directory` belongs to, if its identity can be read.
 pub fn cluster_id(directory: &Path) -> Option<u64> {
-    Some(identity_of_any_format(directory).ok()??.cluster_id)
+    let Ok(Some(identity)) = identity_of_any_format(directory) else { return None };
+    Some(identity.cluster_id)
 }
 
 /// `None`: the directory has no incarnation yet, or has lost the data of the one that it had.
@@ -249,8 +258,7 @@ pub fn read_incarnation(directory: &Path) -> Result<Option<Incarnation>, Fault> 
     let known: Option<Incarnation> = serde_json::from_slice(&text)
         .map_err(|error| damaged(format!("{}: {error}", record.path().display())))?;
     let has_data = has_identity(directory)?;
-    // Earlier releases do not set `is_used`, but store the peer URLs once they have data.
-    Ok(known.filter(|it| has_data || !it.is_used && it.advertised.is_empty()))
+    Ok(known.filter(|incarnation| has_data || !incarnation.has_had_data()))
 }
 
 fn has_identity(directory: &Path) -> Result<bool, Fault> {

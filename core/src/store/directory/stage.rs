@@ -64,18 +64,19 @@ impl Stage {
         let is_own = |entry: fs::DirEntry| {
             staged.iter().any(|name| entry.file_name() == name.as_str() && self.has(*name))
         };
-        let is_own = match self.path.read_dir() {
+        let are_all_own = match self.path.read_dir() {
             Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_own)),
             Err(error) if error.kind() == ErrorKind::NotADirectory => false,
             Err(error) if error.kind() == ErrorKind::NotFound => true,
             Err(error) => return Err(io_fault(&self.path, "read", &error)),
         };
-        is_own.then_some(()).ok_or_else(|| {
-            Fault::corrupt(format!(
-                "{}: core needs this name, and did not create what is there; rename it, and try again",
-                self.path.display()
-            ))
-        })
+        if are_all_own {
+            return Ok(());
+        }
+        Err(Fault::corrupt(format!(
+            "{}: core needs this name, and did not create what is there; rename it, and try again",
+            self.path.display()
+        )))
     }
 
     /// Removes these entries, in this order.

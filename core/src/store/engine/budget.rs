@@ -17,7 +17,8 @@ const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
 /// Raft log, and 128 MiB for clients.
 pub const MEMORY_BESIDES: u64 = 256 * MIB;
 /// Compactions get one thread for this many processors, and for this much memory.
-const THREAD_NEEDS: (u64, u64) = (4, 512 * MIB);
+const PROCESSORS_PER_THREAD: u64 = 4;
+const MEMORY_PER_THREAD: u64 = 512 * MIB;
 const COMPACTION_THREADS_MAX: u8 = 12;
 /// Three column families are compacted all the time: `latest`, `history` and `values`.
 const COMPACTIONS_MAX: u8 = 3;
@@ -70,7 +71,7 @@ impl Budget {
     /// to the page cache, which holds the files.
     pub fn of_process(memory_bytes: u64, processors: u64) -> Self {
         let spare = memory_bytes.saturating_sub(MEMORY_BESIDES);
-        let threads = (processors / THREAD_NEEDS.0).min(memory_bytes / THREAD_NEEDS.1);
+        let threads = (processors / PROCESSORS_PER_THREAD).min(memory_bytes / MEMORY_PER_THREAD);
         let files = memory_bytes / MEMORY_PER_OPEN_FILE;
         Self {
             cache_bytes_min: CACHE_BYTES_MIN,

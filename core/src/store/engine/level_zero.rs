@@ -25,13 +25,22 @@ const LEAD_BYTES: i64 = 32 << 20;
 pub(super) struct LevelZero {
     /// Written bytes minus the weight of reads, since the last [`Self::change`].
     recent: AtomicI64,
-    /// The sum of those, within [`LEAD_BYTES`] of zero, and the number of files that was chosen.
-    chosen: Mutex<(i64, u8)>,
+    chosen: Mutex<Choice>,
+}
+
+#[derive(Debug)]
+struct Choice {
+    /// The sum of all values of `recent`, kept within [`LEAD_BYTES`] of zero. It is positive if
+    /// writes prevail.
+    lead: i64,
+    /// The number of files that starts a compaction.
+    files: u8,
 }
 
 impl Default for LevelZero {
     fn default() -> Self {
-        Self { recent: AtomicI64::new(0), chosen: Mutex::new((0, FILES_FOR_READS)) }
+        let choice = Choice { lead: 0, files: FILES_FOR_READS };
+        Self { recent: AtomicI64::new(0), chosen: Mutex::new(choice) }
     }
 }
 
@@ -55,10 +64,14 @@ impl LevelZero {
 
     /// The new number of files that starts a compaction, if it has changed.
     pub(super) fn change(&self) -> Option<u8> {
-        let (lead, files) = &mut *self.chosen.lock();
+        let Choice { lead, files } = &mut *self.chosen.lock();
         *lead = (*lead + self.recent.swap(0, Relaxed)).clamp(-LEAD_BYTES, LEAD_BYTES);
         let wanted = if *lead > 0 { FILES_FOR_WRITES } else { FILES_FOR_READS };
-        (lead.abs() == LEAD_BYTES && std::mem::replace(files, wanted) != wanted).then_some(wanted)
+        if lead.abs() != LEAD_BYTES || *files == wanted {
+            return None;
+        }
+        *files = wanted;
+        Some(wanted)
     }
 }
 

@@ -28,13 +28,15 @@ const OBSOLETE_RATIO: usize = 12;
 const GROWTH_OPTION: &CStr = c"max_manifest_space_amp_pct";
 const GROWTH_DEFAULT: &CStr = c"500";
 
-/// To be called before the database in `directory` is opened: the kernel kills core without a word.
+/// Call this before the database in `directory` is opened: if memory runs out during the open, the
+/// kernel kills core, and nothing is logged.
 pub(crate) fn warn_if_too_large(directory: &Path) {
     /// A start may open a database several times.
     static WARNED_OF: Mutex<Option<PathBuf>> = Mutex::new(None);
-    let Some((path, bytes)) = current(directory).filter(|(_, bytes)| *bytes > LARGE_BYTES) else {
+    let Some((path, bytes)) = current(directory) else { return };
+    if bytes <= LARGE_BYTES {
         return;
-    };
+    }
     // A deleted table takes at least 80 bytes in the file, and at most 105 in memory.
     let needed = MEMORY_BESIDES + bytes + bytes / 2;
     if let Some(limit) = cgroup::limits().memory_bytes.filter(|limit| *limit < needed)

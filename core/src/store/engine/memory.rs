@@ -19,7 +19,10 @@ type Rows = BTreeMap<Vec<u8>, Bytes>;
 
 /// All columns at one moment.
 #[derive(Debug, Clone, Default)]
-struct Columns([Arc<Rows>; COLUMNS], Damage);
+struct Columns {
+    rows: [Arc<Rows>; COLUMNS],
+    damage: Damage,
+}
 
 /// The rows that cannot be read: the number of the column, and the key.
 type Damage = Arc<BTreeSet<(usize, Vec<u8>)>>;
@@ -86,7 +89,7 @@ impl MemoryEngine {
         let mut state = self.state.lock();
         let State { newest, flushed, .. } = &mut *state;
         for columns in [newest, flushed] {
-            Arc::make_mut(&mut columns.1).insert((column as usize, key.to_vec()));
+            Arc::make_mut(&mut columns.damage).insert((column as usize, key.to_vec()));
         }
     }
 
@@ -115,12 +118,12 @@ impl MemoryEngine {
 impl Columns {
     #[expect(clippy::indexing_slicing, reason = "the array has an element for every column")]
     fn rows(&self, column: Column) -> &Arc<Rows> {
-        &self.0[column as usize]
+        &self.rows[column as usize]
     }
 
     #[expect(clippy::indexing_slicing, reason = "the array has an element for every column")]
     fn rows_mut(&mut self, column: Column) -> &mut Rows {
-        Arc::make_mut(&mut self.0[column as usize])
+        Arc::make_mut(&mut self.rows[column as usize])
     }
 
     fn apply(&mut self, batch: &Batch) {
@@ -208,14 +211,14 @@ impl Engine for MemoryEngine {
     }
 
     fn verify(&self) -> Result<(), Fault> {
-        let damage = Arc::clone(&self.state.lock().newest.1);
+        let damage = Arc::clone(&self.state.lock().newest.damage);
         let Some((_, key)) = damage.first() else { return Ok(()) };
         Column::ALL.iter().try_for_each(|column| check(&damage, *column, key))
     }
 
     fn physical_bytes(&self) -> u64 {
         let state = self.state.lock();
-        let rows = state.newest.0.iter().flat_map(|rows| rows.iter());
+        let rows = state.newest.rows.iter().flat_map(|rows| rows.iter());
         rows.map(|(key, value)| (key.len() + value.len()) as u64).sum()
     }
 }
@@ -242,7 +245,7 @@ impl Reads for MemoryEngine {
 
 impl Reads for Columns {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        check(&self.1, column, key)?;
+        check(&self.damage, column, key)?;
         Ok(self.rows(column).get(key).cloned())
     }
 
@@ -281,11 +284,15 @@ impl MemoryCursor {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Self, Fault> {
-        let rows = Arc::clone(columns.rows(column));
-        let damage = Arc::clone(&columns.1);
-        let bounds = (from.to_vec(), to.map(<[u8]>::to_vec));
-        let mut cursor =
-            Self { rows, column, damage, order, from: bounds.0, to: bounds.1, current: None };
+        let mut cursor = Self {
+            rows: Arc::clone(columns.rows(column)),
+            column,
+            damage: Arc::clone(&columns.damage),
+            order,
+            from: from.to_vec(),
+            to: to.map(<[u8]>::to_vec),
+            current: None,
+        };
         cursor.move_to(match order {
             Order::Ascending => Bound::Included(from),
             Order::Descending => to.map_or(Bound::Unbounded, Bound::Excluded),
@@ -303,7 +310,10 @@ impl MemoryCursor {
             |key: &Vec<u8>| *key >= self.from && self.to.as_ref().is_none_or(|to| key < to);
         let inside = next.filter(|(key, _)| is_inside(key));
         self.current = inside.map(|(key, value)| (key.clone(), value.clone()));
-        self.current.as_ref().map_or(Ok(()), |(key, _)| check(&self.damage, self.column, key))
+        match &self.current {
+            Some((key, _)) => check(&self.damage, self.column, key),
+            None => Ok(()),
+        }
     }
 }
 

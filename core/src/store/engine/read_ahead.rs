@@ -79,7 +79,9 @@ impl ReadAhead {
             let shared = Arc::clone(&self.shared);
             let read = read.clone();
             let builder = Builder::new().name("read-ahead".to_owned());
-            self.threads.extend(builder.spawn(move || shared.work(read)).ok());
+            if let Ok(thread) = builder.spawn(move || shared.work(read)) {
+                self.threads.push(thread);
+            }
         }
     }
 
@@ -135,7 +137,9 @@ impl Shared {
     /// Ends this thread's last read, and waits for a key. Returns `None` when the queue is closed.
     fn next(&self, done: Option<Purpose>) -> Option<(Vec<u8>, Purpose)> {
         let mut queue = self.queue.lock();
-        queue.list_reads -= usize::from(done == Some(Purpose::List));
+        if done == Some(Purpose::List) {
+            queue.list_reads -= 1;
+        }
         let purpose = loop {
             if queue.is_closed {
                 return None;
@@ -146,7 +150,9 @@ impl Shared {
             }
         };
         let key = queue.keys(purpose).pop_front()?;
-        queue.list_reads += usize::from(purpose == Purpose::List);
+        if purpose == Purpose::List {
+            queue.list_reads += 1;
+        }
         let has_more = queue.next_purpose(log_needs_share()).is_some();
         drop(queue);
         // Each thread wakes the next one, so that the reader pays for only one wake-up.

@@ -75,10 +75,12 @@ impl RocksEngine {
         let volume = path.parent().map_or(0, volume_bytes);
         let removals = Removals::default();
         let memory = Memory::new(budget, volume);
-        let columns = Column::ALL.iter();
-        let columns = columns.map(|it| Ok((it.name(), of_column(*it, &memory, &removals)?)));
-        let columns: Result<Vec<_>, rocksdb::Error> = columns.collect();
-        let columns = columns.map_err(|error| fault(path, &error))?;
+        let mut columns = Vec::new();
+        for column in Column::ALL {
+            let options =
+                of_column(column, &memory, &removals).map_err(|error| fault(path, &error))?;
+            columns.push((column.name(), options));
+        }
         let db = open_columns(path, is_new, &memory, columns)?;
         let mut engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
         let db = Arc::clone(&engine.db);
@@ -155,7 +157,7 @@ impl RocksEngine {
 }
 
 #[expect(clippy::indexing_slicing, reason = "there is a family for every column")]
-fn of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFamily {
+fn family_of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFamily {
     families[column as usize]
 }
 
@@ -233,7 +235,7 @@ impl Engine for RocksEngine {
         self.write_load.wrote(bytes);
         let mut writes = WriteBatch::with_capacity_bytes(bytes);
         for (column, write) in batch.iter() {
-            let family = of(&families, column);
+            let family = family_of(&families, column);
             match write {
                 WriteRef::Put { key, value } => writes.put_cf(family, key, value),
                 WriteRef::Delete { key } => writes.delete_cf(family, key),
@@ -349,12 +351,15 @@ impl Engine for RocksEngine {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         let files = self.db.live_files().map_err(|error| self.fault(&error))?;
-        let waits = |it: &LiveFile| it.level == 0 && it.column_family_name == Column::Latest.name();
-        let are_deferred = files.iter().filter(|it| waits(it)).count() > FILES_FOR_READS.into();
+        let awaits_compaction =
+            |file: &LiveFile| file.level == 0 && file.column_family_name == Column::Latest.name();
+        // While writes prevail, more files than usual wait in level 0 (`level_zero.rs`).
+        let waiting = files.iter().filter(|file| awaits_compaction(file)).count();
+        let are_deferred = waiting > FILES_FOR_READS.into();
         for file in files {
-            let family = self.db.cf_handle(&file.column_family_name);
-            let has_obsolete_rows = file.num_deletions > 0 || are_deferred && waits(&file);
-            if let Some(family) = family.filter(|_| has_obsolete_rows) {
+            let has_obsolete_rows =
+                file.num_deletions > 0 || (are_deferred && awaits_compaction(&file));
+            if has_obsolete_rows && let Some(family) = self.db.cf_handle(&file.column_family_name) {
                 self.db.compact_range_cf_opt(family, file.start_key, file.end_key, &options);
             }
         }

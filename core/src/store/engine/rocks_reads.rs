@@ -24,7 +24,8 @@ impl RocksEngine {
 
     fn multi_get<'e, T>(
         &'e self,
-        (column, keys): (Column, &[&[u8]]),
+        column: Column,
+        keys: &[&[u8]],
         mut options: ReadOptions,
         take: impl Fn(DBPinnableSlice<'e>) -> T,
     ) -> Result<Vec<Option<T>>, Fault> {
@@ -80,7 +81,7 @@ impl Reads for RocksEngine {
     }
 
     fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
-        self.multi_get((column, keys), ReadOptions::default(), |row| Bytes::copy_from_slice(&row))
+        self.multi_get(column, keys, ReadOptions::default(), |row| Bytes::copy_from_slice(&row))
     }
 
     fn get_many_pinned(
@@ -88,7 +89,7 @@ impl Reads for RocksEngine {
         column: Column,
         keys: &[&[u8]],
     ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
-        self.multi_get((column, keys), ReadOptions::default(), |row| Box::new(row) as _)
+        self.multi_get(column, keys, ReadOptions::default(), |row| Box::new(row) as _)
     }
 
     fn read_ahead(&self, values: &[&[u8]], purpose: Purpose) {
@@ -150,7 +151,7 @@ impl Reads for RocksSnapshot<'_> {
     }
 
     fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
-        self.engine.multi_get((column, keys), self.options(), |row| Bytes::copy_from_slice(&row))
+        self.engine.multi_get(column, keys, self.options(), |row| Bytes::copy_from_slice(&row))
     }
 
     fn get_many_pinned(
@@ -158,7 +159,7 @@ impl Reads for RocksSnapshot<'_> {
         column: Column,
         keys: &[&[u8]],
     ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
-        self.engine.multi_get((column, keys), self.options(), |row| Box::new(row) as _)
+        self.engine.multi_get(column, keys, self.options(), |row| Box::new(row) as _)
     }
 
     fn read_ahead(&self, values: &[&[u8]], purpose: Purpose) {

@@ -44,11 +44,13 @@ fn estimate(db: &DB, family: &ColumnFamily, file: &LiveFile) -> Result<u64, Erro
         if bytes >= SAMPLE_BYTES {
             let sizes = db.get_approximate_sizes_cf(family, &[Range::new(first, key)]);
             let sampled: u64 = sizes.iter().sum();
-            return Ok((rows * file.size as u64).checked_div(sampled).unwrap_or(0).max(rows));
+            let extrapolated = (rows * file.size as u64).checked_div(sampled).unwrap_or(0);
+            return Ok(extrapolated.max(rows));
         }
         rows += 1;
         bytes = bytes + key.len() + row.len();
         cursor.next();
     }
-    cursor.status().map(|()| rows)
+    cursor.status()?;
+    Ok(rows)
 }

@@ -22,7 +22,9 @@ pub(super) struct Table {
 pub(super) fn choose(mut tables: Vec<Table>, bytes_max: u64) -> Vec<Table> {
     tables.sort_by_cached_key(|table| {
         let grows = GROWING.iter().any(|column| column.name() == table.column);
-        (grows, Reverse((table.name.len(), table.name.clone())))
+        // A longer name contains a higher number.
+        let newest_first = Reverse((table.name.len(), table.name.clone()));
+        (grows, newest_first)
     });
     let mut left = bytes_max;
     tables.retain(|table| {

@@ -19,8 +19,14 @@ pub(super) struct WriteLoad {
     /// Both count from the last [`Self::is_busy`].
     written_bytes: AtomicU64,
     flushes: AtomicU64,
-    /// The time of that call, and the bytes in the bucket.
-    bucket: Mutex<Option<(Instant, u64)>>,
+    /// `None` before the first such call.
+    bucket: Mutex<Option<Bucket>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Bucket {
+    measured_at: Instant,
+    bytes: u64,
 }
 
 impl WriteLoad {
@@ -37,11 +43,14 @@ impl WriteLoad {
         let written = self.written_bytes.swap(0, Relaxed);
         let flushed = self.flushes.swap(0, Relaxed) * BYTES_PER_FLUSH;
         let mut bucket = self.bucket.lock();
-        let bytes = bucket.map_or(0, |(then, bytes)| {
-            let leaked = ((now - then).as_secs_f64() * BYTES_PER_SECOND) as u64;
-            (bytes + written).saturating_sub(flushed + leaked).min(BUCKET_BYTES)
-        });
-        *bucket = Some((now, bytes));
+        let bytes = match *bucket {
+            None => 0,
+            Some(Bucket { measured_at, bytes }) => {
+                let leaked = ((now - measured_at).as_secs_f64() * BYTES_PER_SECOND) as u64;
+                (bytes + written).saturating_sub(flushed + leaked).min(BUCKET_BYTES)
+            }
+        };
+        *bucket = Some(Bucket { measured_at: now, bytes });
         bytes > BUCKET_BYTES / 2
     }
 }

@@ -69,7 +69,10 @@ pub(in crate::store) fn deletes(reads: &dyn Reads, revisions: Range<i64>) -> Res
     let mut cursor = reads.scan(Column::Births, &from, Some(&to))?;
     let mut count = 0;
     while let Some((_, row)) = cursor.row() {
-        count += u64::from(row.first() == Some(&0));
+        let is_delete = row.first() == Some(&0);
+        if is_delete {
+            count += 1;
+        }
         cursor.advance()?;
     }
     Ok(count)

@@ -28,8 +28,15 @@ pub(super) struct RowChecksum {
 pub(super) struct Room<'d> {
     /// The most checksums in memory. At least 2.
     pub checksums: usize,
-    /// The directory of the scratch file, and the bytes of its volume that must stay free.
-    pub disk: Option<(&'d Path, u64)>,
+    pub disk: Option<ScratchDisk<'d>>,
+}
+
+/// Where the scratch file is written.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ScratchDisk<'d> {
+    pub directory: &'d Path,
+    /// The bytes of the volume that must stay free.
+    pub keep_free: u64,
 }
 
 /// Collects checksums whose positions are before [`Self::before`].
@@ -53,7 +60,9 @@ impl<'d> Runs<'d> {
         // The body leaves out the high bytes that are zero.
         let body = u64::from(len) << 32 | u64::from(crc);
         let used = 8 - body.leading_zeros() as usize / 8;
-        self.sorter.push(at, &[body.to_le_bytes().split_at(used).0]);
+        let bytes = body.to_le_bytes();
+        let (low_bytes, _zeros) = bytes.split_at(used);
+        self.sorter.push(at, &[low_bytes]);
         if self.sorter.records_in_memory() >= self.room.checksums && !self.spill() {
             self.room.disk = None;
             self.before = self.sorter.discard_later_half().unwrap_or(self.before);
@@ -63,10 +72,9 @@ impl<'d> Runs<'d> {
     /// Returns whether the checksums in memory were moved to the file.
     fn spill(&mut self) -> bool {
         let needed = (self.sorter.records_in_memory() * (HEAD_BYTES_MAX + 8)) as u64;
-        self.room.disk.is_some_and(|(directory, kept)| {
-            free_bytes(directory).saturating_sub(kept) > needed
-                && self.sorter.spill(directory).is_ok()
-        })
+        let Some(ScratchDisk { directory, keep_free }) = self.room.disk else { return false };
+        free_bytes(directory).saturating_sub(keep_free) > needed
+            && self.sorter.spill(directory).is_ok()
     }
 
     /// Visits the checksums before [`Self::before`], in the order of their positions.
@@ -77,7 +85,8 @@ impl<'d> Runs<'d> {
             while let Some(at) = merge.next_key()?.filter(|at| *at < self.before) {
                 let mut bytes = [0; 8];
                 let body = merge.body()?;
-                body.read_exact(bytes.split_at_mut(body.limit().min(8) as usize).0)?;
+                let (low_bytes, _zeros) = bytes.split_at_mut(body.limit().min(8) as usize);
+                body.read_exact(low_bytes)?;
                 let body = u64::from_le_bytes(bytes);
                 visit(RowChecksum { at, crc: body as u32, len: (body >> 32) as u32 });
             }
@@ -106,12 +115,13 @@ mod tests {
         ) {
             let directory = tempfile::tempdir().unwrap();
             let end = Revision::start_of(i64::MAX);
-            let mut runs = Runs::new(Room { checksums, disk: Some((directory.path(), 0)) }, end);
+            let disk = ScratchDisk { directory: directory.path(), keep_free: 0 };
+            let mut runs = Runs::new(Room { checksums, disk: Some(disk) }, end);
             let mut all = Vec::new();
             for (sub, (main, crc, len)) in (0..).zip(rows) {
                 if sub == full_at {
                     prop_assert_eq!(runs.before(), end);
-                    runs.room.disk = Some((directory.path(), u64::MAX));
+                    runs.room.disk = Some(ScratchDisk { keep_free: u64::MAX, ..disk });
                 }
                 let checksum = RowChecksum { at: Revision::new(main >> (crc % 64), sub), crc, len };
                 all.push(checksum);

@@ -30,7 +30,7 @@ pub(super) struct Place {
 
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
-    /// None of them is without chunks.
+    /// Each group contains at least one chunk.
     groups: Vec<Group>,
     /// Whether a chunk may have more than [`CHUNK_KEYS_MAX`] keys.
     may_have_large: bool,
@@ -116,7 +116,9 @@ impl Chunks {
         group.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
         group.may_have_empty |= chunk.keys == 0;
         self.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
-        self.empty += usize::from(chunk.keys == 0);
+        if chunk.keys == 0 {
+            self.empty += 1;
+        }
     }
 
     /// A chunk with too many keys, and its range.
@@ -125,10 +127,10 @@ impl Chunks {
             return None;
         }
         let mut groups = self.groups.iter_mut().enumerate().filter(|(_, it)| it.may_have_large);
-        let large = groups.find_map(|(group, it)| {
-            let chunk = it.chunks.iter().position(|chunk| chunk.keys > CHUNK_KEYS_MAX);
-            it.may_have_large = chunk.is_some();
-            Some(Place { group, chunk: chunk? })
+        let large = groups.find_map(|(index, group)| {
+            let chunk = group.chunks.iter().position(|chunk| chunk.keys > CHUNK_KEYS_MAX);
+            group.may_have_large = chunk.is_some();
+            Some(Place { group: index, chunk: chunk? })
         });
         self.may_have_large = large.is_some();
         let place = large?;

@@ -215,12 +215,9 @@ impl Counts {
             let large = self.counted.write().chunks.find_large();
             let Some((place, range)) = large else { return Ok(()) };
             let mut parts = vec![Chunk { start: range.start().as_ref().into(), keys: 0 }];
-            visit_live(self.live(reads), &range, &mut |key| match parts
-                .last_mut()
-                .filter(|last| last.keys < CHUNK_KEYS)
-            {
-                Some(last) => last.keys += 1,
-                None => parts.push(Chunk { start: key.into(), keys: 1 }),
+            visit_live(self.live(reads), &range, &mut |key| match parts.last_mut() {
+                Some(last) if last.keys < CHUNK_KEYS => last.keys += 1,
+                _ => parts.push(Chunk { start: key.into(), keys: 1 }),
             })?;
             for Chunk { start, keys } in &parts {
                 batch.put(Column::Counts, &[start], &[&encode_number(*keys)]);
@@ -252,7 +249,8 @@ pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
         cursor.advance()?;
     }
     batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
-    engine.write(&batch).map(|()| total)
+    engine.write(&batch)?;
+    Ok(total)
 }
 
 fn count_live(live: Live<'_>, range: &KeyRange) -> Result<i64, Fault> {
@@ -294,7 +292,9 @@ impl Counted {
         if !starts_whole {
             ends.push(KeyRange::between(range.start().clone(), Some(start.clone())));
         }
-        ends.extend(until.clone().map(|until| range.starting_at(until)));
+        if let Some(until) = &until {
+            ends.push(range.starting_at(until.clone()));
+        }
         Some(Cover {
             revision: self.revision,
             ends,

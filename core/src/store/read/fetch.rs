@@ -50,11 +50,16 @@ enum Location {
 
 impl<'f> Fetcher<'f> {
     pub(crate) fn new(reads: &'f dyn Reads, detail: Detail, visit: Visit<'f>) -> Self {
-        let waiting = Vec::new();
-        let fault = None;
-        let rows = ROWS_MIN;
-        let whole = BytesMut::new();
-        Self { reads, detail, visit, waiting, waiting_bytes: 0, rows, whole, fault }
+        Self {
+            reads,
+            detail,
+            visit,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            rows: ROWS_MIN,
+            whole: BytesMut::new(),
+            fault: None,
+        }
     }
 
     /// Adds a row. After a `Break` no other row may be added.
@@ -112,9 +117,9 @@ impl<'f> Fetcher<'f> {
         mut rows: &[(Vec<u8>, Version)],
     ) -> Result<ControlFlow<()>, Fault> {
         let Self { reads, detail, visit, whole, .. } = self;
-        let lacks = |version: &Version| *detail == Detail::Whole && !version.is_whole();
+        let lacks_value = |version: &Version| *detail == Detail::Whole && !version.is_whole();
         let versions = rows.iter().map(|(_, version)| version);
-        read_ahead(*reads, versions.filter(|it| lacks(it)), Purpose::List);
+        read_ahead(*reads, versions.filter(|version| lacks_value(version)), Purpose::List);
         while !rows.is_empty() {
             let mut bytes = 0;
             let fitting = rows.iter().take_while(|(_, version)| {
@@ -123,11 +128,13 @@ impl<'f> Fetcher<'f> {
                 has_space
             });
             let (now, later) = rows.split_at(fitting.count());
-            let lacking = now.iter().filter(|(_, it)| lacks(it)).map(|(_, it)| it.modified);
-            let mut values = get_at_positions(*reads, Column::Values, lacking)?.into_iter();
+
+            let lacking = now.iter().filter(|(_, version)| lacks_value(version));
+            let positions = lacking.map(|(_, version)| version.modified);
+            let mut values = get_at_positions(*reads, Column::Values, positions)?.into_iter();
             for (key, version) in now {
                 let mut fields = &version.fields[..];
-                if lacks(version) {
+                if lacks_value(version) {
                     whole.clear();
                     let value = values.next().flatten();
                     let put = value.and_then(|it| version.put_with_value(whole, (*it).as_ref()));
@@ -146,7 +153,7 @@ impl<'f> Fetcher<'f> {
 
 /// The versions of the waiting rows. Large values are still missing.
 fn read_ended(reads: &dyn Reads, waiting: Vec<Waiting>) -> Result<Vec<(Vec<u8>, Version)>, Fault> {
-    let ended = waiting.iter().filter_map(|it| match it.version {
+    let ended = waiting.iter().filter_map(|row| match row.version {
         Location::EndedBy(at) => Some(at),
         Location::Here(_) => None,
     });
@@ -166,7 +173,8 @@ fn ended_version(at: Revision, row: Option<Pinned<'_>>) -> Result<Version, Fault
     let key = codec::encode_position(at);
     let damaged = || codec::damaged_row(Column::Events, &key);
     let row = row.ok_or_else(damaged)?;
-    codec::decode_event(&key, (*row).as_ref()).ok_or_else(damaged)?.ended()?.ok_or_else(damaged)
+    let event = codec::decode_event(&key, (*row).as_ref()).ok_or_else(damaged)?;
+    event.ended()?.ok_or_else(damaged)
 }
 
 /// The version with its value. The value stays in the cache for the next read of that key.
@@ -221,7 +229,8 @@ fn read_ahead<'v>(
 ) {
     let short = versions.skip(1).filter(|version| version.whole_len() < BYTES_MAX);
     let keys: Vec<_> = short.map(|version| codec::encode_position(version.modified)).collect();
-    reads.read_ahead(&keys.iter().map(<[u8; POSITION_LEN]>::as_slice).collect::<Vec<_>>(), purpose);
+    let wanted: Vec<&[u8]> = keys.iter().map(<[u8; POSITION_LEN]>::as_slice).collect();
+    reads.read_ahead(&wanted, purpose);
 }
 
 fn damaged_value(version: &Version) -> Fault {

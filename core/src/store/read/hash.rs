@@ -12,7 +12,7 @@ use metastore_domain::kv::version::{KEY_TAG, put_varint};
 use metastore_domain::{Fault, Revision, RowRef};
 use metastore_messages::free_space::keep_free_bytes;
 
-use super::checksum_runs::{Room, RowChecksum, Runs};
+use super::checksum_runs::{Room, RowChecksum, Runs, ScratchDisk};
 use super::role::source_bump;
 use super::rows::Rows;
 use crate::disk::volume::volume_bytes;
@@ -70,7 +70,11 @@ impl<'r> Entries<'r> {
 
     pub(crate) fn hash(mut self) -> Result<KvHash, Fault> {
         // Twice the free space at which core raises the alarm NOSPACE.
-        let disk = self.reads.directory().map(|it| (it, 2 * keep_free_bytes(volume_bytes(it))));
+        let keep_free = |directory| 2 * keep_free_bytes(volume_bytes(directory));
+        let disk = self
+            .reads
+            .directory()
+            .map(|directory| ScratchDisk { directory, keep_free: keep_free(directory) });
         self.hash_within(Room { checksums: CHECKSUMS_MAX, disk })
     }
 
@@ -88,7 +92,11 @@ impl<'r> Entries<'r> {
             let mut runs = Runs::new(room, end);
             let mut bytes = BytesMut::new();
             let mut is_any_live = bump.is_some();
-            bump.into_iter().filter(|it| from <= it.at).for_each(|it| runs.add(it));
+            if let Some(bump) = bump
+                && from <= bump.at
+            {
+                runs.add(bump);
+            }
             self.visit(&mut |entry| {
                 let at = entry.row.modified;
                 is_any_live |= entry.is_live && at < end;
@@ -307,7 +315,8 @@ mod tests {
         let hash = |revision, checksums, kept_free| {
             let reads = Passes(engine.newest(), Cell::new(0));
             let mut entries = Entries::open(&Rows::new(&reads), revision, -1).unwrap();
-            let room = Room { checksums, disk: Some((directory.path(), kept_free)) };
+            let disk = ScratchDisk { directory: directory.path(), keep_free: kept_free };
+            let room = Room { checksums, disk: Some(disk) };
             (entries.hash_within(room).unwrap().hash, reads.1.get())
         };
         for revision in [12, 30, 50] {

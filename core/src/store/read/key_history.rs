@@ -18,7 +18,11 @@ pub enum KeyChange {
 
 /// The newest `most` changes of `key`, newest first.
 pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyChange>, Fault> {
-    let mut changes = Vec::from_iter(rows.live(key)?.map(KeyChange::Put));
+    let mut changes = Vec::new();
+    if let Some(live) = rows.live(key)? {
+        changes.push(KeyChange::Put(live));
+    }
+
     let state = rows.state()?;
     let escaped = codec::escape_key(key);
     let at = |revision| [&escaped[..], &encode_position(Revision::start_of(revision))].concat();
@@ -26,13 +30,20 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
     let to = at(state.revision + 1);
     let mut cursor =
         rows.reads().cursor_in(Order::Descending, Column::History, &from, Some(&to))?;
-    while let Some((name, _)) = cursor.row().filter(|_| changes.len() < most) {
+    while let Some((name, _)) = cursor.row()
+        && changes.len() < most
+    {
         let damaged = || codec::damaged_row(Column::History, name);
-        let position = encode_position(codec::split_history_key(name).ok_or_else(damaged)?.1);
+        let (_, ended_at) = codec::split_history_key(name).ok_or_else(damaged)?;
+        let position = encode_position(ended_at);
         let row = rows.reads().get(Column::Events, &position)?.ok_or_else(damaged)?;
         let event = codec::decode_event(&position, &row).ok_or_else(damaged)?;
-        changes.extend(event.is_delete.then_some(KeyChange::Delete { revision: event.at.main }));
-        changes.extend(event.ended()?.map(KeyChange::Put));
+        if event.is_delete {
+            changes.push(KeyChange::Delete { revision: event.at.main });
+        }
+        if let Some(ended) = event.ended()? {
+            changes.push(KeyChange::Put(ended));
+        }
         cursor.advance()?;
     }
     changes.truncate(most);

@@ -36,11 +36,12 @@ pub(super) fn scan_before(
     live: Live<'_>,
     order: Order,
     range: &KeyRange,
-    (before, newest): (Revision, i64),
+    before: Revision,
+    newest: i64,
     fetcher: &mut Fetcher<'_>,
 ) -> Result<(), Fault> {
     let mut latest = live.cursor(order, range)?;
-    let mut history = History::new(live.reads, order, range, (before, newest))?;
+    let mut history = History::new(live.reads, order, range, before, newest)?;
     let mut flow = ControlFlow::Continue(());
     while flow.is_continue() {
         let ended_key = history.key.as_deref();
@@ -66,6 +67,13 @@ pub(super) fn scan_before(
     Ok(())
 }
 
+/// The positions of the changes that wrote a version and that ended it.
+#[derive(Clone, Copy)]
+pub(super) struct Lifetime {
+    pub made_at: Revision,
+    pub ended_at: Revision,
+}
+
 /// The keys that have rows in `history`, one after the other.
 struct History<'r> {
     reads: &'r dyn Reads,
@@ -75,8 +83,9 @@ struct History<'r> {
     /// The newest visible revision. Rows of later revisions are ignored: a large delete writes them
     /// before it becomes visible.
     newest: i64,
-    /// The current key, `None` behind the last one; and the same as its rows begin.
+    /// The current key; `None` behind the last one.
     key: Option<Vec<u8>>,
+    /// The escaped form of the current key, with which its rows begin.
     escaped: Vec<u8>,
 }
 
@@ -85,9 +94,10 @@ impl<'r> History<'r> {
         reads: &'r dyn Reads,
         order: Order,
         range: &KeyRange,
-        (before, newest): (Revision, i64),
+        before: Revision,
+        newest: i64,
     ) -> Result<Self, Fault> {
-        let cursor = recent::history(reads, order, range, (before, newest))?;
+        let cursor = recent::history(reads, order, range, before, newest)?;
         let mut history =
             Self { reads, cursor, order, before, newest, key: None, escaped: Vec::new() };
         history.read_key()?;
@@ -110,8 +120,10 @@ impl<'r> History<'r> {
         self.escaped.clear();
         if let Some((bytes, _)) = self.cursor.row() {
             let damaged = || codec::damaged_row(Column::History, bytes);
-            self.escaped.extend_from_slice(codec::split_history_key(bytes).ok_or_else(damaged)?.0);
-            self.key = Some(codec::decode_history_key(bytes).ok_or_else(damaged)?.0);
+            let (escaped, _) = codec::split_history_key(bytes).ok_or_else(damaged)?;
+            self.escaped.extend_from_slice(escaped);
+            let (key, _) = codec::decode_history_key(bytes).ok_or_else(damaged)?;
+            self.key = Some(key);
         }
         Ok(())
     }
@@ -126,15 +138,14 @@ impl<'r> History<'r> {
             }
             Order::Descending => self.first_backwards(&wanted)?,
         };
-        let counts = |(made_at, ended_at): &(Revision, Revision)| {
-            *made_at < self.before && ended_at.main <= self.newest
-        };
-        Ok(first.filter(counts).map(|(_, ended_at)| ended_at))
+        let Some(Lifetime { made_at, ended_at }) = first else { return Ok(None) };
+        let counts = made_at < self.before && ended_at.main <= self.newest;
+        Ok(counts.then_some(ended_at))
     }
 
     /// The first version that ended at the position or later. In descending order the newest comes
     /// first, and the cursor cannot turn. So another cursor finds it if the key has many.
-    fn first_backwards(&mut self, wanted: &[u8]) -> Result<Option<(Revision, Revision)>, Fault> {
+    fn first_backwards(&mut self, wanted: &[u8]) -> Result<Option<Lifetime>, Fault> {
         let mut first = None;
         for _ in 0..STEPS_BEFORE_CURSOR {
             let Some(ended) = self.ended_later(self.cursor.as_ref())? else { return Ok(first) };
@@ -146,7 +157,7 @@ impl<'r> History<'r> {
 
     /// Where the version under `cursor` was written and where it ended. `None` when it is not one
     /// of the current key, or ended before the position.
-    fn ended_later(&self, cursor: &dyn Cursor) -> Result<Option<(Revision, Revision)>, Fault> {
+    fn ended_later(&self, cursor: &dyn Cursor) -> Result<Option<Lifetime>, Fault> {
         let Some((bytes, row)) = cursor.row() else { return Ok(None) };
         let damaged = || codec::damaged_row(Column::History, bytes);
         let (key, ended_at) = codec::split_history_key(bytes).ok_or_else(damaged)?;
@@ -154,7 +165,7 @@ impl<'r> History<'r> {
             return Ok(None);
         }
         let made_at = codec::decode_position(row).ok_or_else(damaged)?;
-        Ok(Some((made_at, ended_at)))
+        Ok(Some(Lifetime { made_at, ended_at }))
     }
 
     /// Moves to the first row at or after `wanted`: by steps if it is near.

@@ -73,7 +73,7 @@ impl Prefetched {
 
     fn read_part(&self, reads: &dyn Reads, part: usize) -> Result<(), Fault> {
         let keys = self.keys.chunks(CALL_KEYS).nth(part);
-        let Some((keys, rows)) = keys.zip(self.parts.get(part)) else { return Ok(()) };
+        let (Some(keys), Some(rows)) = (keys, self.parts.get(part)) else { return Ok(()) };
         if rows.get().is_some() || self.bytes.load(Ordering::Relaxed) >= BYTES_MAX {
             return Ok(());
         }
@@ -99,7 +99,8 @@ impl Prefetched {
         if self.written.get(index)?.load(Ordering::Relaxed) {
             return None;
         }
-        self.parts.get(index / CALL_KEYS)?.get()?.get(index % CALL_KEYS)
+        let rows = self.parts.get(index / CALL_KEYS)?.get()?;
+        rows.get(index % CALL_KEYS)
     }
 
     fn index(&self, key: &[u8]) -> Option<usize> {

@@ -13,7 +13,7 @@ use super::births::born_from;
 use super::counts::Counts;
 use super::deleted::live::Live;
 use super::fetch::{self, Fetcher};
-use super::past::scan_before;
+use super::past::{Lifetime, scan_before};
 use super::prefetch::Prefetched;
 use crate::store::codec::{self, EventRow, encode_position, row_of_latest};
 use crate::store::columns::Column;
@@ -74,7 +74,7 @@ impl<'r> Rows<'r> {
             return Ok(Some(live));
         }
         match self.first_ended(key, before)? {
-            Some((made_at, ended_at)) if made_at < before => self.ended_by(ended_at),
+            Some(Lifetime { made_at, ended_at }) if made_at < before => self.ended_by(ended_at),
             _ => Ok(None),
         }
     }
@@ -95,18 +95,13 @@ impl<'r> Rows<'r> {
             return Ok(Some(live));
         }
         match self.first_ended(key, Revision::new(at.main, at.sub + 1))? {
-            Some((made_at, ended_at)) if made_at == at => self.ended_by(ended_at),
+            Some(Lifetime { made_at, ended_at }) if made_at == at => self.ended_by(ended_at),
             _ => Ok(None),
         }
     }
 
-    /// The first version of `key` that ended at the position `from` or later: where it was written,
-    /// and where it ended.
-    fn first_ended(
-        &self,
-        key: &[u8],
-        from: Revision,
-    ) -> Result<Option<(Revision, Revision)>, Fault> {
+    /// The first version of `key` that ended at the position `from` or later.
+    fn first_ended(&self, key: &[u8], from: Revision) -> Result<Option<Lifetime>, Fault> {
         let mut start = codec::escape_key(key);
         let key_len = start.len();
         start.extend_from_slice(&encode_position(from));
@@ -118,9 +113,10 @@ impl<'r> Rows<'r> {
             // It belongs to the next key.
             return Ok(None);
         }
-        let ended_at = found.get(key_len..).and_then(codec::decode_position);
-        let ended = codec::decode_position(row).zip(ended_at);
-        ended.map(Some).ok_or_else(|| codec::damaged_row(Column::History, found))
+        let damaged = || codec::damaged_row(Column::History, found);
+        let ended_at = found.get(key_len..).and_then(codec::decode_position).ok_or_else(damaged)?;
+        let made_at = codec::decode_position(row).ok_or_else(damaged)?;
+        Ok(Some(Lifetime { made_at, ended_at }))
     }
 
     /// Visits the versions that `count` changes ended, from the one at `first` on.
@@ -336,7 +332,7 @@ impl Timeline for Rows<'_> {
                 if position.main > newest {
                     self.scan_newest(order, range, &mut fetcher)?;
                 } else {
-                    scan_before(self.live_rows(), order, range, (position, newest), &mut fetcher)?;
+                    scan_before(self.live_rows(), order, range, position, newest, &mut fetcher)?;
                 }
             }
         }
@@ -344,9 +340,10 @@ impl Timeline for Rows<'_> {
     }
 
     fn count(&self, range: &KeyRange, at: At) -> Result<i64, Fault> {
-        let Some((counts, newest)) = self.counts.filter(|_| range.as_single().is_none()) else {
+        let Some((counts, newest)) = self.counts else { return self.scan_count(range, at) };
+        if range.as_single().is_some() {
             return self.scan_count(range, at);
-        };
+        }
         if range.is_empty() {
             return Ok(0);
         }

@@ -42,7 +42,9 @@ pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Delet
             && let Some(ended) = event.ended()?
         {
             page.read_bytes += ended.fields().apart.map_or(0, |apart| apart.len);
-            page.deletions.extend(deletion(rows, event, ended)?);
+            if let Some(deletion) = deletion(rows, event, ended)? {
+                page.deletions.push(deletion);
+            }
         }
         Ok(ControlFlow::Continue(()))
     })?;

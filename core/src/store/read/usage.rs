@@ -114,8 +114,9 @@ impl UsageScan {
 
     /// Whether `earlier` is exact, and the store has not changed since.
     pub fn would_repeat(&self, earlier: &Scanned) -> bool {
-        (earlier.revision, earlier.compacted, earlier.changed_bytes)
-            == (self.first.revision, self.first.compacted, 0)
+        earlier.changed_bytes == 0
+            && earlier.revision == self.first.revision
+            && earlier.compacted == self.first.compacted
     }
 
     /// The bytes that are counted, and about all bytes.
@@ -127,18 +128,17 @@ impl UsageScan {
     pub fn finish(self) -> Scanned {
         let first = self.first.totals;
         let last = self.last.totals;
-        let ended = (last.dead.rows - first.dead.rows, last.dead.bytes - first.dead.bytes);
-        let written = (
-            last.live_rows - first.live_rows + ended.0,
-            last.live_bytes - first.live_bytes + ended.1,
-        );
+        let ended_rows = last.dead.rows - first.dead.rows;
+        let ended_bytes = last.dead.bytes - first.dead.bytes;
+        let written_rows = last.live_rows - first.live_rows + ended_rows;
+        let written_bytes = last.live_bytes - first.live_bytes + ended_bytes;
         let compacted = last.forgotten.bytes - first.forgotten.bytes;
         Scanned {
             sizes: self.census.finish(),
             revision: self.last.revision,
             compacted: self.last.compacted,
-            changed_keys: written.0.max(ended.0).unsigned_abs(),
-            changed_bytes: written.1.max(ended.1).max(compacted).unsigned_abs(),
+            changed_keys: written_rows.max(ended_rows).unsigned_abs(),
+            changed_bytes: written_bytes.max(ended_bytes).max(compacted).unsigned_abs(),
         }
     }
 }

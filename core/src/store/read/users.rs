@@ -1,5 +1,6 @@
 //! Reads users, roles and tokens.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use metastore_domain::Fault;
@@ -43,12 +44,12 @@ pub fn digest(reads: &dyn Reads) -> Result<(u64, u32), Fault> {
     Ok((changes, sum))
 }
 
-fn read_all(reads: &dyn Reads, [from, to]: [&[u8]; 2]) -> Result<Vec<Row>, Fault> {
+fn read_all(reads: &dyn Reads, keys: Range<&[u8]>) -> Result<Vec<Row>, Fault> {
     let mut rows = Vec::new();
-    let mut cursor = reads.cursor(Column::Meta, from, Some(to))?;
+    let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;
     while let Some((key, value)) = cursor.row() {
         // The error names no user: names are the text of clients.
-        rows.push(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, from))?);
+        rows.push(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, keys.start))?);
         cursor.advance()?;
     }
     Ok(rows)

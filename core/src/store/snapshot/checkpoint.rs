@@ -34,9 +34,11 @@ impl Checkpoint {
     /// Removes the checkpoints that an earlier process has left, and no other files.
     pub fn remove_all(data_dir: &Path) -> Result<(), Fault> {
         let parent = data_dir.join(Name::Checkpoints);
-        let entries = fs::read_dir(&parent).into_iter().flatten().flatten();
-        for path in entries.map(|entry| entry.path()).filter(|path| is_checkpoint(path)) {
-            remove_if_exists(&path)?;
+        if let Ok(entries) = fs::read_dir(&parent) {
+            let paths = entries.flatten().map(|entry| entry.path());
+            for path in paths.filter(|path| is_checkpoint(path)) {
+                remove_if_exists(&path)?;
+            }
         }
         // This fails if an operator has added files.
         drop(fs::remove_dir(parent));

@@ -12,8 +12,9 @@ use crate::store::batch::Batch;
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 
-/// The keys of all rows begin with the first, and are below the second.
-const KEYS: [&[u8]; 2] = [b"revisions/", b"revisions0"];
+/// The keys of all rows begin with the prefix, and so are below the end.
+const KEY_PREFIX: &[u8] = b"revisions/";
+const KEYS_END: &[u8] = b"revisions0";
 const ROW_ENTRIES: u64 = 256;
 
 /// Neighbouring entries of one row.
@@ -22,6 +23,7 @@ struct Row {
     first_index: u64,
     entries: u64,
     revision_before: i64,
+    /// A bit for each entry, the lowest bit first. It is set if the entry has raised the revision.
     raised: [u8; 32],
 }
 
@@ -39,8 +41,8 @@ impl EntryRevisions {
         Ok(row.map(|row| Self { row, is_changed: false }))
     }
 
-    /// Records that the entry `index` has taken the store from one revision to another.
-    pub fn note(&mut self, index: u64, (before, after): (i64, i64), batch: &mut Batch) {
+    /// Records that the entry `index` has taken the store from the revision `before` to `after`.
+    pub fn note(&mut self, index: u64, before: i64, after: i64, batch: &mut Batch) {
         if index.is_multiple_of(ROW_ENTRIES) || index != self.row.first_index + self.row.entries {
             self.put(batch);
             self.row = Row { first_index: index, revision_before: before, ..Row::default() };
@@ -79,15 +81,13 @@ pub fn read(reads: &dyn Reads, indexes: RangeInclusive<u64>) -> Result<Vec<Optio
 
 /// Removes all rows: in a new cluster the same indexes are other entries.
 pub fn clear(batch: &mut Batch) {
-    let [from, to] = KEYS;
-    batch.delete_range(Column::Meta, from, to);
+    batch.delete_range(Column::Meta, KEY_PREFIX, KEYS_END);
 }
 
 /// The ring has 65,536 rows. That is 16 million entries, more than 1 GiB of log holds.
 fn key(index: u64) -> Vec<u8> {
-    let [prefix, _] = KEYS;
     let [.., high, low] = (index / ROW_ENTRIES).to_be_bytes();
-    [prefix, &[high, low]].concat()
+    [KEY_PREFIX, &[high, low]].concat()
 }
 
 impl Row {
@@ -111,6 +111,7 @@ impl Row {
     fn revision(&self, index: u64) -> Option<i64> {
         let last = index.checked_sub(self.first_index).filter(|it| *it < self.entries)?;
         let (whole, rest) = self.raised.split_at_checked((last / 8) as usize)?;
+        // The shift drops the bits of later entries.
         let part = rest.first()? << (7 - last % 8);
         let raised: u32 = whole.iter().chain([&part]).map(|byte| byte.count_ones()).sum();
         self.revision_before.checked_add(raised.into())
@@ -133,7 +134,7 @@ mod tests {
         let mut revisions = resumed.unwrap_or_default();
         let mut batch = Batch::default();
         for index in indexes {
-            revisions.note(index, (revision(index - 1), revision(index)), &mut batch);
+            revisions.note(index, revision(index - 1), revision(index), &mut batch);
         }
         revisions.put(&mut batch);
         engine.write(&batch).unwrap();

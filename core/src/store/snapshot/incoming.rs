@@ -62,13 +62,8 @@ impl Incoming {
 
     /// The URLs of [`Self::mark_damaged`]; none if they cannot be read.
     pub fn recorded_urls(&self) -> Vec<String> {
-        self.stage
-            .record(Name::Damaged)
-            .text()
-            .unwrap_or_default()
-            .lines()
-            .map(str::to_owned)
-            .collect()
+        let text = self.stage.record(Name::Damaged).text().unwrap_or_default();
+        text.lines().map(str::to_owned).collect()
     }
 
     /// The file with the URL of the member that has sent the partial snapshot. It lies among that
@@ -79,8 +74,8 @@ impl Incoming {
 
     /// The size of the files that have arrived.
     pub fn received_bytes(&self) -> u64 {
-        let files = fs::read_dir(self.state()).into_iter().flatten().flatten();
-        files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+        let Ok(files) = fs::read_dir(self.state()) else { return 0 };
+        files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
     }
 
     /// The space for a snapshot. Files of an earlier attempt count: they are reused or removed.

@@ -38,7 +38,9 @@ pub fn undo_unfinished_change(store: &Store) -> Result<u64, Fault> {
     while cursor.row().is_some() {
         let mut batch = Batch::default();
         let mut put_keys = BTreeSet::new();
-        while let Some((at, row)) = cursor.row().filter(|_| batch.encoded_bytes() < BATCH_BYTES) {
+        while let Some((at, row)) = cursor.row()
+            && batch.encoded_bytes() < BATCH_BYTES
+        {
             let event = codec::decode_event(at, row);
             let event = event.ok_or_else(|| codec::damaged_row(Column::Events, at))?;
             undo_event(&event, revision, &mut batch)?;
@@ -66,8 +68,8 @@ fn undo_event(event: &EventRow<'_>, revision: i64, batch: &mut Batch) -> Result<
         batch.delete(Column::Garbage, &[&encode_position(ended.modified)]);
     }
     if fields.lease != 0 && ended.modified.main <= revision {
-        batch
-            .add(&Mutation::Attach { lease: fields.lease, key: Bytes::copy_from_slice(event.key) });
+        let key = Bytes::copy_from_slice(event.key);
+        batch.add(&Mutation::Attach { lease: fields.lease, key });
     }
     Ok(())
 }
@@ -84,9 +86,9 @@ fn detach_from_new_leases(
     }
     let mut cursor = store.engine().newest().cursor(Column::LeaseKeys, &[], None)?;
     while let Some((row_key, _)) = cursor.row() {
-        let parts = row_key.split_at_checked(size_of::<i64>());
-        let parts = parts.and_then(|(lease, key)| Some((codec::decode_number(lease)?, key)));
-        let (lease, key) = parts.ok_or_else(|| codec::damaged_row(Column::LeaseKeys, row_key))?;
+        let damaged = || codec::damaged_row(Column::LeaseKeys, row_key);
+        let (lease, key) = row_key.split_at_checked(size_of::<i64>()).ok_or_else(damaged)?;
+        let lease = codec::decode_number(lease).ok_or_else(damaged)?;
         if put_keys.contains(key)
             && store.newest().live(key)?.is_none_or(|version| version.fields().lease != lease)
         {

@@ -64,27 +64,32 @@ type Visit<'v> = &'v mut dyn FnMut(Row) -> Result<(), Fault>;
 impl<'i> Bolt<'i> {
     /// Reads the metas. `name` stands for the file in errors, and `len` is its size in bytes.
     pub fn open(input: &'i dyn Input, len: u64, name: &str) -> Result<Self, Fault> {
-        let meta_at = |offset: u64| {
+        // The outer error is that of the disk. The inner one says why these bytes are no meta.
+        let meta_at = |offset: u64| -> Result<Result<Meta, &str>, Fault> {
             let mut page = [0; META_LEN];
             if offset + META_LEN as u64 > len {
                 return Ok(Err("it is too short"));
             }
             input.read_at(&mut page, offset).map_err(|error| unreadable(name, offset, &error))?;
-            Ok::<_, Fault>(Meta::decode(&page))
+            Ok(Meta::decode(&page))
         };
         // As in bbolt, the newer meta counts, and the other one if a crash has torn it.
         let mut newest = meta_at(0)?;
+        // The second meta is on the second page. If the first is torn, the page size is unknown.
         for size in PAGE_SIZES {
-            let is_newer = |it: &Meta| newest.map_or(true, |old| old.transaction < it.transaction);
-            if newest.is_ok_and(|it| it.page_size != size) {
+            if newest.is_ok_and(|meta| meta.page_size != size) {
                 continue;
             }
-            if let Some(second) =
-                meta_at(size)?.ok().filter(|it| it.page_size == size && is_newer(it))
-            {
+            let Ok(second) = meta_at(size)? else { continue };
+            let is_newer = match newest {
+                Ok(first) => first.transaction < second.transaction,
+                Err(_torn) => true,
+            };
+            if second.page_size == size && is_newer {
                 newest = Ok(second);
             }
         }
+
         let meta = newest.map_err(|why| {
             let mut head = vec![0; len.min(packed::HEAD_BYTES) as usize];
             match input.read_at(&mut head, 0).ok().and_then(|()| packed::advice(&head)) {
@@ -152,9 +157,11 @@ impl<'i> Bolt<'i> {
         }
         let root = value.get_u64_le();
         let _sequence = value.get_u64_le();
-        let mut plain = |row: Row| match row.is_bucket {
-            true => Err(self.damaged_at(row.page, "a row of etcd is marked as a bucket")),
-            false => visit(row),
+        let mut plain = |row: Row| {
+            if row.is_bucket {
+                return Err(self.damaged_at(row.page, "a row of etcd is marked as a bucket"));
+            }
+            visit(row)
         };
         if root != 0 {
             return self.walk(&mut plain).page(page, root);
@@ -166,8 +173,14 @@ impl<'i> Bolt<'i> {
     }
 
     fn walk<'w>(&'w self, visit: Visit<'w>) -> Walk<'w> {
-        let (last, floor) = Default::default();
-        Walk { bolt: self, visit, path: Vec::new(), pages_left: self.meta.pages, last, floor }
+        Walk {
+            bolt: self,
+            visit,
+            path: Vec::new(),
+            pages_left: self.meta.pages,
+            last: Bytes::new(),
+            floor: Bytes::new(),
+        }
     }
 
     /// Reads the page `id`, which is below the number of pages, with its overflow.
@@ -190,7 +203,8 @@ impl<'i> Bolt<'i> {
         }
         if header.overflow > 0 {
             page.resize(bytes as usize, 0);
-            read(page.split_at_mut(page_size as usize).1, (id + 1) * page_size)?;
+            let (_first_page, overflow) = page.split_at_mut(page_size as usize);
+            read(overflow, (id + 1) * page_size)?;
         }
         Ok((page.into(), header))
     }

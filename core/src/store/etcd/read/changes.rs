@@ -63,9 +63,9 @@ pub(super) fn visit_changes(
             return Ok(());
         }
         let expected = before.main.max(compacted).max(Revision::FIRST) + 1;
-        let follows = at == Revision::start_of(expected)
-            || at.main == before.main && at.sub - 1 == before.sub;
-        if at.main > compacted && !follows {
+        let begins_next_revision = at == Revision::start_of(expected);
+        let continues_revision = at.main == before.main && at.sub - 1 == before.sub;
+        if at.main > compacted && !begins_next_revision && !continues_revision {
             let what = format!("changes before revision {} are missing", at.main);
             return Err(bolt.damaged_at(page, what));
         }

@@ -83,7 +83,8 @@ impl Contents {
                 self.has_storage_version = true;
                 let mut numbers = row.value.split(|it| *it == b'.');
                 let mut next = || str::from_utf8(numbers.next()?).ok()?.parse::<u64>().ok();
-                let (major, minor) = next().zip(next()).ok_or_else(damaged)?;
+                let major = next().ok_or_else(damaged)?;
+                let minor = next().ok_or_else(damaged)?;
                 if (major, minor) > (3, MINOR_MAX) {
                     return Err(Fault::corrupt(format!(
                         "{}: etcd {major}.{minor} wrote it, and this version reads files up to \
@@ -107,10 +108,13 @@ pub fn leases(bolt: &Bolt<'_>) -> Result<Leases, Fault> {
     Ok(leases)
 }
 
+/// Returns `None` if the row is damaged.
 fn add_lease(leases: &mut Leases, row: &Row) -> Option<()> {
     let Lease { id, ttl, remaining_ttl } = Lease::decode(row.value.as_ref()).ok()?;
     let is_possible = id != 0 && ttl.max(remaining_ttl) <= Leases::TTL_MAX;
-    (is_possible && decode_number(&row.key) == Some(id)).then_some(())?;
+    if !is_possible || decode_number(&row.key) != Some(id) {
+        return None;
+    }
     // Here a time to live of 0 would mean that the lease is being revoked.
     leases.grant(id, ttl.max(1)).ok()?;
     leases.checkpoint(id, remaining_ttl).map(drop)

@@ -52,14 +52,14 @@ impl Description {
                 if name == BUCKET_META && row.key == STORAGE_VERSION {
                     found.storage_version = Some(String::from_utf8_lossy(&row.value).into_owned());
                 } else if name == BUCKET_ALARM {
-                    found.alarms.extend(alarm(&row.key).filter(|it| !found.alarms.contains(it)));
+                    if let Some(kind) = alarm(&row.key)
+                        && !found.alarms.contains(&kind)
+                    {
+                        found.alarms.push(kind);
+                    }
                 } else if name == BUCKET_MEMBERS && found.members.len() < MEMBERS_MAX {
-                    let member = member(&row.value);
-                    found
-                        .members
-                        .push(member.ok_or_else(|| {
-                            bolt.damaged_at(row.page, "a member does not decode")
-                        })?);
+                    let damaged = || bolt.damaged_at(row.page, "a member does not decode");
+                    found.members.push(member(&row.value).ok_or_else(damaged)?);
                 }
                 Ok(())
             })

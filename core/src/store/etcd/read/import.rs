@@ -121,6 +121,7 @@ impl Import<'_, '_> {
                 self.totals.forget(self.totals.dead);
             }
         }
+
         self.wait()?;
         let mut batch = std::mem::replace(&mut self.batch, std::mem::take(&mut self.spare));
         let thread = Builder::new().spawn_scoped(self.threads, move || {
@@ -154,9 +155,8 @@ impl Import<'_, '_> {
             Some(old) if is_delete => writer.remove(kv.key, old),
             // A delete at the compacted revision outlives the version that it ended.
             None if is_delete => {
-                let key = kv.key;
-                let ended = None;
-                let event = LoggedEvent { at, key, is_delete, dead_rows, dead_bytes, ended };
+                let event =
+                    LoggedEvent { at, key: kv.key, is_delete, dead_rows, dead_bytes, ended: None };
                 return Ok(vec![Mutation::LogEvent(event)]);
             }
             old => writer.set(kv.key, old, |at| {
@@ -212,7 +212,7 @@ fn follows(change: &Change, old: Option<&Version>) -> bool {
         None => !change.ends_a_version(),
         Some(_) if change.is_delete => true,
         Some(old) => {
-            (old.create, old.version + 1) == (change.kv.create_revision, change.kv.version)
+            old.create == change.kv.create_revision && old.version + 1 == change.kv.version
         }
     }
 }

@@ -51,7 +51,11 @@ pub(super) fn in_database(bolt: &Bolt<'_>) -> BTreeSet<u64> {
     let mut ids = BTreeSet::new();
     drop(bolt.rows(BUCKET_MEMBERS, &mut |row| {
         let id = str::from_utf8(&row.key).ok().and_then(|it| u64::from_str_radix(it, 16).ok());
-        ids.extend(id.filter(|_| ids.len() < IDS_MAX));
+        if let Some(id) = id
+            && ids.len() < IDS_MAX
+        {
+            ids.insert(id);
+        }
         Ok(())
     }));
     ids
@@ -60,7 +64,9 @@ pub(super) fn in_database(bolt: &Bolt<'_>) -> BTreeSet<u64> {
 /// The index of the Raft snapshot in a file `snap/*.snap`, and its members. `None`: it is damaged.
 pub fn in_snap_file(file: Bytes) -> Option<(u64, BTreeSet<u64>)> {
     let SnapFile { crc, snapshot } = SnapFile::decode(file).ok()?;
-    (crc32c::crc32c(&snapshot) == crc).then_some(())?;
+    if crc32c::crc32c(&snapshot) != crc {
+        return None;
+    }
     let Metadata { conf_state, index } = RaftSnapshot::decode(snapshot).ok()?.metadata?;
     let ConfState { voters, learners } = conf_state?;
     Some((index, voters.into_iter().chain(learners).collect()))

@@ -39,8 +39,11 @@ impl Meta {
             return Err("its version of bbolt or its page size is unknown");
         }
         let _flags = fields.get_u32_le();
-        let [root, _sequence, _freelist, pages, transaction] =
-            [(); 5].map(|()| fields.get_u64_le());
+        let root = fields.get_u64_le();
+        let _sequence = fields.get_u64_le();
+        let _freelist = fields.get_u64_le();
+        let pages = fields.get_u64_le();
+        let transaction = fields.get_u64_le();
         Ok(Self { page_size, root, pages, transaction })
     }
 }
@@ -98,7 +101,9 @@ pub(super) fn elements(
         let mut take = |len: usize| {
             let end = next.checked_add(len).filter(|end| *end <= page.len());
             let end = end.ok_or("an element reaches beyond the page")?;
-            Ok::<_, &str>(page.slice(std::mem::replace(&mut next, end)..end))
+            let taken = page.slice(next..end);
+            next = end;
+            Ok::<_, &str>(taken)
         };
         let key = take(key_len)?;
         Ok(if header.is_leaf {

@@ -53,7 +53,10 @@ pub struct Entry {
 
 impl Entry {
     fn conf_change(&self) -> Option<ConfChange> {
-        (self.kind == CONF_CHANGE).then(|| ConfChange::decode(self.data.clone()).ok())?
+        if self.kind != CONF_CHANGE {
+            return None;
+        }
+        ConfChange::decode(self.data.clone()).ok()
     }
 }
 
@@ -121,7 +124,8 @@ impl Tail {
                 return if offset == 0 && !is_last { Err(at("is missing")) } else { Ok(()) };
             }
             let len = word & (u64::MAX >> 8);
-            let padding = (word >> 63) * ((word >> 56) & 7);
+            let is_padded = word >> 63 == 1;
+            let padding = if is_padded { (word >> 56) & 7 } else { 0 };
             if len > RECORD_BYTES_MAX {
                 return Err(at("has an impossible length"));
             }
@@ -135,10 +139,13 @@ impl Tail {
         }
     }
 
+    /// Returns `None` if the record is damaged.
     fn add(&mut self, record: Bytes) -> Option<()> {
         let Record { kind, crc, data } = Record::decode(record).ok()?;
         let is_first = kind == CHECKSUM && self.crc == 0;
-        (is_first || crc32c::crc32c_append(self.crc, &data) == crc).then_some(())?;
+        if !is_first && crc32c::crc32c_append(self.crc, &data) != crc {
+            return None;
+        }
         self.crc = crc;
         match kind {
             METADATA => self.ids = Ids::decode(data).ok(),
@@ -151,8 +158,10 @@ impl Tail {
     }
 
     fn note_members(&mut self, entry: &Entry) {
-        let is_new = entry.index > self.applied && self.added.len() < IDS_MAX;
-        match entry.conf_change().filter(|_| is_new) {
+        if entry.index <= self.applied || self.added.len() >= IDS_MAX {
+            return;
+        }
+        match entry.conf_change() {
             Some(ConfChange { kind: ADD_VOTER | ADD_LEARNER, member }) => {
                 self.added.insert(member);
             }
@@ -182,7 +191,8 @@ impl Tail {
 /// Allocates only for bytes that exist.
 fn read_up_to(file: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(len.min(4096) as usize);
-    file.take(len).read_to_end(&mut bytes).map(|_len| bytes)
+    file.take(len).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Whether `frame`, which lies at `offset`, has only zeros in one of the sectors that it touches.

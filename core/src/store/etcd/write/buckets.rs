@@ -87,9 +87,9 @@ pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
 
 /// Users and roles each come in the order of their names, one in memory at a time.
 fn visit_auth(reads: &dyn Reads, visit: &mut dyn FnMut(Row) -> Added) -> Added {
-    let [from, to] = auth::TABLES;
-    let damaged = || -> Fault { damaged_row(Column::Meta, from) };
-    let mut cursor = reads.cursor(Column::Meta, from, Some(to))?;
+    let keys = auth::TABLES;
+    let damaged = || -> Fault { damaged_row(Column::Meta, keys.start) };
+    let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;
     while let Some((key, value)) = cursor.row() {
         visit(auth::decode(key, value).ok_or_else(damaged)?)?;
         cursor.advance()?;

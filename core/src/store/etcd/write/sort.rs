@@ -90,13 +90,10 @@ impl<'s> Sorter<'s> {
             return Ok(());
         }
         self.reserved = self.needed;
-        self.records
-            .create_file(self.directory)
-            .map_err(|error| fault(self.directory, "create", &error))?;
-        Ok(self
-            .records
-            .spill(self.directory)
-            .map_err(|error| fault(self.directory, "write", &error))?)
+        let directory = self.directory;
+        self.records.create_file(directory).map_err(|error| fault(directory, "create", &error))?;
+        self.records.spill(directory).map_err(|error| fault(directory, "write", &error))?;
+        Ok(())
     }
 }
 
@@ -118,10 +115,8 @@ impl Runs {
         let unreadable = |error| fault(&self.directory, "read", &error);
         let mut merge = self.sorted.merge(self.memory_bytes).map_err(unreadable)?;
         while let Some(at) = merge.next_key().map_err(unreadable)? {
-            visit(
-                at,
-                &mut Body { unread: merge.body().map_err(unreadable)?, directory: &self.directory },
-            )?;
+            let unread = merge.body().map_err(unreadable)?;
+            visit(at, &mut Body { unread, directory: &self.directory })?;
         }
         Ok(())
     }

@@ -115,8 +115,18 @@ pub(super) fn bucket_value(root: u64) -> [u8; BUCKET_HEADER_LEN] {
     u128::from(root).to_le_bytes()
 }
 
-/// A page and its first key.
-type Child = (Vec<u8>, u64);
+/// A page below a branch.
+#[derive(Default)]
+struct Child {
+    first_key: Vec<u8>,
+    page: u64,
+}
+
+/// The lengths of a row's parts.
+struct Lengths {
+    key: usize,
+    value: usize,
+}
 
 /// One bucket. Its keys must be added in ascending order.
 pub(super) struct Tree<'t, 'o> {
@@ -124,7 +134,7 @@ pub(super) struct Tree<'t, 'o> {
     /// The flags of each element of a leaf.
     flags: u32,
     /// The open leaf: the lengths of its keys and values, their bytes, and its size without header.
-    lengths: Vec<[usize; 2]>,
+    lengths: Vec<Lengths>,
     rows: Vec<u8>,
     leaf_len: usize,
     first_key: Vec<u8>,
@@ -134,8 +144,15 @@ pub(super) struct Tree<'t, 'o> {
 
 impl<'t, 'o> Tree<'t, 'o> {
     pub(super) fn new(pages: &'t mut Pages<'o>, flags: u32) -> Self {
-        let (lengths, rows, first_key, levels) = Default::default();
-        Self { pages, flags, lengths, rows, leaf_len: 0, first_key, levels }
+        Self {
+            pages,
+            flags,
+            lengths: Vec::new(),
+            rows: Vec::new(),
+            leaf_len: 0,
+            first_key: Vec::new(),
+            levels: Vec::new(),
+        }
     }
 
     pub(super) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteError> {
@@ -164,7 +181,7 @@ impl<'t, 'o> Tree<'t, 'o> {
         if self.leaf_len == 0 {
             self.first_key = key.to_vec();
         }
-        self.lengths.push([key.len(), len]);
+        self.lengths.push(Lengths { key: key.len(), value: len });
         self.rows.extend_from_slice(key);
         self.leaf_len += row_len;
         if row_len > room {
@@ -188,8 +205,8 @@ impl<'t, 'o> Tree<'t, 'o> {
         loop {
             let children = self.levels.get_mut(height).map(std::mem::take).unwrap_or_default();
             // Each level but the highest has kept `CHILDREN_MIN` pages.
-            if let [(_, root)] = children.as_slice() {
-                return Ok(*root);
+            if let [root] = children.as_slice() {
+                return Ok(root.page);
             }
             height += 1;
             self.write_branch(height, children)?;
@@ -201,7 +218,7 @@ impl<'t, 'o> Tree<'t, 'o> {
         let count = self.lengths.len();
         let page = self.pages.append(PAGE_LEAF, count, self.leaf_len, &mut |put| {
             let mut distance = count * ELEMENT_LEN;
-            for &[key, value] in &self.lengths {
+            for &Lengths { key, value } in &self.lengths {
                 let element = [self.flags, distance as u32, key as u32, value as u32];
                 put(element.map(u32::to_le_bytes).as_flattened())?;
                 distance = distance + key + value - ELEMENT_LEN;
@@ -213,7 +230,7 @@ impl<'t, 'o> Tree<'t, 'o> {
         self.rows.clear();
         self.leaf_len = 0;
         let first_key = std::mem::take(&mut self.first_key);
-        self.add_child(0, (first_key, page))
+        self.add_child(0, Child { first_key, page })
     }
 
     fn add_child(&mut self, height: usize, child: Child) -> Result<(), WriteError> {
@@ -230,18 +247,18 @@ impl<'t, 'o> Tree<'t, 'o> {
     }
 
     fn write_branch(&mut self, height: usize, children: Vec<Child>) -> Result<(), WriteError> {
-        let len = children.iter().map(|(key, _)| ELEMENT_LEN + key.len()).sum();
+        let len = children.iter().map(|child| ELEMENT_LEN + child.first_key.len()).sum();
         let page = self.pages.append(PAGE_BRANCH, children.len(), len, &mut |put| {
             let mut distance = children.len() * ELEMENT_LEN;
-            for (key, page) in &children {
+            for Child { first_key: key, page } in &children {
                 put([distance as u32, key.len() as u32].map(u32::to_le_bytes).as_flattened())?;
                 put(&page.to_le_bytes())?;
                 distance = distance + key.len() - ELEMENT_LEN;
             }
-            children.iter().try_for_each(|(key, _)| put(key))
+            children.iter().try_for_each(|child| put(&child.first_key))
         })?;
-        let (first_key, _) = children.into_iter().next().unwrap_or_default();
-        self.add_child(height, (first_key, page))
+        let Child { first_key, .. } = children.into_iter().next().unwrap_or_default();
+        self.add_child(height, Child { first_key, page })
     }
 }
 

@@ -176,8 +176,10 @@ impl Gaps {
         let mut segments = self.segments.write();
         // No border can split a segment of such long keys, so each count would pass all its
         // tombstones. Too high a number is safe.
-        let border = segments.begun_until(key).checked_sub(1).and_then(|at| segments.list.get(at));
-        if border.is_some_and(|border| Some(&*border.start) != key.get(..BORDER_BYTES_MAX)) {
+        let index = segments.begun_until(key).checked_sub(1);
+        let segment = index.and_then(|index| segments.list.get(index));
+        let cut_key = key.get(..BORDER_BYTES_MAX);
+        if segment.is_some_and(|segment| Some(&*segment.start) != cut_key) {
             segments.change(key, Keys::at_most_one_less);
         }
         segments.sampler.add(key);
@@ -218,7 +220,7 @@ impl Gaps {
             removed.iter().any(|range| range.contains(a.start()) && range.contains(b.start()))
         };
         for run in uncounted.chunk_by(share_tombstone) {
-            let Some(((_, first), (_, last))) = run.first().zip(run.last()) else { continue };
+            let (Some((_, first)), Some((_, last))) = (run.first(), run.last()) else { continue };
             // Readers must not wait for the disk, so this holds no lock.
             let end = last.end().map(AsRef::as_ref);
             let mut cursor = reads.cursor(self.column, first.start(), end)?;

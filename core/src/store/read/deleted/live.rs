@@ -33,11 +33,16 @@ impl<'r> Live<'r> {
             return self.open(order, range);
         };
         let revision = StateRow::read(reads)?.revision;
-        let rest = Some(range.clone());
-        let range = range.clone();
-        let piece = None;
-        let lowest = None;
-        let mut pieces = Pieces { live: self, gaps, revision, order, range, piece, lowest, rest };
+        let mut pieces = Pieces {
+            live: self,
+            gaps,
+            revision,
+            order,
+            range: range.clone(),
+            piece: None,
+            lowest: None,
+            rest: Some(range.clone()),
+        };
         pieces.find_row()?;
         Ok(Box::new(pieces))
     }

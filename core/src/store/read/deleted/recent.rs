@@ -2,8 +2,9 @@
 //!
 //! Such a read needs only the versions that ended since that position. `history` has them among all
 //! that ever ended in the range; `events` has them among all changes of other keys since then.
-//! Which is less is not known before. So the cursor begins on `history`, and whenever it has moved
-//! four times as often as before, it tries whether about as many events are all there are.
+//! It is not known in advance which column has fewer rows to read. So the cursor begins on
+//! `history`. Whenever its number of moves has quadrupled, it reads a proportional number of
+//! events, and switches to them if no further event follows.
 
 use metastore_domain::{Fault, KeyRange, Order, Revision};
 
@@ -27,16 +28,24 @@ pub(in crate::store::read) fn history<'r>(
     reads: &'r dyn Reads,
     order: Order,
     range: &KeyRange,
-    (before, newest): (Revision, i64),
+    before: Revision,
+    newest: i64,
 ) -> Result<Box<dyn Cursor + 'r>, Fault> {
     let from = codec::escape_key_start(range.start());
     let to = range.end().map(|key| codec::escape_key_start(key));
     let source =
         KeySource::History(reads.cursor_in(order, Column::History, &from, to.as_deref())?);
     let range = range.clone();
-    let moves = 0;
-    let next_try = FIRST_TRY;
-    Ok(Box::new(Recent { reads, order, range, before, newest, source, moves, next_try }))
+    Ok(Box::new(Recent {
+        reads,
+        order,
+        range,
+        before,
+        newest,
+        source,
+        moves: 0,
+        next_try: FIRST_TRY,
+    }))
 }
 
 struct Recent<'r> {

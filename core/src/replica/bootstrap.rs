@@ -37,11 +37,14 @@ pub fn remain_alone(store: &Store, member: u64, added: Vec<u64>) -> Result<usize
             "this member was removed from its cluster: choose another member",
         ));
     };
-    // No other member can supply the entry any more. If the own log has it, it is applied anew.
+
+    // No other member can supply the entry of an unfinished change any more. If this member's log
+    // contains it, it is applied again.
     let events = undo_unfinished_change(store)?;
     if events > 0 {
         tracing::info!(events, "the unfinished part of a large delete was removed");
     }
+
     let own = Member { is_learner: false, is_joining: false, ..own };
     let others = std::mem::replace(&mut membership.members, [(member, own.clone())].into());
     let mut batch = Batch::default();

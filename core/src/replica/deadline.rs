@@ -48,9 +48,9 @@ pub struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// The leader's reading `its_ms` has arrived at `own_ms`.
-    pub(crate) fn heard(term: u64, its_ms: i64, own_ms: i64) -> Self {
-        Self { term, offset_ms: its_ms.saturating_sub(own_ms) }
+    /// The leader's reading `leader_ms` has arrived at `own_ms`.
+    pub(crate) fn heard(term: u64, leader_ms: i64, own_ms: i64) -> Self {
+        Self { term, offset_ms: leader_ms.saturating_sub(own_ms) }
     }
 
     /// The leader's clock shows at least this when this member's clock shows `own_ms`.

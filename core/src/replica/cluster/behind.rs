@@ -5,9 +5,15 @@
 #[derive(Debug)]
 pub(crate) struct Behind {
     timeout_ms: i64,
-    /// The times of the first and the newest report in a series. A gap of more than an election
-    /// timeout starts a new series.
-    reports: Option<(i64, i64)>,
+    /// A gap of more than an election timeout starts a new series.
+    reports: Option<Series>,
+}
+
+/// The times of the first and the newest report in a series.
+#[derive(Debug, Clone, Copy)]
+struct Series {
+    first_ms: i64,
+    last_ms: i64,
 }
 
 impl Behind {
@@ -19,16 +25,19 @@ impl Behind {
 
     /// Records a report of the leader that it has removed entries which this member needs.
     pub(crate) fn record_report(&mut self, now_ms: i64) {
-        let before = self.reports.filter(|(_, last)| now_ms - last <= self.timeout_ms);
-        self.reports = Some((before.map_or(now_ms, |(first, _)| first), now_ms));
+        let first_ms = match self.reports {
+            Some(series) if now_ms - series.last_ms <= self.timeout_ms => series.first_ms,
+            _ => now_ms,
+        };
+        self.reports = Some(Series { first_ms, last_ms: now_ms });
     }
 
     /// Whether the reports have lasted longer than an election timeout, and still arrive. A single
     /// report may be wrong: the leader may not know yet what this member has. And the next leader
     /// may have the entries.
     pub(crate) fn is_confirmed(&self, now_ms: i64) -> bool {
-        self.reports.is_some_and(|(first, last)| {
-            last - first > self.timeout_ms && now_ms - last <= self.timeout_ms
+        self.reports.is_some_and(|Series { first_ms, last_ms }| {
+            last_ms - first_ms > self.timeout_ms && now_ms - last_ms <= self.timeout_ms
         })
     }
 }

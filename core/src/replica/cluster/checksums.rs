@@ -110,6 +110,10 @@ impl OwnSums {
 /// The checksum of a new version, an event, a user, a role or a token. Every other mutation gives
 /// 0, so leases, alarms and members are not compared.
 fn checksum(mutation: &Mutation) -> u32 {
+    // The first byte that is summed. All releases must use the same numbers.
+    const VERSION: u8 = 0;
+    const PUT_EVENT: u8 = 1;
+    const DELETE_EVENT: u8 = 2;
     let of_key = |kind: u8, at: Revision, key: &[u8]| {
         let [main, sub] = [at.main, at.sub].map(i64::to_be_bytes);
         [&main[..], &sub, key]
@@ -118,10 +122,11 @@ fn checksum(mutation: &Mutation) -> u32 {
     };
     match mutation {
         Mutation::SetLive { key, version: Version { modified, fields } } => {
-            crc32c::crc32c_append(of_key(0, *modified, key), fields)
+            crc32c::crc32c_append(of_key(VERSION, *modified, key), fields)
         }
         Mutation::LogEvent(event) => {
-            let sum = of_key(1 + u8::from(event.is_delete), event.at, &event.key);
+            let kind = if event.is_delete { DELETE_EVENT } else { PUT_EVENT };
+            let sum = of_key(kind, event.at, &event.key);
             let dead = [event.dead_rows, event.dead_bytes].map(i64::to_be_bytes).concat();
             let ended = event.ended.as_ref().map_or(&[][..], |version| &version.fields);
             crc32c::crc32c_append(crc32c::crc32c_append(sum, &dead), ended)
@@ -148,7 +153,7 @@ pub(crate) struct ConsistencyCheck {
 }
 
 /// The sum or the hash of one member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Vote {
     pub sum: u64,
     /// The member whose snapshot it has installed. 0: the data is its own, or confirmed.
@@ -173,10 +178,11 @@ pub(crate) enum Remedy {
 }
 
 impl ConsistencyCheck {
-    /// Adds the sum of a member. A sum that comes again counts once.
+    /// Adds the sum of a member, with its [`Vote::origin`]. A sum that comes again counts once.
     pub(crate) fn add(
         &mut self,
-        (member, origin): (u64, u64),
+        member: u64,
+        origin: u64,
         section: SectionSum,
         members: &BTreeMap<u64, Member>,
     ) -> Option<Finding> {
@@ -211,19 +217,22 @@ impl ConsistencyCheck {
         let leader = Follower { id: leader, votes: true, matched: last, is_active: true };
         let members = || once(&leader).chain(followers);
         self.wrong.retain(|id, _| members().any(|it| it.id == *id));
-        let wrong = &mut self.wrong;
-        let repairing = &mut self.repairing;
-        let is_away =
-            |it: &Follower| wrong.contains_key(&it.id) || it.matched + CAUGHT_UP_LAG_MAX < last;
-        repairing.retain(|id| members().any(|it| it.id == *id && is_away(it)));
+        let Self { wrong, repairing, .. } = self;
+
+        // A repair ends when the member has new data and has caught up.
+        let is_unrepaired = |member: &Follower| {
+            wrong.contains_key(&member.id) || member.matched + CAUGHT_UP_LAG_MAX < last
+        };
+        repairing.retain(|id| members().any(|it| it.id == *id && is_unrepaired(it)));
         // Only one active member is repaired at a time.
         if let Some(busy) = members().find(|it| it.is_active && repairing.contains(&it.id)) {
             return wrong.get(&busy.id).map(|at| Remedy::Tell { member: busy.id, at: *at });
         }
+
         let voters = members().filter(|it| it.votes).count();
         let can_spare = |id: u64| {
-            let here = members().filter(|it| it.votes && it.is_active && it.id != id);
-            here.filter(|it| !repairing.contains(&it.id)).count() > voters / 2
+            let others = members().filter(|it| it.votes && it.is_active && it.id != id);
+            others.filter(|it| !repairing.contains(&it.id)).count() > voters / 2
         };
         // An inactive member is not told yet: when it returns, the quorum may need it.
         let next =
@@ -232,9 +241,13 @@ impl ConsistencyCheck {
             repairing.insert(member);
             return wrong.get(&member).map(|at| Remedy::Tell { member, at: *at });
         }
-        let mut needed = members().filter(|it| it.votes && voters <= 2);
-        let member =
-            needed.find(|it| wrong.contains_key(&it.id) && !repairing.contains(&it.id))?.id;
+
+        // Only with one or two voters does every quorum need each of them.
+        if voters > 2 {
+            return None;
+        }
+        let is_waiting = |id: u64| wrong.contains_key(&id) && !repairing.contains(&id);
+        let member = members().find(|it| it.votes && is_waiting(it.id))?.id;
         wrong.remove(&member);
         Some(Remedy::RefuseWrites { member })
     }
@@ -242,7 +255,9 @@ impl ConsistencyCheck {
     /// Records that `member` has replaced the data that was wrong at entry `at`.
     pub(crate) fn record_repaired(&mut self, member: u64, at: u64) {
         // Keeps a finding at another entry: the new data may have been found wrong, too.
-        self.wrong.retain(|id, found_at| (*id, *found_at) != (member, at));
+        if self.wrong.get(&member) == Some(&at) {
+            self.wrong.remove(&member);
+        }
     }
 }
 
@@ -251,7 +266,7 @@ impl ConsistencyCheck {
 pub(crate) fn find_difference(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Finding> {
     let votes = independent(sums);
     let all = votes.len() + members.saturating_sub(sums.len());
-    let has_majority = |sum: &u64| votes.iter().filter(|(it, _)| it == sum).count() > all / 2;
+    let has_majority = |sum: &u64| votes.iter().filter(|vote| vote.sum == *sum).count() > all / 2;
     let Some(right) = sums.values().map(|vote| vote.sum).find(has_majority) else {
         return (sums.len() == members).then_some(Finding::Undecided);
     };
@@ -263,13 +278,18 @@ pub(crate) fn find_difference(sums: &BTreeMap<u64, Vote>, members: usize) -> Opt
 /// several origins, or no member is missing.
 pub fn is_confirmed(hashes: &BTreeMap<u64, Vote>, members: usize) -> bool {
     let votes = independent(hashes);
-    let are_equal = votes.first().map(|(sum, _)| sum) == votes.last().map(|(sum, _)| sum);
+    let are_equal = votes.first().map(|vote| vote.sum) == votes.last().map(|vote| vote.sum);
     are_equal && (votes.len() > 1 || hashes.len() == members)
 }
 
-/// The votes that count, as pairs of sum and origin.
-fn independent(sums: &BTreeMap<u64, Vote>) -> BTreeSet<(u64, u64)> {
-    sums.iter().map(|(id, it)| (it.sum, if it.origin == 0 { *id } else { it.origin })).collect()
+/// The votes that count, in the order of their sums. Members with the same sum and the same origin
+/// share one vote. A member whose data is its own is its own origin.
+fn independent(sums: &BTreeMap<u64, Vote>) -> BTreeSet<Vote> {
+    let with_origin = |(id, vote): (&u64, &Vote)| {
+        let origin = if vote.origin == 0 { *id } else { vote.origin };
+        Vote { sum: vote.sum, origin }
+    };
+    sums.iter().map(with_origin).collect()
 }
 
 #[cfg(test)]
@@ -352,7 +372,7 @@ mod tests {
         let mut found = Vec::new();
         for (member, sums) in (1..).zip(&mut checksums) {
             for section in sums.take_unsent(2, 2) {
-                found.extend(check.add((member, 0), section, &members(&[1, 2, 3])));
+                found.extend(check.add(member, 0, section, &members(&[1, 2, 3])));
             }
         }
         assert_eq!(found, [Finding::Differ(vec![3])]);
@@ -363,7 +383,7 @@ mod tests {
         let mut check = ConsistencyCheck::default();
         for (member, sum) in [(1, 7), (1, 7), (2, 8)] {
             let section = SectionSum { index: 4, sum };
-            assert_eq!(check.add((member, 0), section, &members(&[1, 2, 3])), None);
+            assert_eq!(check.add(member, 0, section, &members(&[1, 2, 3])), None);
         }
     }
 
@@ -441,7 +461,7 @@ mod tests {
     fn members_that_were_removed_do_not_count() {
         let mut check = ConsistencyCheck::default();
         let mut add = |member, sum, ids: &[u64]| {
-            check.add((member, 0), SectionSum { index: 4, sum }, &members(ids))
+            check.add(member, 0, SectionSum { index: 4, sum }, &members(ids))
         };
         let found = [(1, 7), (2, 8), (3, 8), (4, 7)].map(|(id, sum)| add(id, sum, &[1, 2, 3, 4]));
         assert_eq!(found, [None, None, None, Some(Finding::Undecided)]);

@@ -23,8 +23,22 @@ pub(crate) enum Requester {
 struct InFlight {
     term: u64,
     at_ms: i64,
-    /// Each with the number of the first request that was sent after it arrived.
-    requesters: Vec<(u64, Requester)>,
+    requesters: Vec<Asked>,
+}
+
+/// A requester for which a request was sent.
+#[derive(Debug)]
+struct Asked {
+    requester: Requester,
+    /// The number of the first request that was sent after the requester arrived.
+    first_request: u64,
+}
+
+/// A round of reads that waits until its read index is applied.
+#[derive(Debug)]
+struct IndexedRound {
+    round: u64,
+    index: u64,
 }
 
 #[derive(Debug)]
@@ -32,8 +46,7 @@ pub(crate) struct ReadIndexQueue {
     /// The requesters that arrived after the request in flight. The next request is for them.
     waiting: Vec<Requester>,
     in_flight: Option<InFlight>,
-    /// Rounds of reads, each with its read index, that wait for that index to be applied.
-    known: Vec<(u64, u64)>,
+    indexed: Vec<IndexedRound>,
     /// All requests of this process have numbers above `first`.
     first: u64,
     issued: u64,
@@ -48,12 +61,10 @@ impl ReadIndexQueue {
     /// `first` must differ from start to start: a response to an earlier process of this member may
     /// still arrive.
     pub(crate) fn new(first: u64, timeout_ms: i64) -> Self {
-        let waiting = Vec::new();
-        let known = Vec::new();
         Self {
-            waiting,
+            waiting: Vec::new(),
             in_flight: None,
-            known,
+            indexed: Vec::new(),
             first,
             issued: first,
             leadership_checks: 0,
@@ -86,13 +97,18 @@ impl ReadIndexQueue {
         let is_lost = |in_flight: &mut InFlight| {
             in_flight.term != term || now_ms.saturating_sub(in_flight.at_ms) > self.timeout_ms
         };
-        let mut requesters =
-            self.in_flight.take_if(is_lost).map_or_else(Vec::new, |lost| lost.requesters);
-        if self.in_flight.is_some() || requesters.is_empty() && self.waiting.is_empty() {
+        // The requesters of a lost request wait for the next one.
+        let mut requesters = match self.in_flight.take_if(is_lost) {
+            Some(lost) => lost.requesters,
+            None => Vec::new(),
+        };
+        if self.in_flight.is_some() || (requesters.is_empty() && self.waiting.is_empty()) {
             return None;
         }
         self.issued += 1;
-        requesters.extend(self.waiting.drain(..).map(|requester| (self.issued, requester)));
+        let first_request = self.issued;
+        let arrived = self.waiting.drain(..);
+        requesters.extend(arrived.map(|requester| Asked { requester, first_request }));
         self.in_flight = Some(InFlight { term, at_ms: now_ms, requesters });
         Some(self.issued)
     }
@@ -103,15 +119,18 @@ impl ReadIndexQueue {
         let mut members = Vec::new();
         // Ignores responses to requests from before a restart: their index may be too old.
         let is_own = self.first < number && number <= self.issued;
-        let Some(in_flight) = self.in_flight.as_mut().filter(|_| is_own) else { return members };
+        if !is_own {
+            return members;
+        }
+        let Some(in_flight) = &mut self.in_flight else { return members };
         let served: Vec<_> =
-            in_flight.requesters.extract_if(.., |(first, _)| *first <= number).collect();
+            in_flight.requesters.extract_if(.., |asked| asked.first_request <= number).collect();
         if in_flight.requesters.is_empty() {
             self.in_flight = None;
         }
-        for (_, requester) in served {
+        for Asked { requester, .. } in served {
             match requester {
-                Requester::Read(read) => self.known.push((read, index)),
+                Requester::Read(round) => self.indexed.push(IndexedRound { round, index }),
                 Requester::Member { id, request } => {
                     members.push((id, ReadIndex { question: request, index }));
                 }
@@ -127,16 +146,16 @@ impl ReadIndexQueue {
         let is_own = |requester: &Requester| matches!(requester, Requester::Read(_));
         self.waiting.retain(is_own);
         if let Some(in_flight) = &mut self.in_flight {
-            in_flight.requesters.retain(|(_, requester)| is_own(requester));
+            in_flight.requesters.retain(|asked| is_own(&asked.requester));
         }
     }
 
     /// Moves the reads whose index is applied to `ready`.
     pub(crate) fn take_ready(&mut self, applied: u64, ready: &mut Vec<u64>) {
-        self.known.retain(|(read, index)| {
+        self.indexed.retain(|IndexedRound { round, index }| {
             let is_ready = *index <= applied;
             if is_ready {
-                ready.push(*read);
+                ready.push(*round);
             }
             !is_ready
         });

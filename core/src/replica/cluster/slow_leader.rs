@@ -55,14 +55,16 @@ impl SlowLeader {
                 return Verdict::Transfer;
             }
         }
+
         // The log may have refused the entry.
         self.probe.take_if(|probe| probe.index > log.last);
         let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
         let are_others_ahead = log.commit > log.durable;
         // A sync of the commit index alone gives the others nothing to commit.
-        if self.probe.is_some() || !are_others_ahead && log.last > log.durable {
+        if self.probe.is_some() || (!are_others_ahead && log.last > log.durable) {
             return Verdict::Stay;
         }
+
         let others_ms = if are_others_ahead { *self.others_ms.get_or_insert(waited_ms) } else { 0 };
         // Any disk that works is better than one that hangs.
         if are_others_ahead && waited_ms > i64::from(HANG_TIMEOUTS) * timeout_ms {

@@ -23,10 +23,17 @@ pub(crate) struct Spares {
     election_timeout_ms: i64,
     /// Whether each member lacks space, this one too. Members of earlier releases do not report it.
     lacks_space: BTreeMap<u64, bool>,
-    /// The newest verdict of a leader, and its term.
-    verdict: (u64, bool),
+    /// The newest verdict of a leader.
+    verdict: Verdict,
     /// When this member last had no space for entries although it is not spare.
     dropped_at: Option<i64>,
+}
+
+/// Whether the leader of `term` can do without this member.
+#[derive(Debug, Default)]
+struct Verdict {
+    term: u64,
+    is_spare: bool,
 }
 
 /// What this member has found as the leader of `term`.
@@ -34,9 +41,11 @@ pub(crate) struct Spares {
 pub(crate) struct Survey {
     pub(crate) term: u64,
     since_ms: i64,
-    /// The entry that a voter must have, the one that it must have next, and when that one was the
-    /// newest.
-    due: (u64, u64, i64),
+    /// A voter keeps up if it has this entry.
+    required: u64,
+    /// The next value of `required`, and when it was the newest entry.
+    next_required: u64,
+    next_at_ms: i64,
     spare: BTreeSet<u64>,
     /// The voters that have space and keep up.
     healthy: Vec<Follower>,
@@ -69,12 +78,12 @@ impl Spares {
 
     /// Records the verdict of the leader of `term` on whether this member is spare.
     pub(crate) fn record_verdict(&mut self, term: u64, is_spare: bool) {
-        self.verdict = (term, is_spare);
+        self.verdict = Verdict { term, is_spare };
     }
 
     /// Whether this member is spare. Without a leader, the verdict of the last one holds.
     pub(crate) fn is_spare(&self, term: u64, leader: u64) -> bool {
-        self.verdict.1 && (self.verdict.0 == term || leader == 0)
+        self.verdict.is_spare && (self.verdict.term == term || leader == 0)
     }
 
     /// This member is not spare, and has no space for entries. Returns whether that was so before.
@@ -90,48 +99,56 @@ impl Spares {
         self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
     }
 
-    /// On the leader of `term`: finds the spare members. `own` is the leader, with the newest entry
-    /// of its log. `previous` is the last result; one of another term is ignored.
+    /// On the leader of `term`: finds the spare members. `leader` has the newest entry of its log.
+    /// `previous` is the last result; one of another term is ignored.
     pub(crate) fn update(
         &mut self,
         previous: Option<Survey>,
         term: u64,
         now_ms: i64,
-        own: Follower,
+        leader: Follower,
         followers: &[Follower],
     ) -> Survey {
         let Self { lacks_space, election_timeout_ms, .. } = self;
-        let mut survey = previous.filter(|it| it.term == term).unwrap_or_else(|| Survey {
-            term,
-            since_ms: now_ms,
-            due: (0, own.matched, now_ms),
-            ..Survey::default()
-        });
-        if now_ms - survey.due.2 > LAG_TIMEOUTS * *election_timeout_ms {
-            survey.due = (survey.due.1, own.matched, now_ms);
+        let mut survey = match previous {
+            Some(survey) if survey.term == term => survey,
+            _ => Survey {
+                term,
+                since_ms: now_ms,
+                next_required: leader.matched,
+                next_at_ms: now_ms,
+                ..Survey::default()
+            },
+        };
+        if now_ms - survey.next_at_ms > LAG_TIMEOUTS * *election_timeout_ms {
+            survey.required = survey.next_required;
+            survey.next_required = leader.matched;
+            survey.next_at_ms = now_ms;
         }
-        let members = || followers.iter().chain([&own]);
+        let members = || followers.iter().chain([&leader]);
         lacks_space.retain(|id, _| members().any(|it| it.id == *id));
+
         // A new leader has not heard from its followers yet.
         let is_new = now_ms - survey.since_ms <= *election_timeout_ms;
-        let keeps_up = |it: &Follower| is_new || it.is_active && it.matched >= survey.due.0;
+        let keeps_up = |it: &Follower| is_new || (it.is_active && it.matched >= survey.required);
         let is_healthy = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
         let voters = || members().filter(|it| it.votes);
-        let is_majority_without = |member: &Follower, is: &dyn Fn(&Follower) -> bool| {
-            voters().filter(|it| it.id != member.id && is(it)).count() > voters().count() / 2
+        let is_majority_without = |member: &Follower, counts: &dyn Fn(&Follower) -> bool| {
+            voters().filter(|it| it.id != member.id && counts(it)).count() > voters().count() / 2
         };
         // A member that lags is of no help to voters that lack space: catching up would fill its
         // disk.
-        let is_spare = |it: &&Follower| {
-            !it.votes
-                || is_majority_without(it, &is_healthy)
-                || !keeps_up(it) && is_majority_without(it, &keeps_up)
+        let is_spare = |member: &&Follower| {
+            !member.votes
+                || is_majority_without(member, &is_healthy)
+                || (!keeps_up(member) && is_majority_without(member, &keeps_up))
         };
         let spare = members().filter(is_spare).map(|it| it.id).collect();
         let healthy = voters().filter(|it| is_healthy(it)).copied().collect();
+
         survey.spare = spare;
         survey.healthy = healthy;
-        self.verdict = (term, survey.is_spare(own.id));
+        self.verdict = Verdict { term, is_spare: survey.is_spare(leader.id) };
         survey
     }
 }

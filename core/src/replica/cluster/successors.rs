@@ -38,7 +38,9 @@ impl Successors {
             self.next_at_ms = now_ms;
         }
         self.failed_at_ms.retain(|_id, at_ms| now_ms - *at_ms < minute_ms());
-        self.failed_at_ms.extend(failed.map(|id| (id, now_ms)));
+        if let Some(id) = failed {
+            self.failed_at_ms.insert(id, now_ms);
+        }
     }
 
     pub(crate) fn replication(&self, voter: &Follower, lacks_space: bool) -> Replication {

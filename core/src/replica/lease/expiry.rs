@@ -22,6 +22,8 @@ const DELAYED_MAX: usize = 10;
 /// How long a lease waits for a compaction to make space for all of its keys. After that they are
 /// deleted in parts.
 const TIMEOUT_MS: i64 = 20_000;
+/// The limit of a revocation that deletes all keys of its lease.
+const ALL_KEYS: i64 = 0;
 
 /// Proposes the revocation of expired leases. Runs on the leader.
 #[derive(Debug)]
@@ -57,7 +59,9 @@ impl Counts {
             let fitting = delete_cost::of_lease(store, *id, *most, &next_call)?;
             status.leave_apply();
             self.found.insert(*id, fitting);
-            too_large += usize::from(!fitting.is_all);
+            if !fitting.is_all {
+                too_large += 1;
+            }
             if too_large == DELAYED_MAX {
                 break;
             }
@@ -81,9 +85,13 @@ impl Delayed {
 
 impl Expiry {
     pub(crate) fn new(status: Arc<MemberStatus>, leases: Arc<LeaseKeeper>) -> Self {
-        let proposed = HashMap::new();
-        let delayed = HashMap::new();
-        Self { status, leases, proposed, delayed, counts: Counts::default() }
+        Self {
+            status,
+            leases,
+            proposed: HashMap::new(),
+            delayed: HashMap::new(),
+            counts: Counts::default(),
+        }
     }
 
     /// The revocations to propose now, with their numbers. The lease that expired first comes
@@ -121,19 +129,26 @@ impl Expiry {
                 }
                 continue;
             }
+
             let counter = counters.issue();
             let has_begun = !leases.is_alive(id);
-            let reserve = |fitting| self.reserve((id, counter), fitting, has_begun, now_ms);
-            if let Some(limit) = fitting.copied().map_or(Some(0), reserve) {
+            let limit = match fitting {
+                Some(fitting) => self.reserve(id, counter, *fitting, has_begun, now_ms),
+                // The disk has space to delete all keys.
+                None => Some(ALL_KEYS),
+            };
+            if let Some(limit) = limit {
                 self.delayed.remove(&id);
                 self.proposed.insert(id, counter);
                 due.push((counter, Command::LeaseRevoke { id, limit }));
             } else {
                 let left = self.status.space.left_for_deletes().0;
-                self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, left }).left = left;
+                let entry = self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, left });
+                entry.left = left;
                 delayed += 1;
             }
         }
+
         if !self.delayed.is_empty() {
             if !self.status.space.has_refused_lately(now_ms) {
                 tracing::warn!(
@@ -180,25 +195,28 @@ impl Expiry {
         let (left, is_enough) = self.status.space.left_for_deletes();
         // While space is scarce, only small leases may use it. A large lease first waits 20 s.
         let may_use_all = is_enough || self.has_waited_long(id, now_ms);
-        if may_use_all { left } else { 0 }.max(reservations::SMALL_BYTES)
+        if may_use_all { left.max(reservations::SMALL_BYTES) } else { reservations::SMALL_BYTES }
     }
 
     /// Reserves the space to delete the keys of a lease. Returns how many of them may be deleted
-    /// now, 0 for all; `None` if the lease must wait. `has_begun`: some of its keys are deleted
-    /// already.
+    /// now, or [`ALL_KEYS`]; `None` if the lease must wait. `has_begun`: some of its keys are
+    /// deleted already.
     fn reserve(
         &self,
-        (id, counter): (i64, u64),
+        id: i64,
+        counter: u64,
         fitting: Fitting,
         has_begun: bool,
         now_ms: i64,
     ) -> Option<i64> {
         let is_enough = self.status.space.left_for_deletes().1;
-        let may_be_divided = self.has_waited_long(id, now_ms) || is_enough && has_begun;
-        let limit = match fitting.keys {
-            _ if fitting.is_all => 0,
-            keys if keys > 0 && may_be_divided => keys,
-            _ => return None,
+        let may_be_divided = self.has_waited_long(id, now_ms) || (is_enough && has_begun);
+        let limit = if fitting.is_all {
+            ALL_KEYS
+        } else if fitting.keys > 0 && may_be_divided {
+            fitting.keys
+        } else {
+            return None;
         };
         self.status.space.reserve_deletes(counter, fitting.bytes).then_some(limit)
     }

@@ -193,19 +193,25 @@ impl LeaseKeeper {
     /// A lease begins now, however long its job has waited for a thread or the disk.
     pub(crate) fn follow(&self, mutation: &Mutation) {
         let now_ms = self.now_ms.load(Ordering::Relaxed);
-        if let Mutation::SetLease { id, ttl } = mutation {
-            self.granted(*id, *ttl, now_ms);
-            // A time to live of 0 marks a lease whose keys are deleted by several entries.
-            self.grants.fetch_add(u64::from(*ttl > 0), Ordering::Relaxed);
-        } else if let Mutation::SetLeaseLeft { id, left, .. } = mutation {
-            self.checkpoint(*id, *left, now_ms);
-        } else if let Mutation::RemoveLease { id } = mutation {
-            self.deadlines.lock().stop(*id);
-            self.revocations.fetch_add(1, Ordering::Relaxed);
-        } else if matches!(mutation, Mutation::SetTakeOver(Some(it)) if it.serves()) {
-            // The source's renewals are unknown here.
-            let now_ms = self.clock.lock().at(now_ms);
-            self.deadlines.lock().restart_all(now_ms, TAKE_OVER_GRACE_MS);
+        match mutation {
+            Mutation::SetLease { id, ttl } => {
+                self.granted(*id, *ttl, now_ms);
+                // A time to live of 0 marks a lease whose keys are deleted by several entries.
+                if *ttl > 0 {
+                    self.grants.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            Mutation::SetLeaseLeft { id, left, .. } => self.checkpoint(*id, *left, now_ms),
+            Mutation::RemoveLease { id } => {
+                self.deadlines.lock().stop(*id);
+                self.revocations.fetch_add(1, Ordering::Relaxed);
+            }
+            Mutation::SetTakeOver(Some(take_over)) if take_over.serves() => {
+                // The source's renewals are unknown here.
+                let now_ms = self.clock.lock().at(now_ms);
+                self.deadlines.lock().restart_all(now_ms, TAKE_OVER_GRACE_MS);
+            }
+            _ => {}
         }
     }
 

@@ -26,8 +26,11 @@ impl Delivery<'_> {
     pub(super) fn split_by_start(&self, starts: &HashMap<WatcherId, i64>) -> Vec<Self> {
         let mut by_skipped: BTreeMap<usize, Vec<WatcherId>> = BTreeMap::new();
         for id in &self.watchers {
-            let before = |start: &i64| self.events.partition_point(|it| it.at.main < *start);
-            by_skipped.entry(starts.get(id).map_or(0, before)).or_default().push(*id);
+            let skipped = match starts.get(id) {
+                Some(start) => self.events.partition_point(|event| event.at.main < *start),
+                None => 0,
+            };
+            by_skipped.entry(skipped).or_default().push(*id);
         }
         let delivery = |(skipped, watchers)| {
             let events = self.events.get(skipped..).filter(|events| !events.is_empty())?.to_vec();
@@ -39,12 +42,15 @@ impl Delivery<'_> {
     /// The most bytes of previous versions in one revision, including large values that are not
     /// read from the store yet.
     pub(super) fn previous_len(&self) -> usize {
+        if !self.spec.prev_kv {
+            return 0;
+        }
         let len = |events: &[&Event]| {
             let previous = events.iter().filter_map(|event| event.previous.as_ref());
             previous.map(Version::whole_len).sum()
         };
         let revisions = self.events.chunk_by(|one, next| one.at.main == next.at.main);
-        if self.spec.prev_kv { revisions.map(len).max().unwrap_or_default() } else { 0 }
+        revisions.map(len).max().unwrap_or_default()
     }
 }
 

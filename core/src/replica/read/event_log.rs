@@ -84,10 +84,10 @@ impl Logged {
             return Ok(None);
         }
         // As in etcd: the revision before the compacted one cannot be read.
-        let mut previous = ended.filter(|_| at.main > compacted);
+        let mut previous = if at.main > compacted { ended } else { None };
         // An earlier write of the same transaction was never visible: the version before the
         // transaction counts.
-        if previous.take_if(|version| version.modified.main == at.main).is_some() {
+        if previous.as_ref().is_some_and(|version| version.modified.main == at.main) {
             previous = rows.version_before(&key, Revision::new(at.main, 0))?;
         }
         Ok(Some(Event { at, key, version, previous }))
@@ -97,7 +97,8 @@ impl Logged {
 /// The needed events of whole revisions, and the revision up to which nothing is missing.
 pub(super) fn whole_revisions(
     rows: &Rows<'_>,
-    (from, until): (i64, i64),
+    from: i64,
+    until: i64,
     pass: &Pass,
     wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
 ) -> Result<(Vec<Logged>, i64), Fault> {
@@ -105,6 +106,7 @@ pub(super) fn whole_revisions(
     let mut found_bytes = 0;
     let mut seen = 0;
     let mut reached = until;
+    // The revision that is being read, and its bytes so far.
     let mut current = from;
     let mut bytes = 0;
     visit_logged(rows, Revision::start_of(from), wanted, &mut |at, event| {
@@ -125,8 +127,10 @@ pub(super) fn whole_revisions(
             reached = current - 1;
             return ControlFlow::Break(());
         }
-        found_bytes += event.as_ref().map_or(0, Logged::weight);
-        found.extend(event);
+        if let Some(event) = event {
+            found_bytes += event.weight();
+            found.push(event);
+        }
         ControlFlow::Continue(())
     })?;
     found.retain(|event| event.at.main <= reached);

@@ -34,7 +34,7 @@ impl Reader {
             if from < compacted {
                 return Err(Rejection::Compacted { asked: from, compacted }.into());
             }
-            let (logged, mut reached) = whole_revisions(rows, (from, until), pass, wanted)?;
+            let (logged, mut reached) = whole_revisions(rows, from, until, pass, wanted)?;
             let mut events: Vec<Event> = Vec::new();
             let mut bytes = 0;
             for event in logged {
@@ -43,9 +43,10 @@ impl Reader {
                     reached = main - 1;
                     break;
                 }
-                let event = self.complete(rows, event, compacted)?;
-                bytes += event.as_ref().map_or(0, whole_weight);
-                events.extend(event);
+                if let Some(event) = self.complete(rows, event, compacted)? {
+                    bytes += whole_weight(&event);
+                    events.push(event);
+                }
             }
             self.add_values(rows, &mut events)?;
             if hold.is_none_or(Hold::is_over) {
@@ -60,7 +61,8 @@ impl Reader {
     /// up to the revision `compacted` have no previous versions.
     pub(super) fn events_within(
         &self,
-        (from, last): (Revision, Revision),
+        from: Revision,
+        last: Revision,
         compacted: i64,
         bytes_max: usize,
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
@@ -80,8 +82,10 @@ impl Reader {
                     return ControlFlow::Break(());
                 }
                 seen += 1;
-                bytes += event.as_ref().map_or(0, Logged::weight);
-                logged.extend(event);
+                if let Some(event) = event {
+                    bytes += event.weight();
+                    logged.push(event);
+                }
                 ControlFlow::Continue(())
             })?;
             if first != Some(from) {
@@ -91,7 +95,9 @@ impl Reader {
             }
             let mut events = Vec::with_capacity(logged.len());
             for event in logged {
-                events.extend(self.complete(rows, event, compacted)?);
+                if let Some(event) = self.complete(rows, event, compacted)? {
+                    events.push(event);
+                }
             }
             self.add_values(rows, &mut events)?;
             Ok((events, next))
@@ -150,9 +156,10 @@ impl Reader {
         // If this read fails, the loop below finds out for which event, and why.
         drop(rows.add_values(previous.collect()));
         for event in &mut events {
-            let read = event.previous.take().map(|version| rows.whole(version)).transpose();
-            let read = read.map_err(|fault| self.unless_compacted(event.at.main, fault));
-            event.previous = self.report(read).ok().flatten();
+            let Some(previous) = event.previous.take() else { continue };
+            let whole = rows.whole(previous);
+            let whole = whole.map_err(|fault| self.unless_compacted(event.at.main, fault));
+            event.previous = self.report(whole).ok();
         }
         events
     }

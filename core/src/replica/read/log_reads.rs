@@ -51,7 +51,7 @@ pub struct DatedEntry {
 impl Reader {
     /// Adds revisions and times to entries without gaps.
     pub fn date(&self, entries: Vec<Committed>) -> Result<Vec<DatedEntry>, Fault> {
-        let Some((first, last)) = entries.first().zip(entries.last()) else {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Ok(Vec::new());
         };
         let reads = self.store.engine().newest();

@@ -25,7 +25,10 @@ impl LongEvents {
     /// `hold` is an earlier hold of these events. It is used if they are compacted by now.
     pub fn new(reader: &Reader, revision: i64, hold: Option<Hold>) -> Self {
         let fresh = reader.hold();
-        let hold = hold.filter(|_| revision <= fresh.compacted()).unwrap_or(fresh);
+        let hold = match hold {
+            Some(earlier) if revision <= fresh.compacted() => earlier,
+            _ => fresh,
+        };
         let next = Some(Revision::start_of(revision));
         let last = Revision::new(revision, i64::MAX);
         Self { reader: reader.clone(), revision, next, last, hold }
@@ -58,7 +61,7 @@ impl LongEvents {
     ) -> Result<Vec<Event>, Unreadable> {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };
         let (events, next) =
-            self.reader.events_within((from, self.last), self.hold.compacted(), bytes, wanted)?;
+            self.reader.events_within(from, self.last, self.hold.compacted(), bytes, wanted)?;
         let is_over = self.hold.is_over();
         let compacted = self.reader.status.compacted();
         if is_over && self.revision < compacted {

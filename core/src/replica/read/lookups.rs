@@ -30,7 +30,9 @@ impl Reader {
         request: &(impl Needs + ?Sized),
     ) -> Result<(), Unreadable> {
         let first_key = |lease, from: &[u8]| {
-            Ok(self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?.0.pop())
+            let (mut keys, _has_more) =
+                self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?;
+            Ok(keys.pop())
         };
         let checked = self.report(self.status.auth().check(caller, request, &first_key))?;
         Ok(checked.map_err(Rejection::Auth)?)

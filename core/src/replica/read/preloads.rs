@@ -46,7 +46,7 @@ impl Reader {
             keys.push(EventKey { at: event.at, key, is_delete: event.is_delete });
             ControlFlow::Continue(())
         });
-        read.ok().map(|()| keys)
+        read.is_ok().then_some(keys)
     }
 
     /// Reads the events of the pass that are in `wanted`.

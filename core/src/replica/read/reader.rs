@@ -160,7 +160,8 @@ impl Reader {
             let context =
                 Context { leases: &leases, now: state.revision, compacted: state.compacted };
             let response = evaluate::run(&mut writer, &context, txn)?;
-            self.status.counters.add([(writer.tally().read_only(), true)]);
+            let responds = true;
+            self.status.counters.add([(writer.tally().read_only(), responds)]);
             Ok((response?, state.revision))
         }))
     }
@@ -215,8 +216,11 @@ impl Reader {
         self.report(self.store.at_one_moment(|rows| {
             loop {
                 let (keys, has_more) = rows.lease_keys(lease, &from, LEASE_KEYS_AT_ONCE)?;
-                let goes_on = keys.iter().try_for_each(&mut visit).is_continue() && has_more;
-                let Some(last) = keys.last().filter(|_| goes_on) else { return Ok(()) };
+                let has_stopped = keys.iter().try_for_each(&mut visit).is_break();
+                if has_stopped || !has_more {
+                    return Ok(());
+                }
+                let Some(last) = keys.last() else { return Ok(()) };
                 from = successor(last);
             }
         }))
@@ -264,14 +268,21 @@ const BOUNDS_BYTES_MAX: usize = 4 << 10;
 /// page on. At an older revision that reads all creations and deletions since, or the rest of the
 /// range. But a count at a revision never changes, and each page knows that of the next one.
 #[derive(Debug, Default)]
-pub(super) struct PageCounts(Mutex<VecDeque<(Revision, KeyRange, i64)>>);
+pub(super) struct PageCounts(Mutex<VecDeque<PageCount>>);
+
+#[derive(Debug)]
+struct PageCount {
+    before: Revision,
+    range: KeyRange,
+    count: i64,
+}
 
 impl PageCounts {
     /// Removes the count, because a list reads each page once.
     pub(super) fn take(&self, before: Revision, range: &KeyRange) -> Option<i64> {
         let mut counts = self.0.lock();
-        let at = counts.iter().rposition(|it| it.0 == before && it.1 == *range)?;
-        counts.remove(at).map(|(_, _, count)| count)
+        let at = counts.iter().rposition(|page| page.before == before && page.range == *range)?;
+        counts.remove(at).map(|page| page.count)
     }
 
     pub(super) fn note(&self, before: Revision, range: &KeyRange, count: i64) {
@@ -283,6 +294,6 @@ impl PageCounts {
         if counts.len() == LISTS_MAX {
             counts.pop_front();
         }
-        counts.push_back((before, range, count));
+        counts.push_back(PageCount { before, range, count });
     }
 }

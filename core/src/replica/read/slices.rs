@@ -58,7 +58,9 @@ pub enum Taken {
 impl Taken {
     /// Counts the row if it was taken. Returns whether to go on.
     fn count(self, taken: &mut i64) -> ControlFlow<()> {
-        *taken += i64::from(self != Self::Refused);
+        if self != Self::Refused {
+            *taken += 1;
+        }
         if self == Self::More { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 }
@@ -102,8 +104,14 @@ pub struct Listing {
     taken: i64,
     has_more: bool,
     /// All rows, if they are sorted by something else than the key.
-    sorted: Option<(Arc<Vec<KeyValue>>, Summary)>,
+    sorted: Option<Sorted>,
     kept: Kept,
+}
+
+#[derive(Debug, Clone)]
+struct Sorted {
+    rows: Arc<Vec<KeyValue>>,
+    summary: Summary,
 }
 
 impl Listing {
@@ -138,18 +146,19 @@ impl Listing {
     /// What the response has beside its rows, and the newest revision at the first read. To be
     /// called after the last row.
     pub fn summary(&mut self) -> Result<(Summary, i64), Unreadable> {
-        if let Some((_, summary)) = self.sorted {
+        if let Some(Sorted { summary, .. }) = self.sorted {
             return Ok((summary, self.newest));
         }
         let more = self.has_more;
         let all = (!more && !self.query.count_only).then_some(self.taken);
-        // The position that this reads, if it is a page of a list and another page follows.
         let is_page = more && self.query.revision > 0 && self.is_unfiltered_by_key();
-        let page = self.before.filter(|_| is_page);
+        // The position that this reads, if it is a page of a list and another page follows.
+        let page = if is_page { self.before } else { None };
         let known = page.and_then(|at| self.reader.page_counts.take(at, &self.query.range));
         let count = match known {
             Some(count) => count,
-            None => self.read_rows(|it, rows, at| Ok(range::count(rows, &it.query, at, all)?))?,
+            None => self
+                .read_rows(|listing, rows, at| Ok(range::count(rows, &listing.query, at, all)?))?,
         };
         if let Some(before) = page {
             self.reader.page_counts.note(before, &self.rest, count - self.taken);
@@ -205,20 +214,25 @@ impl Listing {
         self.has_more = more || is_refused;
         self.taken += taken;
         self.left -= taken;
-        let order = range::order(&self.query);
-        // An ascending range begins after the last row, and a descending one ends before it.
-        let bound =
-            if is_refused == (order == Order::Descending) { successor(&last) } else { last };
-        self.rest = match order {
-            Order::Ascending => self.rest.starting_at(bound),
-            Order::Descending => KeyRange::between(self.rest.start().clone(), Some(bound)),
+
+        // The rest includes a refused row, and excludes a taken one. The start of a range is
+        // inclusive, and its end is exclusive.
+        self.rest = match range::order(&self.query) {
+            Order::Ascending => {
+                let start = if is_refused { last } else { successor(&last) };
+                self.rest.starting_at(start)
+            }
+            Order::Descending => {
+                let end = if is_refused { successor(&last) } else { last };
+                KeyRange::between(self.rest.start().clone(), Some(end))
+            }
         };
         Ok(())
     }
 
     fn sorted(&mut self) -> Result<Arc<Vec<KeyValue>>, Unreadable> {
-        if let Some((sorted, _)) = &self.sorted {
-            return Ok(Arc::clone(sorted));
+        if let Some(sorted) = &self.sorted {
+            return Ok(Arc::clone(&sorted.rows));
         }
         let mut sort = |bytes_max| {
             self.read_rows(|listing, rows, at| {
@@ -232,7 +246,9 @@ impl Listing {
                 sort(range::SORTED_BYTES_MAX)?.ok_or(Unreadable::Unsortable)?
             }
         };
-        Ok(Arc::clone(&self.sorted.insert((Arc::new(sorted), summary)).0))
+        let rows = Arc::new(sorted);
+        self.sorted = Some(Sorted { rows: Arc::clone(&rows), summary });
+        Ok(rows)
     }
 
     fn read_sorted(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
@@ -258,9 +274,12 @@ impl Slices for Listing {
     }
 
     fn held_bytes(&self) -> usize {
-        let keys = [&self.query.range, &self.rest]
-            .map(|range| range.start().len() + range.end().map_or(0, Bytes::len));
-        self.sorted.iter().flat_map(|(rows, _)| rows.iter()).map(row_bytes).chain(keys).sum()
+        let key_bytes = |range: &KeyRange| range.start().len() + range.end().map_or(0, Bytes::len);
+        let sorted_bytes: usize = match &self.sorted {
+            Some(sorted) => sorted.rows.iter().map(row_bytes).sum(),
+            None => 0,
+        };
+        sorted_bytes + key_bytes(&self.query.range) + key_bytes(&self.rest)
     }
 
     fn has_more(&self) -> bool {

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use metastore_domain::auth::{Caller, Need};
@@ -134,7 +135,9 @@ impl WatchHub {
         let id = WatcherId(self.next_id);
         self.rights.add(&caller, id);
         self.watchers.insert(id, Watcher { spec, caller, stream, state: State::Busy });
-        self.add_to_gauges(1, 1);
+        // A watcher counts as lagging unless it is live.
+        self.status.watchers.fetch_add(1, Ordering::Relaxed);
+        self.status.lagging_watchers.fetch_add(1, Ordering::Relaxed);
         if start <= self.revision && start < self.status.compacted() {
             self.too_old.insert(id);
             self.has_fallen_behind = true;
@@ -156,7 +159,8 @@ impl WatchHub {
             self.rights.remove(&watcher.caller, id);
             self.holds.cancelled(watcher.stream, id);
             self.too_old.remove(&id);
-            self.add_to_gauges(-1, -1);
+            self.status.watchers.fetch_sub(1, Ordering::Relaxed);
+            self.status.lagging_watchers.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -173,7 +177,11 @@ impl WatchHub {
             let need = Need::Range(Access::Read, &watcher.spec.range);
             // A range needs no lease, so nothing is read, and there is no fault.
             let checked = tables.check(&watcher.caller, &need, &|_lease, _from| Ok(None));
-            Some((id, checked.unwrap_or(Err(AuthError::Denied)).err()?))
+            match checked {
+                Ok(Ok(_)) => None,
+                Ok(Err(error)) => Some((id, error)),
+                Err(_fault) => Some((id, AuthError::Denied)),
+            }
         };
         let mut revoked: Vec<_> =
             self.rights.due(&tables).into_iter().filter_map(refusal).collect();
@@ -189,8 +197,11 @@ impl WatchHub {
     /// The revision up to which the watcher has everything. `None` if it gets no events from the
     /// hub at the moment.
     pub fn reached(&self, id: WatcherId) -> Option<i64> {
-        let behind = self.backlog.position(id).map(|(_, next)| next - 1);
-        behind.or_else(|| self.is_live(id).then_some(self.revision))
+        match self.backlog.position(id) {
+            Some((_stream, next)) => Some(next - 1),
+            None if self.is_live(id) => Some(self.revision),
+            None => None,
+        }
     }
 
     /// Whether a lagging watcher of the stream needs one of these revisions next.
@@ -382,6 +393,7 @@ impl WatchHub {
             // The scan has passed all watchers that are ready. The next pass begins a new one.
             return Ok(CaughtUp { again: true, ..CaughtUp::default() });
         };
+
         let (holder, hold) = self.holds.covering(from).unzip();
         let plan = self.plan_from(streams, from, hold);
         let read = self.read(reader, &plan);
@@ -390,7 +402,9 @@ impl WatchHub {
             Ok(caught) => caught,
             Err(Unreadable::Rejected(Rejection::Compacted { .. })) => {
                 // The next pass removes the watchers that are left without their events.
-                holder.into_iter().for_each(|stream| self.holds.end(stream));
+                if let Some(stream) = holder {
+                    self.holds.end(stream);
+                }
                 return Ok(CaughtUp { again: true, ..CaughtUp::default() });
             }
             Err(Unreadable::Fault(fault)) => return Err(fault),
@@ -398,6 +412,7 @@ impl WatchHub {
                 return Ok(CaughtUp::default());
             }
         };
+
         let reached = caught.revision;
         self.scan = scan.after(reached, self.revision);
         if reached < from {
@@ -475,7 +490,9 @@ impl WatchHub {
             &mut |event| {
                 let specs = sharing.groups(event.key, event.at.main).map(|(_, spec)| spec);
                 let wanted = Wanted::by(specs, event.is_delete);
-                skipped += usize::from(wanted == Wanted::No);
+                if wanted == Wanted::No {
+                    skipped += 1;
+                }
                 wanted
             },
         )?;
@@ -491,9 +508,12 @@ impl WatchHub {
             let oldest = self.holds.oldest(*stream, compacted);
             ended.extend(self.backlog.watchers(&[*stream], i64::MIN..=oldest - 1));
         }
+        if ended.is_empty() {
+            return None;
+        }
         ended.iter().for_each(|id| self.cancel(*id));
-        let compacted: Vec<_> = ended.into_iter().map(|id| (id, compacted)).collect();
-        (!compacted.is_empty()).then(|| CaughtUp { compacted, again: true, ..CaughtUp::default() })
+        let compacted = ended.into_iter().map(|id| (id, compacted)).collect();
+        Some(CaughtUp { compacted, again: true, ..CaughtUp::default() })
     }
 
     /// Makes the watchers live that start within the newest batch, and returns their starts. They
@@ -523,7 +543,8 @@ impl WatchHub {
         let Some(watcher) = self.watchers.get(&id) else { return };
         if matches!(watcher.state, State::Behind(_)) && next <= self.revision {
             self.backlog.remove(id);
-            return self.backlog.add(id, watcher.stream, next);
+            self.backlog.add(id, watcher.stream, next);
+            return;
         }
         self.set_busy(id);
         let Some(Watcher { spec, stream, state, .. }) = self.watchers.get_mut(&id) else { return };
@@ -537,7 +558,7 @@ impl WatchHub {
             *self.live_counts.entry(*stream).or_default() += 1;
             self.live_total += 1;
             self.holds.caught_up(*stream, id);
-            self.add_to_gauges(0, -1);
+            self.status.lagging_watchers.fetch_sub(1, Ordering::Relaxed);
         } else {
             *state = State::Early(next);
             self.early.insert((next, id));
@@ -554,7 +575,7 @@ impl WatchHub {
                 if let Some(count @ 2..) = self.live_counts.remove(stream) {
                     self.live_counts.insert(*stream, count - 1);
                 }
-                self.add_to_gauges(0, 1);
+                self.status.lagging_watchers.fetch_add(1, Ordering::Relaxed);
             }
             State::Early(start) => {
                 self.early.remove(&(start, id));
@@ -565,16 +586,6 @@ impl WatchHub {
             }
             State::Busy => {}
         }
-    }
-
-    fn add_to_gauges(&self, watchers: i64, lagging: i64) {
-        use std::sync::atomic::{AtomicUsize, Ordering};
-        let add = |gauge: &AtomicUsize, by: i64| {
-            // Wrapping addition of a negative number is subtraction.
-            gauge.fetch_add(by.cast_unsigned() as usize, Ordering::Relaxed);
-        };
-        add(&self.status.watchers, watchers);
-        add(&self.status.lagging_watchers, lagging);
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) fn of_command(
         Command::Txn(txn) => of_txn(store, txn, most),
         Command::LeaseRevoke { id, .. } => {
             let fitting = of_lease(store, *id, most, &|| {})?;
-            Ok(Some(fitting.bytes).filter(|_| fitting.is_all))
+            Ok(fitting.is_all.then_some(fitting.bytes))
         }
         Command::Follow(follow) => of_changes(store, follow.changes(), most),
         Command::Put(_)
@@ -86,7 +86,7 @@ fn of_range(store: &Store, range: &KeyRange, most: u64) -> Result<Option<u64>, F
         bytes += end_bytes(row.key, row.fields);
         if bytes > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    Ok(Some(bytes).filter(|bytes| *bytes <= most))
+    Ok((bytes <= most).then_some(bytes))
 }
 
 /// How many keys of a lease the disk has space to delete, and the bytes that deleting them takes.
@@ -121,11 +121,13 @@ pub(crate) fn of_lease(
             fitting.keys += 1;
             fitting.bytes += bytes;
         }
-        let Some(last) = last.filter(|_| has_more) else {
-            return Ok(Fitting { is_all: true, ..fitting });
-        };
-        before_read();
-        (keys, has_more) = read(&successor(&last))?;
+        match last {
+            Some(last) if has_more => {
+                before_read();
+                (keys, has_more) = read(&successor(&last))?;
+            }
+            _ => return Ok(Fitting { is_all: true, ..fitting }),
+        }
     }
 }
 

@@ -17,7 +17,7 @@ pub struct Reservation(Vec<(Arc<Sum>, Amount)>);
 /// A quota that has no space for a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Refusal {
-    /// Otherwise only proposals in flight have reserved the space.
+    /// Whether stored keys use the space. If not, proposals in flight have only reserved it.
     pub is_full: bool,
     position: usize,
 }
@@ -28,7 +28,7 @@ impl Reservation {
         let mut reservation = Self::default();
         let mut is_ample = true;
         quota::growth_at_most(command, &lists.enforced, &mut |position, at_most| {
-            if let Some(quota) = lists.enforced.get(position).filter(|_| is_ample) {
+            if is_ample && let Some(quota) = lists.enforced.get(position) {
                 is_ample =
                     reservation.add(&quota.sum, at_most, |it| it.is_ample(quota.limit, at_most));
             }
@@ -57,7 +57,10 @@ impl Reservation {
                 Verdict::Full => return Ok(Err(Refusal { is_full: true, position })),
             }
         }
-        Ok(waits.map_or(Ok(reservation), Err))
+        match waits {
+            Some(refusal) => Ok(Err(refusal)),
+            None => Ok(Ok(reservation)),
+        }
     }
 
     /// Returns `false` if `fits` does. A prefix that is not measured yet has space for everything.

@@ -194,13 +194,15 @@ impl Quota {
     /// Reserves space for a proposal with deletes. Returns whether there was enough. The ballast
     /// counts as space, so the next write deletes it if little else is left.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
-        let fits = self.status.space.reserve_deletes(proposal, bytes);
-        if fits
-            && self.is_nearly_full(self.status.space.free().saturating_sub(self.ballast.bytes()))
-        {
+        let space = &self.status.space;
+        if !space.reserve_deletes(proposal, bytes) {
+            return false;
+        }
+        let free_beside_ballast = space.free().saturating_sub(self.ballast.bytes());
+        if self.is_nearly_full(free_beside_ballast) {
             self.ballast.set_due(true);
         }
-        fits
+        true
     }
 
     fn is_nearly_full(&self, free: u64) -> bool {
@@ -228,7 +230,8 @@ impl Quota {
         let physical = self.measure_store();
         let (inodes, free) = self.measure();
         let lacks_inodes = inodes != Inodes::Enough;
-        if !self.lacks_inodes.swap(lacks_inodes, Ordering::Relaxed) && lacks_inodes {
+        let lacked_inodes = self.lacks_inodes.swap(lacks_inodes, Ordering::Relaxed);
+        if lacks_inodes && !lacked_inodes {
             tracing::error!(
                 "the volume has too few free inodes, and counts as full; delete files that are not core's"
             );

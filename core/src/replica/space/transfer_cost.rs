@@ -43,15 +43,20 @@ impl TransferCost {
     pub fn excess(&self, now_ms: i64) -> Option<&'static str> {
         let space = &self.status.space;
         let (_bytes, is_enough) = space.left_for_deletes();
-        if space.level() == Level::Low && !self.was_low || !is_enough {
+        let has_become_low = space.level() == Level::Low && !self.was_low;
+        if has_become_low || !is_enough {
             return Some("the disk of this member fills, and the transfer keeps old files on it");
         }
         let age_ms = now_ms - self.since_ms;
         let enough = age_ms.unsigned_abs() / 1000 * SPEED_ENOUGH;
         // A receiver that is slower than the new writes would never catch up.
         let written = self.status.applied_bytes() - self.written;
-        (age_ms >= TIMEOUT_MS && self.taken < enough.min(written))
-            .then_some("the receiver reads less than 1 MiB a second, and less than clients write")
+        if age_ms >= TIMEOUT_MS && self.taken < enough.min(written) {
+            return Some(
+                "the receiver reads less than 1 MiB a second, and less than clients write",
+            );
+        }
+        None
     }
 }
 

@@ -24,9 +24,10 @@ pub struct Late {
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     heard_at: i64,
-    /// An index that the member has to reach, and the time at which the leader began to wait for
-    /// it.
-    lacked: (u64, i64),
+    /// An index that the member has to reach.
+    awaited_index: u64,
+    /// When the leader began to wait for that index.
+    awaited_since: i64,
 }
 
 #[derive(Debug)]
@@ -42,14 +43,13 @@ pub(crate) struct Delays {
 impl Delays {
     pub(crate) fn new(own: u64, heartbeat_ms: i64) -> Self {
         let late_ms = LATE_TICKS * heartbeat_ms;
-        let members = BTreeMap::new();
-        Self { own, late_ms, ticked_at: None, members, leader: 0 }
+        Self { own, late_ms, ticked_at: None, members: BTreeMap::new(), leader: 0 }
     }
 
     /// A packet of another member has come.
     pub(crate) fn heard(&mut self, member: u64, now_ms: i64) {
-        self.members.entry(member).or_insert(Seen { heard_at: 0, lacked: (0, now_ms) }).heard_at =
-            now_ms;
+        let new = Seen { heard_at: now_ms, awaited_index: 0, awaited_since: now_ms };
+        self.members.entry(member).or_insert(new).heard_at = now_ms;
     }
 
     /// Returns the members for which this member waits. `voters` has the id and the newest durable
@@ -75,32 +75,38 @@ impl Delays {
         if raft_status.role != Role::Leader {
             // Resets the progress: after an election, a follower's position is unknown until it
             // responds.
-            self.members.values_mut().for_each(|seen| seen.lacked = (0, now_ms));
-            let leader = self.members.get(&self.leader).map(|leader| leader.heard_at);
-            let since = leader.filter(|heard_at| now_ms - heard_at > self.late_ms);
-            return since
-                .map(|since_ms| Late { member: self.leader, since_ms })
-                .into_iter()
-                .collect();
+            for seen in self.members.values_mut() {
+                seen.awaited_index = 0;
+                seen.awaited_since = now_ms;
+            }
+            return match self.members.get(&self.leader) {
+                Some(leader) if now_ms - leader.heard_at > self.late_ms => {
+                    vec![Late { member: self.leader, since_ms: leader.heard_at }]
+                }
+                _ => Vec::new(),
+            };
         }
+
         let mut count = 0;
         let mut late = Vec::new();
         for (member, durable) in voters {
             count += 1;
-            let seen = self.members.entry(member);
-            let seen = seen.or_insert(Seen { heard_at: now_ms, lacked: (last, now_ms) });
+            let new = Seen { heard_at: now_ms, awaited_index: last, awaited_since: now_ms };
+            let seen = self.members.entry(member).or_insert(new);
             if member == self.own {
                 seen.heard_at = now_ms;
             }
-            if durable >= seen.lacked.0 {
-                seen.lacked = (last, now_ms);
+            if durable >= seen.awaited_index {
+                seen.awaited_index = last;
+                seen.awaited_since = now_ms;
             }
-            let since_ms = seen.heard_at.min(seen.lacked.1);
+            let since_ms = seen.heard_at.min(seen.awaited_since);
             if now_ms - since_ms > self.late_ms {
                 late.push(Late { member, since_ms });
             }
         }
-        if 2 * (count - late.len()) > count {
+        let is_majority_on_time = 2 * (count - late.len()) > count;
+        if is_majority_on_time {
             late.retain(|it| it.member == self.own);
         }
         late

@@ -53,8 +53,10 @@ impl MemberStatus {
             Some(Unfit::Joining)
         } else if state.refuses_for_space {
             Some(Unfit::DiskFull)
+        } else if state.can_others_serve && self.disk_hangs() {
+            Some(Unfit::DiskHangs)
         } else {
-            (state.can_others_serve && self.disk_hangs()).then_some(Unfit::DiskHangs)
+            None
         }
     }
 

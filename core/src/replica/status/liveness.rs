@@ -49,12 +49,14 @@ impl MemberStatus {
     pub fn operation(&self) -> (Operation, i64) {
         // A background sync cannot explain a stalled loop, unless that waits for the same log.
         let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
-        let is_appending = self.liveness.consensus.get().0 == Operation::LogAppend;
-        let syncing_since = self.syncing_since().filter(|_| is_ticking || is_appending);
-        let syncing = syncing_since.map(|since_ms| (Operation::LogSync, 1000 * since_ms));
+        let is_appending = matches!(self.liveness.consensus.get(), (Operation::LogAppend, _));
+        let syncing = match self.syncing_since() {
+            Some(since_ms) if is_ticking || is_appending => (Operation::LogSync, 1000 * since_ms),
+            _ => (Operation::None, 0),
+        };
         let consensus = self.liveness.consensus.get();
         let apply = self.liveness.apply.get();
-        let calls = [consensus, apply].into_iter().chain(syncing);
+        let calls = [consensus, apply, syncing].into_iter();
         let under_way = calls.filter(|(operation, _)| *operation != Operation::None);
         under_way.min_by_key(|(_, since_us)| *since_us).unwrap_or(consensus)
     }

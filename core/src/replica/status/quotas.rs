@@ -94,12 +94,12 @@ impl PrefixQuotas {
     pub(crate) fn begin_write(&self) -> (MutexGuard<'_, ()>, Option<Changes>) {
         let writing = self.writing.lock();
         let lists = self.lists();
-        let count = |list: &Prefixes<PrefixQuota>| vec![Amount::ZERO; list.values().count()];
-        let changes = lists.all().next().is_some().then(|| Changes {
-            amounts: [count(&lists.enforced), count(&lists.trial)],
-            lists: Arc::clone(&lists),
-        });
-        (writing, changes)
+        if lists.all().next().is_none() {
+            return (writing, None);
+        }
+        let zeros = |list: &Prefixes<PrefixQuota>| vec![Amount::ZERO; list.values().count()];
+        let amounts = [zeros(&lists.enforced), zeros(&lists.trial)];
+        (writing, Some(Changes { lists: Arc::clone(&lists), amounts }))
     }
 
     /// Runs `snapshot` between two writes. From then on, `sum` has exactly the later changes.
@@ -136,7 +136,7 @@ impl Refusals {
         (self.count.load(Ordering::Acquire) > 0).then(|| self.last_ms.load(Ordering::Relaxed))
     }
 
-    /// Counts one. Returns whether to log it: at most one in a minute.
+    /// Counts a refusal. Returns whether to log it: at most one is logged in a minute.
     pub fn note(&self, now_ms: i64) -> bool {
         self.last_ms.store(now_ms, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Release);
@@ -168,6 +168,7 @@ impl Sum {
 #[derive(Debug)]
 pub(crate) struct Changes {
     lists: Arc<Lists>,
+    /// The changes in the enforced list, and those in the trial list.
     amounts: [Vec<Amount>; 2],
 }
 

@@ -52,7 +52,7 @@ impl Sidecar {
 
     pub fn is_present(&self) -> bool {
         let has_called = self.last_call.lock().is_some();
-        self.has_sent_settings() || has_called && self.silence() < GONE_AFTER
+        self.has_sent_settings() || (has_called && self.silence() < GONE_AFTER)
     }
 }
 

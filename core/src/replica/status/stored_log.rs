@@ -54,8 +54,8 @@ impl StoredLog {
 
     /// The sidecar reports whether it has more to store. Returns whether a stop waits for that.
     pub fn report_presence(&self, is_done: bool, now_ms: i64) -> bool {
-        self.present_until_ms
-            .store(if is_done { 0 } else { now_ms + PRESENT_MS }, Ordering::Relaxed);
+        let until_ms = if is_done { 0 } else { now_ms + PRESENT_MS };
+        self.present_until_ms.store(until_ms, Ordering::Relaxed);
         self.is_waiting.load(Ordering::Relaxed)
     }
 
@@ -102,8 +102,8 @@ impl StoredLog {
     /// stored log, and without a gap after the newest backup. The last stored entry stays, too: the
     /// sidecar compares it with the object store's.
     pub(in crate::replica) fn not_needed(&self) -> [u64; 2] {
-        let [stored, checkpoint] =
-            [&self.stored_index, &self.checkpoint_index].map(|it| it.load(Ordering::Relaxed));
+        let stored = self.stored_index.load(Ordering::Relaxed);
+        let checkpoint = self.checkpoint_index.load(Ordering::Relaxed);
         [stored, stored.max(checkpoint)].map(|index| index.saturating_sub(1))
     }
 

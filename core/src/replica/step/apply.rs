@@ -51,7 +51,10 @@ impl Replica {
     /// out. The caller runs the job on any thread, and then gives it to [`Self::finish_job`].
     pub fn next_job(&mut self) -> Result<Option<Job>, Fault> {
         let has_work = !self.backlog.is_empty() || self.expiry.counts.is_wanted();
-        let Some(mut applier) = self.applier.take_if(|_| has_work) else { return Ok(None) };
+        if !has_work {
+            return Ok(None);
+        }
+        let Some(mut applier) = self.applier.take() else { return Ok(None) };
         let prefetched = self.next_group.take();
         let most = prefetched.as_ref().map_or(GROUP_MAX, |group| group.entries);
         let group = self.backlog.next_group(most)?;
@@ -61,6 +64,8 @@ impl Replica {
             "I4: an entry is applied before it is committed"
         );
         debug_assert!(last <= self.driver.durable(), "I4: an entry is applied before it is synced");
+
+        // A change of members waits until the log has durably recorded that it is committed.
         let change = group.iter().rfind(|entry| entry.has_command(Command::concerns_members));
         if change.is_some_and(|entry| !self.driver.sync_commit(entry.position.index)) {
             self.backlog.put_back(group.into_iter());
@@ -68,6 +73,7 @@ impl Replica {
             self.applier = Some(applier);
             return Ok(None);
         }
+
         applier.writer.records_revisions = self.time_of_day.is_some();
         Ok(Some(Job {
             applier,
@@ -168,10 +174,12 @@ impl Replica {
         for mutation in &mutations {
             self.follow_mutation(mutation, outputs);
         }
+
         for Decided { id, trace, result, revision, .. } in entries {
             // A replay applies old entries again. Their traces have ended.
-            let trace = trace.filter(|_| self.is_recovered());
-            if let Some(trace) = trace {
+            if let Some(trace) = trace
+                && self.is_recovered()
+            {
                 // The other members may commit an entry before this member has synced it.
                 let is_synced = times.synced > 0;
                 let traced =
@@ -188,6 +196,7 @@ impl Replica {
                 outputs.outcomes.push(ProposalOutcome { counter: id.counter, outcome });
             }
         }
+
         let timeout = self.timeout();
         for ProposalId { counter, .. } in no_ops.into_iter().filter(is_own) {
             if self.own.replaced(counter, timeout) {
@@ -198,6 +207,7 @@ impl Replica {
         for counter in self.own.term_began(self.applied.term, timeout) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
+
         if is_spilled || !events.is_empty() {
             let revision = self.revision;
             let hold = Hold::new(&self.store, &self.status);

@@ -22,7 +22,7 @@ impl Replica {
         let origin = self.status.state().origin;
         for section in self.own_sums.take_unsent(raft_status.term, raft_status.leader) {
             if raft_status.role == Role::Leader {
-                self.compare((self.config.member, origin), section, outputs);
+                self.compare(self.config.member, origin, section, outputs);
             } else {
                 let packet = outputs.packet_to(raft_status.leader);
                 packet.section_sums.push(section);
@@ -31,12 +31,18 @@ impl Replica {
         }
     }
 
-    /// On the leader: compares a section checksum with those of the other members. `from` is the id
-    /// of the member, and the origin of its data.
-    pub(super) fn compare(&mut self, from: (u64, u64), section: SectionSum, outputs: &mut Outputs) {
+    /// On the leader: compares a section checksum with those of the other members. `origin` is the
+    /// [`Vote::origin`] of the member's data.
+    pub(super) fn compare(
+        &mut self,
+        member: u64,
+        origin: u64,
+        section: SectionSum,
+        outputs: &mut Outputs,
+    ) {
         let at = section.index;
         let check = &mut self.leadership.get_or_insert_default().consistency;
-        let finding = check.add(from, section, &self.membership.members);
+        let finding = check.add(member, origin, section, &self.membership.members);
         self.act_on(finding, at, outputs);
     }
 
@@ -114,11 +120,8 @@ impl Replica {
         if !self.alarms.is_raised(AlarmKind::Corrupt) {
             let member = self.config.member;
             let kind = AlarmKind::Corrupt;
-            self.propose_internal(Command::RaiseAlarm {
-                member,
-                kind,
-                cause: AlarmCause::Comparison,
-            });
+            let cause = AlarmCause::Comparison;
+            self.propose_internal(Command::RaiseAlarm { member, kind, cause });
         }
     }
 }

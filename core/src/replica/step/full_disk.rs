@@ -50,10 +50,11 @@ impl Replica {
     fn update_spares(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let id = self.config.member;
         let matched = self.driver.last_index();
-        let own = Follower { id, votes: true, matched, is_active: true };
+        let leader = Follower { id, votes: true, matched, is_active: true };
         let survey = &mut self.leadership.get_or_insert_default().survey;
+        let previous = survey.take();
         *survey =
-            Some(self.spares.update(survey.take(), raft_status.term, self.now_ms, own, followers));
+            Some(self.spares.update(previous, raft_status.term, self.now_ms, leader, followers));
     }
 
     /// The spare members, if this member has determined them as the leader of `term`.
@@ -98,14 +99,17 @@ impl Replica {
         let was_missed =
             message.index.saturating_add(message.entries.len() as u64) <= message.commit;
         let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
-        let fits = !(lacks_space && was_missed) || self.status.space.reserve_catching_up(bytes);
-        if !fits && !self.spares.record_drop(self.now_ms) {
+        if !lacks_space || !was_missed || self.status.space.reserve_catching_up(bytes) {
+            return true;
+        }
+        let has_dropped_before = self.spares.record_drop(self.now_ms);
+        if !has_dropped_before {
             tracing::error!(
                 "the quorum needs this member, and its disk has no space for the entries that it has missed, so all \
                  writes wait; free space here, or start the other members"
             );
         }
-        fits
+        false
     }
 
     /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of
@@ -131,6 +135,8 @@ impl Replica {
         let spare = members.filter(|id| survey.is_some_and(|survey| survey.is_spare(*id)));
         let cleared: Vec<_> =
             spare.filter_map(|id| alarms::end_for_disk(id, &self.alarms)).collect();
-        cleared.into_iter().for_each(|command| self.propose_internal(command));
+        for command in cleared {
+            self.propose_internal(command);
+        }
     }
 }

@@ -137,17 +137,23 @@ impl Job {
         };
         self.decisions = decide(store, machine, writer, applied, &mut self.left, &rows)?;
         status.leave_apply();
+
         // Before the write: a client that finds the keys of a lease deleted must find the lease
         // ended.
         let mutations = &self.decisions.mutations;
-        mutations.iter().for_each(|mutation| leases.follow(mutation));
-        let is_of_members =
-            |it: &Mutation| matches!(it, Mutation::SetMember(_) | Mutation::RemoveMember { .. });
-        if mutations.iter().any(is_of_members) {
+        for mutation in mutations {
+            leases.follow(mutation);
+        }
+        let changes_members = |mutation: &Mutation| {
+            matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. })
+        };
+        if mutations.iter().any(changes_members) {
             let (voters, learners) = machine.membership.roles();
             writer.set_configuration(self.members.insert(Members { voters, learners }));
         }
-        if let Some(stored) = self.lineage.take().and_then(|it| it.changed(before, applied.index)) {
+        if let Some(lineage) = self.lineage.take()
+            && let Some(stored) = lineage.changed(before, applied.index)
+        {
             writer.set_lineage(&stored);
         }
         self.applier.write(self.now_ms)

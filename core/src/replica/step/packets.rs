@@ -32,13 +32,15 @@ impl Replica {
         }
         self.delays.heard(from, self.now_ms);
         let is_member = self.membership.members.contains_key(&from);
-        if let Err(fault) = packet.messages.iter().flat_map(|it| &it.entries).try_for_each(read) {
+        let mut entries = packet.messages.iter().flat_map(|message| &message.entries);
+        if let Err(fault) = entries.try_for_each(check_entry) {
             refuse(from, "entry", fault.cause(), outputs);
             return Ok(());
         }
-        if let Some(lacks_space) = packet.lacks_space.filter(|_| is_member) {
+        if is_member && let Some(lacks_space) = packet.lacks_space {
             self.spares.record_space(from, lacks_space);
         }
+
         for message in std::mem::take(&mut packet.messages) {
             if !self.has_space_for(&message) {
                 continue;
@@ -58,6 +60,7 @@ impl Replica {
                 }
             }
         }
+
         if let Some(ReadIndex { question, index }) = packet.read_index {
             // This member sent the request as a follower, so only its own reads wait for the
             // response.
@@ -91,10 +94,10 @@ impl Replica {
 
     /// Notes the reading of the leader's clock that has come with a message of `term`.
     fn follow_clock(&mut self, from: u64, term: u64, reading: Option<i64>) {
-        let Some(its_ms) = reading else { return };
+        let Some(leader_ms) = reading else { return };
         let raft_status = self.driver.raft_status();
-        if (raft_status.leader, raft_status.term) == (from, term) {
-            self.leader_clock = Some(LeaderClock::heard(term, its_ms, self.now_ms));
+        if raft_status.leader == from && raft_status.term == term {
+            self.leader_clock = Some(LeaderClock::heard(term, leader_ms, self.now_ms));
         }
     }
 
@@ -125,9 +128,9 @@ impl Replica {
             self.status.set_progress(progress);
         }
         if !late_members.is_empty() {
-            let late = |it: LateMember| Late {
-                member: it.id,
-                since_ms: self.now_ms.saturating_sub_unsigned(it.for_ms),
+            let late = |member: LateMember| Late {
+                member: member.id,
+                since_ms: self.now_ms.saturating_sub_unsigned(member.for_ms),
             };
             let late: Vec<_> = late_members.into_iter().map(late).collect();
             self.status.set_late(&late, self.now_ms);
@@ -162,21 +165,25 @@ impl Replica {
             origin,
             ..
         } = packet;
-        let data = |it: &Forwarded| EntryData {
-            changes_members: it.changes_members,
-            payload: it.payload.clone(),
+        let data = |proposal: &Forwarded| EntryData {
+            changes_members: proposal.changes_members,
+            payload: proposal.payload.clone(),
         };
         if let Err(fault) = forwarded.iter().try_for_each(|it| payload::check(&data(it))) {
             refuse(from, "proposal", fault.cause(), outputs);
             return;
         }
+
         let leadership = self.leadership.get_or_insert_default();
         if !forwarded.is_empty() || forwarded_until.is_some() {
-            leadership.foreign.add((from, boot), forwarded, raft_status.term);
+            leadership.foreign.add(from, boot, forwarded, raft_status.term);
         }
-        if let Some(first) = forwarded_until.and_then(|it| leadership.foreign.missing(from, it)) {
+        if let Some(newest) = forwarded_until
+            && let Some(first) = leadership.foreign.missing(from, newest)
+        {
             outputs.packet_to(from).resend_from = Some(first);
         }
+
         if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
             // When the follower sent the request, it had voted in no later term. The follower and
             // this leader are a majority, so there was no later leader, and this member knows every
@@ -186,17 +193,18 @@ impl Replica {
         } else if question > 0 {
             self.read_index.add(Requester::Member { id: from, request: question });
         }
+
         if different_at > 0 {
             leadership.consistency.record_repaired(from, different_at);
         }
         for section in section_sums.into_iter().take(SECTIONS_MAX) {
-            self.compare((from, origin), section, outputs);
+            self.compare(from, origin, section, outputs);
         }
     }
 }
 
 /// Refuses an entry that does not decode. Accepts an empty entry: each term begins with one.
-fn read(entry: &Entry) -> Result<(), Fault> {
+fn check_entry(entry: &Entry) -> Result<(), Fault> {
     if entry.data.is_empty() {
         return Ok(());
     }

@@ -23,14 +23,15 @@ impl Replica {
             // tick.
             self.publish_followers(&self.driver.followers());
         }
-        if !leads
-            || self.driver.last_index() == raft_status.commit
-            || self.last_commit < raft_status.commit
-        {
+
+        let is_all_committed = self.driver.last_index() == raft_status.commit;
+        let has_advanced = self.last_commit < raft_status.commit;
+        if !leads || is_all_committed || has_advanced {
             self.commit_moved_at = Some(self.now_ms);
         }
         self.last_commit = raft_status.commit;
         self.is_recovered |= has_all && (leads || !raft_status.is_sole_voter);
+
         // A new leader does not know how much time each lease has left. So it restarts all
         // deadlines as soon as clients can renew their leases.
         if self.leads() && !self.leases.is_kept_here() {
@@ -55,6 +56,7 @@ impl Replica {
             Renewal::Until(self.now_ms + step_ms)
         };
         self.leases.set_renewal(renewal, self.now_ms, step_ms);
+
         if self.is_recovered {
             self.alarm_log.follow(&self.alarms, &self.membership);
         }
@@ -85,11 +87,12 @@ impl Replica {
         let is_needed =
             |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
         let log_end = (self.driver.last_term(), self.driver.last_index());
-        let vacancy = match Vacancy::of(self.membership.members.values(), log_end).filter(is_needed)
+        let mut vacancy = Vacancy::of(self.membership.members.values(), log_end).filter(is_needed);
+        if let Some(found) = &vacancy
+            && self.scan.contests(found, &mut self.driver, self.applied)?
         {
-            Some(it) if self.scan.contests(&it, &mut self.driver, self.applied)? => None,
-            uncontested => uncontested,
-        };
+            vacancy = None;
+        }
         self.status.set_vacancy(vacancy);
         Ok(())
     }
@@ -106,8 +109,9 @@ impl Replica {
         let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
         let own = self.membership.members.get(&self.config.member);
         self.status.update(|state| {
-            let has_new_leader = ![0, state.leader].contains(&raft_status.leader);
-            state.leader_changes += u64::from(has_new_leader);
+            if raft_status.leader != 0 && raft_status.leader != state.leader {
+                state.leader_changes += 1;
+            }
             if raft_status.leader != 0 {
                 state.voting_since = None;
             } else if state.leader != 0 && raft_status.term > state.term {

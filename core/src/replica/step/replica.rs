@@ -223,8 +223,10 @@ impl Replica {
             }
             Input::ReadLog(read) => {
                 self.status.enter(Operation::StoreRead);
-                let store = (self.applied.index, self.revision);
-                (read.respond)(stored_log::read(&mut self.driver, read.from_index, store));
+                let applied = self.applied.index;
+                let batch =
+                    stored_log::read(&mut self.driver, read.from_index, applied, self.revision);
+                (read.respond)(batch);
                 self.status.leave();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
@@ -267,12 +269,13 @@ impl Replica {
         self.status.enter(Operation::LogAppend);
         self.driver.withhold_committed(self.is_backlog_full());
         let iteration = self.driver.begin()?;
+        let has_committed = iteration.as_ref().is_some_and(|it| !it.committed.is_empty());
         // Entries that were appended during an earlier sync may still need one.
-        if !self.waits_for_syncs() || iteration.as_ref().is_some_and(|it| !it.committed.is_empty())
-        {
+        if !self.waits_for_syncs() || has_committed {
             self.driver.start_sync()?;
         }
         self.status.leave();
+
         let Some(iteration) = iteration else { return Ok(false) };
         self.written.appended(self.driver.last_index(), taken, (self.config.clock)());
         for (number, index) in iteration.reads {
@@ -286,21 +289,20 @@ impl Replica {
             self.status.add_applied_bytes(bytes.sum());
             self.backlog.extend(iteration.committed);
         }
+
+        let mut progress = Vec::new();
         if !iteration.messages.is_empty() {
             // Publish the role before the messages leave. They may let another member lead, and
             // then no reader may still treat this member as the sole voter.
             self.publish(&self.driver.raft_status());
-        }
-        if self.leads() && !iteration.messages.is_empty() {
-            self.keep_from = Some(self.driver.durable_everywhere() + 1);
+            if self.leads() {
+                self.keep_from = Some(self.driver.durable_everywhere() + 1);
+            }
+            progress = std::mem::take(&mut self.unsent_progress);
         }
         for member in self.driver.take_behind() {
             outputs.packet_to(member).is_behind = true;
         }
-        let progress = match iteration.messages.is_empty() {
-            true => Vec::new(),
-            false => std::mem::take(&mut self.unsent_progress),
-        };
         for (to, mut message) in iteration.messages {
             message.leader_clock = (raft_status.role == Role::Leader).then_some(self.now_ms);
             let packet = outputs.packet_to(to);
@@ -339,7 +341,9 @@ impl Replica {
         if self.driver.needs_sync() {
             return self.driver.sync_delay();
         }
-        self.driver.sync_delay().filter(|delay| self.leads() && (self.is_paced || !delay.is_zero()))
+        let delay = self.driver.sync_delay()?;
+        let proposals_may_wait = self.leads() && (self.is_paced || !delay.is_zero());
+        proposals_may_wait.then_some(delay)
     }
 
     /// Whether a new proposal would go anywhere before [`Self::due_in`] or the end of a sync.
@@ -352,30 +356,32 @@ impl Replica {
     pub fn finish(&mut self, outputs: &mut Outputs) -> Result<bool, Fault> {
         let status = Arc::clone(&self.status);
         let wait = self.waits_for_syncs();
-        let synced = self.driver.finish(wait, &mut |is_syncing| {
+        let sync_took_us = self.driver.finish(wait, &mut |is_syncing| {
             if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
         })?;
-        if synced.is_some() || !self.driver.is_syncing() {
+        let has_synced = sync_took_us.is_some();
+        if has_synced || !self.driver.is_syncing() {
             self.status.set_synced_term(self.driver.synced_term());
         }
-        if let Some(took_us) = synced {
+        if let Some(took_us) = sync_took_us {
             self.status.set_sync(took_us);
             let synced = (self.config.clock)();
             self.written.synced(self.driver.durable(), synced);
-            let late = self.unsynced_traces.drain(..);
-            outputs
-                .traced
-                .extend(late.map(|(trace, times)| (trace, WriteTimes { synced, ..times })));
+            for (trace, times) in self.unsynced_traces.drain(..) {
+                outputs.traced.push((trace, WriteTimes { synced, ..times }));
+            }
             outputs.synced = true;
         }
+
         let stages = self.driver.rollover_stages();
         let has_rolled = std::mem::replace(&mut self.rollover_stages, stages) != stages;
         if !self.driver.is_syncing() {
             self.syncing_since = None;
-        } else if synced.is_some() || has_rolled || self.syncing_since.is_none() {
+        } else if has_synced || has_rolled || self.syncing_since.is_none() {
             self.syncing_since = Some(self.now_ms);
         }
         self.status.set_syncing(self.syncing_since);
+
         self.driver.applied_to(self.applied.index);
         let raft_status = self.driver.raft_status();
         self.follow_iteration(&raft_status);
@@ -388,7 +394,7 @@ impl Replica {
         }
         self.publish(&raft_status);
         self.read_index.take_ready(self.applied.index, &mut outputs.reads);
-        Ok(synced.is_some() || self.driver.owes_commit())
+        Ok(has_synced || self.driver.owes_commit())
     }
 
     /// Whether this member leads, and has applied the entries of earlier terms.
@@ -430,7 +436,7 @@ impl Replica {
         }
         // The raft library drops a ReadIndex request that comes before the first commit of the
         // term.
-        if raft_status.leader == 0 || is_leader && !raft_status.leads_with_commit {
+        if raft_status.leader == 0 || (is_leader && !raft_status.leads_with_commit) {
             return;
         }
         let Some(request) = self.read_index.next(raft_status.term, self.now_ms) else { return };

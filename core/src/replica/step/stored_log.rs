@@ -18,15 +18,17 @@ const BYTES_MAX: u64 = 1 << 20;
 pub(super) fn truncate(
     driver: &mut Driver,
     index: u64,
-    (config, status): (&ReplicaConfig, &MemberStatus),
+    config: &ReplicaConfig,
+    status: &MemberStatus,
     now_ms: i64,
 ) -> Result<(), Fault> {
     let keep = config.snapshot_catchup_entries;
     if status.stored_log.is_enabled(now_ms) && status.space.level() != Level::Low {
         let is_ample = status.space.level() == Level::Ample;
-        let may_be_long = [false, is_ample && status.stored_log.follows_backup(now_ms)];
-        for (not_needed, may_be_long) in status.stored_log.not_needed().into_iter().zip(may_be_long)
-        {
+        let follows_backup = is_ample && status.stored_log.follows_backup(now_ms);
+        // The second attempt gives up the entries before the newest backup.
+        let [stored, backed_up] = status.stored_log.not_needed();
+        for (not_needed, may_be_long) in [(stored, false), (backed_up, follows_backup)] {
             driver.truncate(index.min(not_needed), keep)?;
             if index <= not_needed || may_be_long || driver.log_bytes() <= config.log_bytes_max {
                 status.stored_log.set_holding(index > not_needed);
@@ -42,11 +44,13 @@ pub(super) fn truncate(
 pub(super) fn read(
     driver: &mut Driver,
     from_index: u64,
-    (applied_index, revision): (u64, i64),
+    applied_index: u64,
+    revision: i64,
 ) -> Result<LogBatch, Fault> {
     let first_index = driver.first_index();
     let (previous_term, entries) = if (first_index..=applied_index).contains(&from_index) {
-        driver.read(from_index..(applied_index + 1).min(from_index + ENTRIES_MAX), BYTES_MAX)?
+        let end = (applied_index + 1).min(from_index + ENTRIES_MAX);
+        driver.read(from_index..end, BYTES_MAX)?
     } else {
         (0, Vec::new())
     };

@@ -38,6 +38,7 @@ impl Replica {
             let why = if has_leader { Unavailable::TimedOut } else { Unavailable::NoLeader };
             self.give_up(counter, why, outputs);
         }
+
         if raft_status.role == Role::Leader {
             self.name_leadership();
             self.is_paced = self.driver.sync_delay() != Some(Duration::ZERO);
@@ -54,6 +55,7 @@ impl Replica {
             }
             return;
         }
+
         let RaftStatus { term, leader, .. } = *raft_status;
         if self.forwards_to.replace((term, leader)) != Some((term, leader)) {
             self.own.resend_all(term);
@@ -115,14 +117,15 @@ impl Replica {
         let Self { leadership: Some(leadership), driver, leases, .. } = self else { return };
         let proposed_at = self.time.now_ms();
         let time_of_day = self.time_of_day;
-        let stamped = |data: &EntryData| match data.changes_members {
+        let stamped = |data: &EntryData| {
             // A change of members makes no revision, so it needs no time.
-            true => data.clone(),
-            false => {
-                let payload = payload::stamp(&data.payload, proposed_at);
-                payload::with_time_of_day(EntryData { payload, ..*data }, time_of_day)
+            if data.changes_members {
+                return data.clone();
             }
+            let payload = payload::stamp(&data.payload, proposed_at);
+            payload::with_time_of_day(EntryData { payload, ..*data }, time_of_day)
         };
+
         // The log takes one change of members at a time.
         let mut may_change = !driver.is_changing_members();
         let own = self.own.take_waiting(&mut may_change);
@@ -144,6 +147,7 @@ impl Replica {
                 Err(NotAppended) => return self.own.put_back(own),
             }
         }
+
         let mut foreign = leadership.foreign.take(raft_status.term, &mut may_change);
         let entry = |proposal: &Forwarded| stamped(&entry_of(proposal, self.now_ms));
         // Appends the forwarded proposals in parts, because the log may never have space for all of
@@ -174,7 +178,7 @@ impl Replica {
         );
         proposal.proposed_at = self.time.now_ms();
         let arrival = Arrival { call, stamped_in: self.leads_in() };
-        let time_of_day = arrival.stamped_in.and(self.time_of_day);
+        let time_of_day = if arrival.stamped_in.is_some() { self.time_of_day } else { None };
         let entry = payload::dated_entry(&proposal, time_of_day);
         self.own.add(proposal.id.counter, entry, arrival);
     }
@@ -186,11 +190,15 @@ fn append(
     leases: &LeaseKeeper,
     entries: Vec<EntryData>,
 ) -> Result<(), NotAppended> {
-    let indexed = entries.iter().zip(driver.last_index() + 1..);
-    let revoked =
-        indexed.filter_map(|(entry, index)| Some((payload::revoked_lease(entry)?, index)));
-    let revoked: Vec<_> = revoked.collect();
+    let mut revoked = Vec::new();
+    for (entry, index) in entries.iter().zip(driver.last_index() + 1..) {
+        if let Some(id) = payload::revoked_lease(entry) {
+            revoked.push((id, index));
+        }
+    }
     driver.propose(entries)?;
-    revoked.into_iter().for_each(|(id, index)| leases.expect_revocation(id, index));
+    for (id, index) in revoked {
+        leases.expect_revocation(id, index);
+    }
     Ok(())
 }

@@ -44,6 +44,7 @@ impl Replica {
         }
         self.set_late(&raft_status, &followers, outputs);
         self.follow_space(&raft_status, &followers);
+
         let is_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
         if is_due {
             self.propose_disk_alarms(&raft_status, &followers);
@@ -89,15 +90,18 @@ impl Replica {
         let slow_leader = &mut self.leadership.get_or_insert_default().slow_leader;
         let is_log_stuck = match slow_leader.judge(log, self.now_ms, timeout_ms) {
             Verdict::Probe => return self.append_no_op(),
-            verdict => verdict == Verdict::Transfer,
+            Verdict::Transfer => true,
+            Verdict::Stay => false,
         };
         let flush_ms = FLUSH_SYNCS * (self.status.last_sync_us() / 1000).cast_signed();
         let is_store_stuck = self.status.apply_call_ms() > STORE_TIMEOUTS * timeout_ms + flush_ms;
         if !is_log_stuck && !is_store_stuck {
             return;
         }
-        let own = if is_log_stuck { self.driver.durable() } else { self.applied.index };
-        let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > own);
+
+        // A successor must be ahead of the part of this member that is stuck.
+        let stuck_at = if is_log_stuck { self.driver.durable() } else { self.applied.index };
+        let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > stuck_at);
         let able: Vec<_> = able.map(|voter| voter.id).collect();
         let Some(next) = self.best_successor(&able) else { return };
         if is_log_stuck {
@@ -148,10 +152,10 @@ impl Replica {
         let first = self.driver.first_index();
         // A follower's position is unknown until its first response.
         let known = followers.iter().filter(|it| it.matched > 0);
-        let progress = known.map(|it| Progress {
-            id: it.id,
-            lag: raft_status.commit.saturating_sub(it.matched),
-            is_behind: it.matched + 1 < first,
+        let progress = known.map(|follower| Progress {
+            id: follower.id,
+            lag: raft_status.commit.saturating_sub(follower.matched),
+            is_behind: follower.matched + 1 < first,
         });
         let progress: Vec<_> = progress.collect();
         self.unsent_progress.clone_from(&progress);
@@ -196,9 +200,9 @@ impl Replica {
         }
         let leases = &applier.machine.leases;
         let waiting = self.own.waiting_revocations();
-        for (counter, command) in
-            self.expiry.due(self.now_ms, leases, &waiting, counted, &mut self.internal_counters)
-        {
+        let counters = &mut self.internal_counters;
+        let due = self.expiry.due(self.now_ms, leases, &waiting, counted, counters);
+        for (counter, command) in due {
             self.propose_numbered(counter, command);
         }
     }

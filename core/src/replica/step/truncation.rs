@@ -17,9 +17,14 @@ impl Replica {
         Failpoint::BeforeTruncation.reach();
         self.status.enter(Operation::LogTruncate);
         let not_needed = self.not_needed(index);
-        let member = (&self.config, &*self.status);
         debug_assert!(not_needed <= index, "I4: the log is truncated beyond the store's flush");
-        stored_log::truncate(&mut self.driver, not_needed, member, self.now_ms)?;
+        stored_log::truncate(
+            &mut self.driver,
+            not_needed,
+            &self.config,
+            &self.status,
+            self.now_ms,
+        )?;
         self.status.leave();
         Ok(())
     }
@@ -36,6 +41,7 @@ impl Replica {
         if self.driver.is_alone() {
             return index;
         }
+        // All members have the entries up to this index.
         let everywhere = self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)));
         if !is_too_long {
             return everywhere;

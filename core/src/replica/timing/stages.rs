@@ -44,14 +44,17 @@ impl ReadyTimes {
     pub(crate) fn synced(&mut self, index: u64, at: i64) {
         let first = self.iterations.partition_point(|(_, times)| times.synced != 0);
         let synced = self.iterations.range_mut(first..).take_while(|(last, _)| *last <= index);
-        synced.for_each(|(_, times)| times.synced = at);
+        for (_, times) in synced {
+            times.synced = at;
+        }
     }
 
     /// The entries up to `index` are committed.
     pub(crate) fn committed(&mut self, index: u64, at: i64) {
         let first = self.iterations.partition_point(|(_, times)| times.committed != 0);
-        let last = self.iterations.partition_point(|(last, _)| *last < index);
-        for (_, times) in self.iterations.iter_mut().take(last + 1).skip(first.min(last)) {
+        // The iteration with this entry gets the time even if a part of it was committed before.
+        let current = self.iterations.partition_point(|(last, _)| *last < index);
+        for (_, times) in self.iterations.iter_mut().take(current + 1).skip(first.min(current)) {
             times.committed = at;
         }
     }

@@ -59,8 +59,8 @@ impl TryFrom<Committed> for Decoded {
 }
 
 impl Decoded {
-    pub(crate) fn has_command(&self, is: fn(&Command) -> bool) -> bool {
-        self.proposal.as_ref().is_some_and(|proposal| is(&proposal.command))
+    pub(crate) fn has_command(&self, predicate: fn(&Command) -> bool) -> bool {
+        self.proposal.as_ref().is_some_and(|proposal| predicate(&proposal.command))
     }
 
     fn needs_own_write(&self) -> bool {
@@ -194,8 +194,8 @@ impl Backlog {
 
     fn pop(&mut self) -> Result<Option<Decoded>, Fault> {
         let entry = match self.decoded.pop_front() {
+            Some(decoded) => Some(decoded),
             None => self.entries.pop_front().map(Decoded::try_from).transpose()?,
-            decoded => decoded,
         };
         self.bytes -= entry.as_ref().map_or(0, |entry| entry.bytes);
         debug_assert!(!self.is_empty() || self.bytes == 0, "I7: an empty backlog counts bytes");
@@ -249,6 +249,7 @@ pub(crate) fn decide(
     if needs_own_write {
         pending = pending.with_spill(&parts);
     }
+
     let entries = Vec::with_capacity(left.len());
     let events = Vec::with_capacity(left.len());
     let mut decisions = Decisions { entries, events, ..Decisions::default() };
@@ -267,7 +268,7 @@ pub(crate) fn decide(
             if is_no_op { decisions.no_ops.push(id) } else { decisions.add(id, trace, effects) }
         }
         *applied = position;
-        parts.0.borrow_mut().entry_ended(position.index, (revision, machine.revision));
+        parts.0.borrow_mut().entry_ended(position.index, revision, machine.revision);
         if bytes > GROUP_PARTS * sizes.bytes {
             break;
         }

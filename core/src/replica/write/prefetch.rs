@@ -50,13 +50,19 @@ impl NextGroup {
 
     /// The same after a job with these changes. `None`: their keys are not known.
     pub(crate) fn after(self, changes: &Arc<EventBatch>) -> Option<Self> {
-        (!changes.is_spilled).then(|| Self { changes: Some(Arc::clone(changes)), ..self })
+        if changes.is_spilled {
+            return None;
+        }
+        Some(Self { changes: Some(Arc::clone(changes)), ..self })
     }
 
     /// The rows, without those that have changed.
     pub(crate) fn into_rows(self) -> Arc<Prefetched> {
-        let events = self.changes.iter().flat_map(|changes| &changes.events);
-        events.for_each(|event| self.rows.forget(&event.key));
+        if let Some(changes) = &self.changes {
+            for event in &changes.events {
+                self.rows.forget(&event.key);
+            }
+        }
         self.rows
     }
 }

@@ -134,7 +134,9 @@ impl OwnProposals {
         let mut removed = Vec::new();
         self.waiting.retain(|own| {
             let is_removed = is_removed(own);
-            removed.extend(is_removed.then_some(own.counter));
+            if is_removed {
+                removed.push(own.counter);
+            }
             !is_removed
         });
         removed
@@ -175,13 +177,14 @@ impl OwnProposals {
         let first = lacking.map_or(next, |first| first.number.min(next));
         let waiting = std::mem::take(&mut self.waiting);
         self.given(waiting, term);
+
         let before = self.given.partition_point(|own| (own.term, own.number) < (term, first));
         let forwarded = |own: &Own| {
-            let (data, expires_at) = match timeout.has_expired(own.arrival.call) {
-                true => (payload::no_op_for(&own.data), None),
-                false => {
-                    (own.data.clone(), clock.map(|it| it.at(timeout.expiry(own.arrival.call))))
-                }
+            let call = own.arrival.call;
+            let (data, expires_at) = if timeout.has_expired(call) {
+                (payload::no_op_for(&own.data), None)
+            } else {
+                (own.data.clone(), clock.map(|clock| clock.at(timeout.expiry(call))))
             };
             let EntryData { changes_members, payload } = data;
             Forwarded { term, number: own.number, changes_members, payload, expires_at }
@@ -258,9 +261,16 @@ impl OwnProposals {
 #[derive(Debug, Default)]
 pub(crate) struct ForeignProposals {
     term: u64,
-    /// By member id: the member's boot id, and the highest proposal number accepted from that boot.
-    taken: BTreeMap<u64, (u64, u64)>,
+    /// By member id.
+    accepted: BTreeMap<u64, Accepted>,
     waiting: Vec<Forwarded>,
+}
+
+/// The highest proposal number that was accepted from one boot of a member.
+#[derive(Debug, Default)]
+struct Accepted {
+    boot: u64,
+    number: u64,
 }
 
 impl ForeignProposals {
@@ -271,18 +281,17 @@ impl ForeignProposals {
 
     /// Queues the proposals that were sent for `term`, in which this member leads. Ignores
     /// duplicates, and proposals that follow a gap in the sequence numbers.
-    pub(crate) fn add(&mut self, (sender, boot): (u64, u64), sent: Vec<Forwarded>, term: u64) {
+    pub(crate) fn add(&mut self, sender: u64, boot: u64, sent: Vec<Forwarded>, term: u64) {
         if self.term != term {
             *self = Self { term, ..Self::default() };
         }
-        let (last_boot, newest) = self.taken.entry(sender).or_default();
-        if *last_boot != boot {
-            *last_boot = boot;
-            *newest = 0;
+        let accepted = self.accepted.entry(sender).or_default();
+        if accepted.boot != boot {
+            *accepted = Accepted { boot, number: 0 };
         }
         for proposal in sent {
-            if proposal.term == self.term && proposal.number == *newest + 1 {
-                *newest = proposal.number;
+            if proposal.term == self.term && proposal.number == accepted.number + 1 {
+                accepted.number = proposal.number;
                 self.waiting.push(proposal);
             }
         }
@@ -291,9 +300,9 @@ impl ForeignProposals {
     /// The first proposal up to `newest` that has not arrived. To be called after [`Self::add`] for
     /// the same packet.
     pub(crate) fn missing(&self, sender: u64, newest: Sequence) -> Option<Sequence> {
-        let (_, taken) = self.taken.get(&sender)?;
-        (newest.term == self.term && *taken < newest.number)
-            .then_some(Sequence { term: self.term, number: taken + 1 })
+        let accepted = self.accepted.get(&sender)?.number;
+        let is_missing = newest.term == self.term && accepted < newest.number;
+        is_missing.then_some(Sequence { term: self.term, number: accepted + 1 })
     }
 
     /// Takes all that waits for the log of `term`. What came for another term is dropped: the

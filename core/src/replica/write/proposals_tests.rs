@@ -32,7 +32,7 @@ fn forward_again(own: &mut OwnProposals, term: u64) -> Vec<Forwarded> {
 
 /// What a leader appends for these proposals when its clock shows `now_ms`.
 fn appended_at(sent: &[Forwarded], now_ms: i64) -> Vec<i64> {
-    let number = |it| match payload::read(&entry_of(it, now_ms)).unwrap().command {
+    let number = |proposal| match payload::read(&entry_of(proposal, now_ms)).unwrap().command {
         Command::Compact { revision } => revision,
         other => other.is_no_op().then_some(NO_OP).unwrap(),
     };
@@ -113,9 +113,9 @@ fn what_comes_after_a_lost_proposal_waits_until_that_is_sent_again() {
     add(own, 1, 0);
     forward(own, 5);
     add(own, 2, 0);
-    leader.add((2, 7), forward(own, 5), 5);
+    leader.add(2, 7, forward(own, 5), 5);
     assert!(leader.take(5, &mut true).is_empty(), "the connection has lost the first");
-    leader.add((2, 7), forward_again(own, 5), 5);
+    leader.add(2, 7, forward_again(own, 5), 5);
     assert_eq!(numbers(&leader.take(5, &mut true)), [1, 2]);
 }
 
@@ -125,12 +125,12 @@ fn a_leader_takes_each_proposal_once_and_only_in_its_term() {
     let mut leader = ForeignProposals::default();
     add(own, 1, 0);
     let first = forward(own, 5);
-    leader.add((2, 7), first.clone(), 5);
+    leader.add(2, 7, first.clone(), 5);
     add(own, 2, 0);
     forward(own, 5);
-    leader.add((2, 7), forward_again(own, 5), 5);
+    leader.add(2, 7, forward_again(own, 5), 5);
     assert_eq!(numbers(&leader.take(5, &mut true)), [1, 2]);
-    leader.add((2, 7), first.clone(), 6);
-    leader.add((2, 8), first, 5);
+    leader.add(2, 7, first.clone(), 6);
+    leader.add(2, 8, first, 5);
     assert!(leader.take(6, &mut true).is_empty(), "they were sent for term 5");
 }

@@ -59,12 +59,13 @@ impl Replay {
         let Self { store, machine, writer, applied } = self;
         let mut left = group.into_iter();
         while left.len() > 0 {
-            let roles = machine.membership.roles();
+            let roles_before = machine.membership.roles();
             let rows = rows_of(left.as_slice());
             decide(store, machine, writer, applied, &mut left, &rows)?;
-            let now = machine.membership.roles();
-            if now != roles {
-                writer.set_configuration(&Members { voters: now.0, learners: now.1 });
+            let roles = machine.membership.roles();
+            if roles != roles_before {
+                let (voters, learners) = roles;
+                writer.set_configuration(&Members { voters, learners });
             }
             writer.write(machine, *applied)?;
         }

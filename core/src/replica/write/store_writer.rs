@@ -62,22 +62,17 @@ impl StoreWriter {
         sizes: PartSizes,
         checksums: Checksums,
     ) -> Self {
-        let batch = Batch::default();
-        let births = ChunkChanges::default();
-        let to_spill = Batch::default();
-        let revisions = EntryRevisions::default();
-        let records_revisions = false;
         Self {
             store,
             status,
             sizes,
-            batch,
-            births,
-            to_spill,
+            batch: Batch::default(),
+            births: ChunkChanges::default(),
+            to_spill: Batch::default(),
             checksums,
             quota_changes: None,
-            revisions,
-            records_revisions,
+            revisions: EntryRevisions::default(),
+            records_revisions: false,
         }
     }
 
@@ -90,11 +85,11 @@ impl StoreWriter {
         Ok(())
     }
 
-    /// All mutations of an entry were added. `revisions` are those before and after it.
-    pub(crate) fn entry_ended(&mut self, index: u64, revisions: (i64, i64)) {
+    /// All mutations of an entry were added. It has taken the revision from `before` to `after`.
+    pub(crate) fn entry_ended(&mut self, index: u64, before: i64, after: i64) {
         self.checksums.entry_ended(index);
         if self.records_revisions {
-            self.revisions.note(index, revisions, &mut self.batch);
+            self.revisions.note(index, before, after, &mut self.batch);
         }
     }
 
@@ -127,11 +122,13 @@ impl StoreWriter {
         revisions.put(batch);
         batch.set_state(machine, applied);
         batch.sort();
+
         status.begin_write(machine.revision);
         status.enter_apply(Operation::StoreWrite);
         store.engine().write(batch)?;
         status.leave_apply();
         batch.clear();
+
         if let Some(changes) = self.quota_changes.take() {
             changes.publish();
         }
@@ -187,7 +184,9 @@ impl StoreWriter {
             return Ok(());
         }
         debug_assert!(
-            self.to_spill.iter().all(|(it, _)| !matches!(it, Column::Latest | Column::Meta)),
+            self.to_spill
+                .iter()
+                .all(|(column, _)| !matches!(column, Column::Latest | Column::Meta)),
             "I3: a part of a change is visible before its last batch"
         );
         self.to_spill.sort();

@@ -1,23 +1,13 @@
-#!/usr/bin/env python3
-"""Runs cluster.txt against three members of metastore and of etcd and prints where etcdctl's output differs.
+"""Runs the commands of cluster.txt, or `etcdctl check perf`, against three members."""
 
-  cluster.py --core target/release/metastore-core             exit 0 only when equal
-  cluster.py --core target/release/metastore-core --perf      `etcdctl check perf` instead, which takes a minute
-"""
-
-import argparse
 import dataclasses
 import json
 import re
-import subprocess
-import sys
 import time
-from pathlib import Path
 
-import script
-from compare import BUILD_TOOLS, HERE, report, run_both
-from normalise import in_order_of_names
-from servers import READY_S, Cluster
+from clients.etcdctl import script
+from clients.etcdctl.normalise import in_order_of_names
+from clients.etcdctl.servers import READY_S
 
 PERF_S = 120
 # `check perf` judges the machine, too: neither its figures nor its verdicts count.
@@ -27,22 +17,6 @@ _PERF = [
     (re.compile(r"PASS: Stddev is [\d.]+s|Stddev too high: [\d.]+s"), "<deviation>"),
     (re.compile(r"^(?:PASS|FAIL)$", re.MULTILINE), "<verdict>"),
 ]
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--core", type=Path, required=True, help="metastore-core binary")
-    parser.add_argument("--tools", help="directory of etcd and etcdctl; tests/tools/build by default")
-    parser.add_argument("--section", action="append", help="only this section; may be repeated")
-    parser.add_argument("--perf", action="store_true")
-    options = parser.parse_args()
-    tools = Path(options.tools or subprocess.check_output([BUILD_TOOLS], text=True).strip())
-    commands = script.read(HERE / "cluster.txt", options.section)
-    if options.perf:
-        commands = [script.Command("perf", "", "check perf --load=s", "perf")]
-    with Cluster(tools / "etcd") as left, Cluster(options.core) as right:
-        records = run_both(tools / "etcdctl", left, right, "simple", commands, Runner)
-    sys.exit(0 if report("simple", *records) else 1)
 
 
 class Runner(script.Runner):
@@ -107,8 +81,4 @@ class Runner(script.Runner):
                 return
             # It fails while there is no leader.
             script.call([*everywhere, "move-leader", self.words["m0"]], b"")
-        raise SystemExit(f"{self.server.label}: the first member does not lead\n{self.server.log_tail()}")
-
-
-if __name__ == "__main__":
-    main()
+        raise AssertionError(f"{self.server.label}: the first member does not lead\n{self.server.log_tail()}")

@@ -1,82 +1,21 @@
-#!/usr/bin/env python3
-"""Runs commands.txt against metastore and etcd and prints where etcdctl's output differs.
+"""Runs commands against metastore and etcd and prints where etcdctl's output differs."""
 
-  compare.py --core target/release/metastore-core      exit 0 only when equal
-  compare.py --core target/release/metastore-core --users    users.txt instead, over TLS
-  compare.py --self-test                               etcd against etcd, and the normaliser against hidden differences
-  compare.py --endpoints http://…:1 http://…:2 --format json    stores of yours, both fresh
-"""
-
-import argparse
 import difflib
 import re
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-import script
-from normalise import LOG_KEYS_DROPPED, VARYING
-from servers import Server
-
-HERE = Path(__file__).resolve().parent
-BUILD_TOOLS = HERE.parent.parent / "tools" / "build"
-
-
-class Running:
-    """A server that is running already."""
-
-    certificate = None
-
-    def __init__(self, endpoint):
-        self.endpoint = self.label = endpoint
-
-    def check_alive(self):
-        pass
-
-    def log_tail(self):
-        return ""
-
-
-def main():
-    options = parse_options()
-    tools = Path(options.tools or subprocess.check_output([BUILD_TOOLS], text=True).strip())
-    commands = script.read(HERE / ("users.txt" if options.users else "commands.txt"), options.section)
-    etcd, core = tools / "etcd", options.core or tools / "etcd"
-    equal = True
-    for output in options.format or script.FORMATS:
-        if options.endpoints:
-            left, right = map(Running, options.endpoints)
-            records = run_both(tools / "etcdctl", left, right, output, commands)
-        else:
-            with Server(etcd, tls=options.users) as left, Server(core, tls=options.users) as right:
-                records = run_both(tools / "etcdctl", left, right, output, commands)
-        equal &= report(output, *records)
-        if options.self_test:
-            equal &= normaliser_hides_nothing(output, records[0])
-    sys.exit(0 if equal else 1)
-
-
-def parse_options():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    what = parser.add_mutually_exclusive_group(required=True)
-    what.add_argument("--core", type=Path, help="metastore-core binary")
-    what.add_argument("--endpoints", nargs=2, metavar="URL", help="etcd's, then the other's")
-    what.add_argument("--self-test", action="store_true")
-    parser.add_argument("--tools", help="directory of etcd and etcdctl; tests/tools/build by default")
-    parser.add_argument("--format", action="append", choices=script.FORMATS)
-    parser.add_argument("--section", action="append", help="only this section; may be repeated")
-    parser.add_argument("--users", action="store_true", help="run users.txt, over TLS")
-    options = parser.parse_args()
-    if options.endpoints and len(options.format or ()) != 1:
-        parser.error("--endpoints needs one --format: each format expects fresh stores")
-    return options
+from clients.etcdctl import script
+from clients.etcdctl.normalise import LOG_KEYS_DROPPED, VARYING
 
 
 def run_both(etcdctl, left, right, output, commands, runner=script.Runner):
-    with ThreadPoolExecutor(2) as pool:
+    pool = ThreadPoolExecutor(2)
+    try:
         runs = [pool.submit(lambda s=s: runner(etcdctl, s, output).run(commands)) for s in (left, right)]
         return [run.result() for run in runs]
+    finally:
+        # After a timeout or Ctrl-C, a run ends only when the caller has stopped its server.
+        pool.shutdown(wait=False)
 
 
 def report(output, ours, theirs):
@@ -147,7 +86,3 @@ def may_hide(command, text, word):
     if line.startswith('{"level"'):
         return any(span.start() < word.start() - text.rfind("\n", 0, word.start()) - 1 < span.end() for span in _DROPPED.finditer(line))
     return bool(_STATUS_LINE.match(line) or _MAY_HIDE.search(text[: word.start()]))
-
-
-if __name__ == "__main__":
-    main()

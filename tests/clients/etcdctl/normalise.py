@@ -2,7 +2,7 @@
 
 Ids and addresses are replaced by exact text: only *this* server's cluster, member, lease and URL become a name, so a
 wrong id stays visible. Numbers that differ by nature (times, sizes, raft term and index, version, quota) become <n> only
-behind their label and only when they are above zero: a field that is absent or zero still shows. compare.py --self-test changes
+behind their label and only when they are above zero: a field that is absent or zero still shows. test_etcdctl_normaliser changes
 every word of a real transcript and requires that only these labels hide a change.
 """
 

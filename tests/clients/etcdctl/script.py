@@ -11,7 +11,7 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from normalise import normalise
+from clients.etcdctl.normalise import normalise
 
 FORMATS = ("simple", "json", "fields")
 COMMAND_S = 20
@@ -46,8 +46,7 @@ class Record:
         return f"$ {self.command.text}   ({self.command.place})\n{stdin}{out}{err}exit {self.code}\n"
 
 
-def read(path, sections=None):
-    """Returns the commands of the named sections, or of all."""
+def read(path):
     commands, section = [], ""
     for number, line in enumerate(Path(path).read_text().splitlines(), 1):
         if line.startswith("|"):
@@ -56,10 +55,7 @@ def read(path, sections=None):
             section = title[1]
         elif line and not line.startswith("#"):
             commands.append(_command(section, f"{Path(path).name}:{number}", line))
-    known = {each.section for each in commands}
-    if unknown := set(sections or ()) - known:
-        raise SystemExit(f"no section {sorted(unknown)}; there are: {sorted(known)}")
-    return [each for each in commands if not sections or each.section in sections]
+    return commands
 
 
 def _command(section, place, line):
@@ -86,7 +82,11 @@ class Runner:
         self.watches, self.section, self.revision = {}, None, 0
 
     def run(self, commands):
-        return [record for each in commands if (record := self._one(each))]
+        try:
+            return [record for each in commands if (record := self._one(each))]
+        finally:
+            for watch in self.watches.values():
+                watch.process.kill()
 
     def _one(self, command):
         self.server.check_alive()
@@ -140,7 +140,7 @@ class Runner:
     def _named(self, number, kind):
         """An id in each form in which it is printed."""
         if number < 1 << 32:
-            raise SystemExit(f"{self.server.label}: {kind} id {number} is too small to tell from other numbers")
+            raise AssertionError(f"{self.server.label}: {kind} id {number} is too small to tell from other numbers")
         return {form: f"<{kind}>" for form in (str(number), f"{number:x}", f"{number:016x}")}
 
     def _header(self, *arguments):
@@ -152,7 +152,7 @@ class Runner:
     def _quiet(self, *arguments):
         code, stdout, stderr = call(self.base + list(arguments), b"")
         if code:
-            raise SystemExit(f"{self.server.label}: {' '.join(arguments)}: {_text(stderr)}\n{self.server.log_tail()}")
+            raise AssertionError(f"{self.server.label}: {' '.join(arguments)}: {_text(stderr)}\n{self.server.log_tail()}")
         return stdout
 
 

@@ -1,13 +1,9 @@
 """Servers of either kind on free loopback ports, alone or as members of a cluster. Their data directories go away with them."""
 
-import contextlib
-import itertools
 import os
-import random
 import re
 import shutil
 import signal
-import socket
 import ssl
 import subprocess
 import tempfile
@@ -16,22 +12,13 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from framework.ports import free_port
+
 READY_S = 30
 STOP_S = 10
 ELECTION_MS = "5000"
 MEMBERS = 3
 MAKE_CERTIFICATE = Path(__file__).resolve().parent.parent / "certificate"
-
-
-# Below the range from which the kernel takes ports for outgoing connections: no other process takes one first.
-_ports = itertools.count(random.randrange(12_000, 31_000))
-
-
-def free_port():
-    """The next one that is free."""
-    for port in _ports:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
 
 
 class Server:
@@ -82,7 +69,7 @@ class Server:
 
     def check_alive(self):
         if self.process.poll() is not None:
-            raise SystemExit(f"{self.label} ended with {self.process.returncode}; its log ends:\n{self.log_tail()}")
+            raise AssertionError(f"{self.label} ended with {self.process.returncode}; its log ends:\n{self.log_tail()}")
 
     def log_tail(self, lines=30):
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
@@ -124,7 +111,7 @@ class Server:
                     return
             except (urllib.error.URLError, OSError):
                 time.sleep(0.05)
-        raise SystemExit(f"{self.label} is not ready after {READY_S} s; its log ends:\n{self.log_tail()}")
+        raise AssertionError(f"{self.label} is not ready after {READY_S} s; its log ends:\n{self.log_tail()}")
 
 
 class Cluster:
@@ -181,4 +168,4 @@ class Cluster:
                 if gone.search(answer.read().decode()):
                     return
             time.sleep(0.05)
-        raise SystemExit(f"{self.label}: the first member does not notice that {name} is gone\n{self.log_tail()}")
+        raise AssertionError(f"{self.label}: the first member does not notice that {name} is gone\n{self.log_tail()}")

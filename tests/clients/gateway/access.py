@@ -2,8 +2,8 @@
 
 import base64
 
-import differences
-from client import Client, b64
+from clients.gateway import differences
+from clients.gateway.client import Client, b64
 
 OWN, OTHER = {"key": b64("app/a")}, {"key": b64("other")}
 PERMISSION = {"key": b64("app/"), "range_end": b64("app0")}

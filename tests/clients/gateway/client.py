@@ -10,8 +10,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-import normalise
-import wire
+from clients.gateway import normalise, wire
 
 ANSWER_S = 20.0
 # Where etcd is known to differ, it often does not answer at all.

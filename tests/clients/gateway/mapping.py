@@ -1,8 +1,7 @@
 """How a request is read: routing, headers, and protobuf's JSON mapping."""
 
-import differences
-import wire
-from client import Client, b64
+from clients.gateway import differences, wire
+from clients.gateway.client import Client, b64
 
 KEY = b64("mapping")
 GET = f'{{"key":"{KEY}"}}'

@@ -5,8 +5,8 @@ import hashlib
 import json
 import socket
 
-import differences
-from client import Client, b64
+from clients.gateway import differences
+from clients.gateway.client import Client, b64
 
 A, B, END = b64("a"), b64("b"), b64("z")
 

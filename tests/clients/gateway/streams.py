@@ -2,9 +2,8 @@
 
 import signal
 
-import differences
-import wire
-from client import Client, b64, encoded
+from clients.gateway import differences, wire
+from clients.gateway.client import Client, b64, encoded
 
 KEY = b64("watched")
 CREATE = {"create_request": {"key": KEY, "prev_kv": True}}

@@ -1,13 +1,10 @@
-"""What the checks share: processes that end with the check, members of the store, and waiting."""
+"""What the tests share: processes that end with the test, members of the store, and waiting."""
 
 import base64
 import contextlib
 import json
 import os
-import signal
 import subprocess
-import sys
-import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -15,13 +12,12 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from servers import free_port
+from framework.ports import free_port
 
 T = TypeVar("T")
 
 # Only a hang reaches it.
 DEADLINE_S = 90
-SKIPPED = 3
 
 
 def eventually(what: str, condition: Callable[[], T]) -> T:
@@ -33,13 +29,6 @@ def eventually(what: str, condition: Callable[[], T]) -> T:
                 return result
         time.sleep(0.1)
     raise AssertionError(f"not within {DEADLINE_S} s: {what}")
-
-
-def throughout(seconds: float, what: str, condition: Callable[[], object]) -> None:
-    start = time.monotonic()
-    while (passed := time.monotonic() - start) < seconds:
-        assert condition(), f"no longer true after {passed:.1f} s: {what}"
-        time.sleep(0.2)
 
 
 def ok(what: str) -> None:
@@ -132,19 +121,3 @@ class Store:
         body = {name: base64.b64encode(text.encode()).decode() for name, text in [("key", key), ("value", value)]}
         address = next(iter(self.members.values()))
         eventually(f"{key} is put", lambda: http(f"http://{address}/v3/kv/put", body)[0] == 200)
-
-
-def main(check: Callable[[Sandbox], None]) -> None:
-    """Runs a check against the binary that the first argument names. A failure prints the ends of all logs."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("the check was stopped"))
-    with tempfile.TemporaryDirectory(prefix="metastore-programs.", ignore_cleanup_errors=True) as root:
-        sandbox = Sandbox(sys.argv[1], Path(root))
-        try:
-            check(sandbox)
-        except BaseException:
-            for name in sandbox.processes:
-                print(f"-- the log of {name} ends:", *sandbox.log(name).splitlines()[-15:], sep="\n", flush=True)
-            raise
-        finally:
-            for name in reversed(sandbox.processes):
-                sandbox.kill(name)

@@ -3,12 +3,12 @@
 import subprocess
 from pathlib import Path
 
-from harness import Sandbox, Store, main
+import pytest
+
+from clients.programs.harness import Store
 
 
-def check(sandbox: Sandbox) -> None:
+@pytest.mark.timeout(600, func_only=True)
+def test_jetcd(sandbox):
     source = Path(__file__).parent / "jetcd" / "Check.java"
     subprocess.run(["java", "-XX:TieredStopAtLevel=1", source, *Store(sandbox, 3).urls], check=True)
-
-
-main(check)

@@ -1,12 +1,14 @@
-"""OpenStack's etcd3gw, and tooz on top of it. Both use only the JSON gateway."""
+"""The part of test_etcd3gw that requires the packages of requirements/etcd3gw.txt."""
 
 import queue
+import sys
 import threading
 
 import etcd3gw
 from etcd3gw.client import Etcd3Client
-from harness import DEADLINE_S, Sandbox, Store, eventually, main, ok
 from tooz import coordination
+
+from clients.programs.harness import DEADLINE_S, eventually, ok
 
 
 def keys(client: Etcd3Client) -> None:
@@ -71,8 +73,7 @@ def tooz(address: str) -> None:
     ok("tooz: a group, and a lock")
 
 
-def check(sandbox: Sandbox) -> None:
-    [address] = Store(sandbox, 1).addresses
+def main(address: str) -> None:
     host, port = address.split(":")
     client = etcd3gw.client(host, int(port), timeout=DEADLINE_S)
     keys(client)
@@ -81,4 +82,5 @@ def check(sandbox: Sandbox) -> None:
     tooz(address)
 
 
-main(check)
+if __name__ == "__main__":
+    main(*sys.argv[1:])

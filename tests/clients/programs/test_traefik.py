@@ -1,9 +1,12 @@
 """Traefik, which watches its routes on three members."""
 
-from harness import Sandbox, Store, eventually, free_address, http, main, ok
+import pytest
+
+from clients.programs.harness import Store, eventually, free_address, http, ok
 
 
-def check(sandbox: Sandbox) -> None:
+@pytest.mark.timeout(600, func_only=True)
+def test_traefik(sandbox):
     store, address = Store(sandbox, 3), free_address()
     # Traefik's own answer to a ping stands in for a service.
     store.put("traefik/http/routers/first/service", "ping@internal")
@@ -27,6 +30,3 @@ def check(sandbox: Sandbox) -> None:
     routes("first", "a new route answers")
     store.kill_leader()
     routes("second", "a new route answers after the raft leader is killed")
-
-
-main(check)

@@ -2,7 +2,10 @@
 
 import json
 
-from harness import Sandbox, Store, eventually, free_address, http, main, ok, throughout
+import pytest
+from framework.waiting import throughout
+
+from clients.programs.harness import Sandbox, Store, eventually, free_address, http, ok
 
 # The lease of Vault's lock lasts 15 s.
 LONGER_THAN_LOCK_S = 20
@@ -29,7 +32,8 @@ def health(api: str) -> int:
     return http(f"{api}/sys/health")[0]
 
 
-def check(sandbox: Sandbox) -> None:
+@pytest.mark.timeout(600, func_only=True)
+def test_vault(sandbox):
     store = Store(sandbox, 3)
     first = start(sandbox, store, "first")
     assert health(first) == NOT_INITIALIZED
@@ -46,7 +50,7 @@ def check(sandbox: Sandbox) -> None:
     ok(f"init, unseal and {SECRETS} secrets")
 
     store.kill_leader()
-    throughout(LONGER_THAN_LOCK_S, "the roles stay", lambda: (health(first), health(second)) == (ACTIVE, STANDBY))
+    throughout(LONGER_THAN_LOCK_S, lambda: (health(first), health(second)) == (ACTIVE, STANDBY), "the roles stay")
     ok("the same server is active after the raft leader is killed")
 
     sandbox.kill("first")
@@ -54,6 +58,3 @@ def check(sandbox: Sandbox) -> None:
     for number in range(SECRETS):
         assert json.loads(http(f"{second}/secret/{number}", headers=token)[1])["data"] == {"number": number}
     ok("the standby serves all secrets after the active server is killed")
-
-
-main(check)

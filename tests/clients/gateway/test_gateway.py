@@ -1,31 +1,23 @@
 """Sends the same requests to the JSON gateways of etcd and of core, and compares statuses, headers and bodies.
 
-    tests/clients/gateway/compare.py --core target/debug/metastore-core
-    tests/clients/gateway/compare.py --core "$(tests/tools/build)/etcd"      the scenarios themselves, against etcd
-
 A known difference is marked in its scenario with what core must answer, and with its words in the reference.
 """
 
-import argparse
+import contextlib
 import re
-import subprocess
-import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "etcdctl"))
+import pytest
+from framework.machine import ROOT
 
-import access
-import mapping
-import routes
-import streams
-from client import Client, Seen
-from servers import Server
+from clients.etcdctl.servers import Server
+from clients.gateway import access, mapping, routes, streams
+from clients.gateway.client import Client, Seen
 
-ROOT = Path(__file__).resolve().parents[3]
 REFERENCE = ("docs/reference/gateway.md", "docs/concepts/compatibility.md")
 SHOWN_CHARACTERS = 700
 
@@ -82,17 +74,16 @@ class Configured(Server):
         return command, environment | self.variables
 
 
-def play(binary: Path, setup: Setup) -> list[list[Seen]]:
+def play(server: Server, setup: Setup) -> list[list[Seen]]:
     """What a client sees in each scenario."""
     transcripts = []
-    with Configured(binary, setup) as server:
-        for scenario in setup.scenarios:
-            server.check_alive()
-            client = Client(server)
-            scenario(client)
-            transcripts.append(client.seen)
-        # etcd would wait for its streams.
-        server.process.kill()
+    for scenario in setup.scenarios:
+        server.check_alive()
+        client = Client(server)
+        scenario(client)
+        transcripts.append(client.seen)
+    # etcd would wait for its streams.
+    server.process.kill()
     return transcripts
 
 
@@ -112,39 +103,30 @@ def problem(etcd: Seen, core: Seen, reference: str, core_is_etcd: bool) -> str |
     return None
 
 
-def report(scenario: str, text: str, etcd: Seen, core: Seen) -> None:
-    print(f"FAIL {scenario}: {core.request}\n  {text}")
+def described(scenario: str, text: str, etcd: Seen, core: Seen) -> str:
+    lines = [f"{scenario}: {core.request}", f"  {text}"]
     for name, seen in (("etcd", etcd), ("core", core)):
-        print(f"  {name}: " + seen.response[:SHOWN_CHARACTERS].replace("\n", "\n        "))
+        lines.append(f"  {name}: " + seen.response[:SHOWN_CHARACTERS].replace("\n", "\n        "))
+    return "\n".join(lines)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--core", type=Path, required=True)
-    parser.add_argument("--tools", type=Path, help="the directory that tests/tools/build prints")
-    parser.add_argument("--only", choices=[setup.name for setup in SETUPS])
-    parser.add_argument("--show", action="store_true", help="print etcd's response to each request")
-    asked = parser.parse_args()
-    tools = asked.tools or Path(subprocess.check_output([ROOT / "tests/tools/build"], text=True).strip())
+@pytest.mark.timeout(180, func_only=True)
+def test_gateway(etcd_tools, core_binary):
     reference = " ".join(word for page in REFERENCE for word in (ROOT / page).read_text().split())
-    setups = [setup for setup in SETUPS if asked.only in (None, setup.name)]
-    binaries = (tools / "etcd", asked.core.absolute())
-    with ThreadPoolExecutor(len(binaries) * len(setups)) as pool:
-        plays = [[pool.submit(play, binary, setup) for binary in binaries] for setup in setups]
-    compared = known = failed = 0
+    binaries = (etcd_tools / "etcd", core_binary)
+    # The servers stop before the pool waits for its threads, so that a timeout or Ctrl-C ends the scenarios.
+    with ThreadPoolExecutor(len(binaries) * len(SETUPS)) as pool, contextlib.ExitStack() as servers:
+        running = [
+            [pool.submit(play, servers.enter_context(Configured(binary, setup)), setup) for binary in binaries]
+            for setup in SETUPS
+        ]
+        plays = [[it.result() for it in pair] for pair in running]
+    problems = []
     missing = Seen("", "nothing")
-    for setup, (at_etcd, at_core) in zip(setups, plays, strict=True):
-        for scenario, *transcripts in zip(setup.scenarios, at_etcd.result(), at_core.result(), strict=True):
+    for setup, (at_etcd, at_core) in zip(SETUPS, plays, strict=True):
+        for scenario, *transcripts in zip(setup.scenarios, at_etcd, at_core, strict=True):
             for etcd, core in zip_longest(*transcripts, fillvalue=missing):
-                compared, known = compared + 1, known + bool(etcd.documented)
-                if asked.show:
-                    print(f"{etcd.request}\n  {etcd.response[:SHOWN_CHARACTERS]}")
-                if text := problem(etcd, core, reference, asked.core.name == "etcd"):
-                    failed += 1
-                    report(f"{setup.name}/{scenario.__name__}", text, etcd, core)
-    print(f"gateway: {compared} responses, {known} of them known differences, {failed} failed")
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+                if text := problem(etcd, core, reference, core_binary.name == "etcd"):
+                    problems.append(described(f"{setup.name}/{scenario.__name__}", text, etcd, core))
+    if problems:
+        pytest.fail("\n".join(problems), pytrace=False)

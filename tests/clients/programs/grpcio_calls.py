@@ -1,10 +1,11 @@
-"""gRPC's C core, which sends its target as `:authority`: a list of addresses, or the path of a socket."""
+"""The part of test_grpcio that requires the packages of requirements/grpcio.txt."""
 
-import subprocess
+import sys
+from pathlib import Path
 
 import grpc
-from harness import DEADLINE_S, Sandbox, Store, free_address, main, ok
-from servers import MAKE_CERTIFICATE
+
+from clients.programs.harness import DEADLINE_S, ok
 
 AUTHORITIES = ["#initially=[http://a:2379;http://b:2379]", "a:1;b:2", "/run/e.sock", "run%2Fe.sock", "svc/name", "::1"]
 
@@ -32,22 +33,19 @@ def put_and_get(channel: grpc.Channel, what: str) -> None:
     ok(what)
 
 
-def check(sandbox: Sandbox) -> None:
-    subprocess.run([MAKE_CERTIFICATE, sandbox.root], check=True)
-    socket, secure = f"unix://{sandbox.root}/client.sock", free_address()
-    store = Store(sandbox, 3, ["--cert-file=server.crt", "--key-file=server.key"], [socket, f"https://{secure}"])
-
-    three = f"ipv4:///{','.join(store.addresses)}"
+def main(socket: str, secure: str, certificate: str, *addresses: str) -> None:
+    three = f"ipv4:///{','.join(addresses)}"
     put_and_get(grpc.insecure_channel(three, [("grpc.lb_policy_name", "round_robin")]), "three addresses")
     put_and_get(grpc.insecure_channel(socket), "a Unix socket")
     for authority in AUTHORITIES:
-        channel = grpc.insecure_channel(store.addresses[0], [("grpc.default_authority", authority)])
+        channel = grpc.insecure_channel(addresses[0], [("grpc.default_authority", authority)])
         put_and_get(channel, f"the authority {authority}")
 
-    trust = grpc.ssl_channel_credentials((sandbox.root / "server.crt").read_bytes())
+    trust = grpc.ssl_channel_credentials(Path(certificate).read_bytes())
     # The client compares only the host of its authority with the certificate.
     options = [("grpc.default_authority", "127.0.0.1:1/path")]
     put_and_get(grpc.secure_channel(secure, trust, options), "an authority with a path, over TLS")
 
 
-main(check)
+if __name__ == "__main__":
+    main(*sys.argv[1:])

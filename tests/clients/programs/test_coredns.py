@@ -4,8 +4,10 @@ import json
 import socket
 import struct
 
-from harness import Sandbox, Store, eventually, main, ok
-from servers import free_port
+import pytest
+from framework.ports import free_port
+
+from clients.programs.harness import Store, eventually, ok
 
 
 def resolve(port: int, name: str) -> str | None:
@@ -20,7 +22,8 @@ def resolve(port: int, name: str) -> str | None:
     return socket.inet_ntoa(response[-4:]) if struct.unpack_from("!4H", response)[3] == 1 else None
 
 
-def check(sandbox: Sandbox) -> None:
+@pytest.mark.timeout(600, func_only=True)
+def test_coredns(sandbox):
     store, port = Store(sandbox, 3), free_port()
     corefile = f"""zone.test:{port} {{
         bind 127.0.0.1
@@ -40,6 +43,3 @@ def check(sandbox: Sandbox) -> None:
     serves("127.0.0.9", "a record resolves")
     store.kill_leader()
     serves("127.0.0.10", "a changed record resolves after the raft leader is killed")
-
-
-main(check)

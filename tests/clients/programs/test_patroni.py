@@ -3,12 +3,14 @@
 import contextlib
 import json
 import os
+import signal
 import subprocess
-import sys
 
-import psutil
-import psycopg2
-from harness import SKIPPED, Sandbox, Store, eventually, free_address, http, main, ok, throughout
+import pytest
+from framework.waiting import throughout
+
+from clients import processes
+from clients.programs.harness import Sandbox, Store, eventually, free_address, http, ok
 
 # Patroni's defaults, but for a quicker loop.
 TIMING = {"ttl": 30, "loop_wait": 2, "retry_timeout": 10}
@@ -44,17 +46,11 @@ class Node:
     def has_role(self, role: str) -> bool:
         return http(f"http://{self.api}/{role}")[0] == 200
 
-    def sql(self, statement: str) -> list[tuple[int]] | None:
-        """The rows. `None` while PostgreSQL does not accept the statement."""
-        with (
-            contextlib.suppress(psycopg2.Error),
-            contextlib.closing(psycopg2.connect(f"postgresql://postgres@{self.address}/postgres")) as connection,
-        ):
-            connection.autocommit = True
-            cursor = connection.cursor()
-            cursor.execute(statement)
-            return cursor.fetchall()
-        return None
+    def sql(self, statement: str) -> list[str] | None:
+        """The values of its only column. `None` while PostgreSQL does not accept the statement."""
+        psql = ["psql", "--no-psqlrc", "--quiet", "--tuples-only", f"postgresql://postgres@{self.address}/postgres"]
+        done = subprocess.run([*psql, "--command", statement], capture_output=True, text=True)
+        return None if done.returncode else done.stdout.split()
 
     def write(self, number: int) -> None:
         statement = f"create table if not exists t (n int); insert into t values ({number}) returning n"
@@ -63,23 +59,24 @@ class Node:
     def kill(self) -> None:
         """PostgreSQL is no child of Patroni, and would outlive it."""
         self.sandbox.kill(self.name)
-        with contextlib.suppress(FileNotFoundError, psutil.NoSuchProcess):
+        with contextlib.suppress(FileNotFoundError):
             pid_file = self.sandbox.root / self.name / "postmaster.pid"
-            postmaster = psutil.Process(abs(int(pid_file.read_text().split()[0])))
+            postmaster = abs(int(pid_file.read_text().split()[0]))
             pid_file.unlink()
-            for process in [postmaster, *postmaster.children()]:
-                with contextlib.suppress(psutil.NoSuchProcess):
-                    process.kill()
+            processes.send(signal.SIGKILL, [postmaster, *processes.having(processes.PARENT, postmaster)])
 
 
 def replicates(primary: Node, replica: Node, number: int) -> None:
     eventually(f"{primary.name} is the primary", lambda: primary.has_role("primary"))
     eventually(f"{replica.name} is a replica", lambda: replica.has_role("replica"))
     primary.write(number)
-    eventually(f"{replica.name} has the row", lambda: replica.sql("select max(n) from t") == [(number,)])
+    eventually(f"{replica.name} has the row", lambda: replica.sql("select max(n) from t") == [str(number)])
 
 
-def check(sandbox: Sandbox) -> None:
+@pytest.mark.timeout(600, func_only=True)
+def test_patroni(sandbox):
+    if NOT_AS_ROOT and subprocess.run([*NOT_AS_ROOT, "true"]).returncode != 0:
+        pytest.skip("as root, Patroni requires user namespaces")
     store = Store(sandbox, 3)
     with contextlib.ExitStack() as nodes:
         first = Node(sandbox, store, "first")
@@ -98,7 +95,7 @@ def check(sandbox: Sandbox) -> None:
 
         logged = len(sandbox.log(second.name))
         store.kill_leader()
-        throughout(TIMING["ttl"] + 5, "the primary stays", lambda: second.has_role("primary"))
+        throughout(TIMING["ttl"] + 5, lambda: second.has_role("primary"), "the primary stays")
         assert "demot" not in sandbox.log(second.name)[logged:].lower()
         replicates(second, first, 3)
         ok("no demotion for a whole ttl after the raft leader is killed")
@@ -106,11 +103,5 @@ def check(sandbox: Sandbox) -> None:
         second.kill()
         eventually("the replica takes over", lambda: first.has_role("primary"))
         first.write(4)
-        assert first.sql("select distinct n from t order by n") == [(1,), (2,), (3,), (4,)]
+        assert first.sql("select distinct n from t order by n") == ["1", "2", "3", "4"]
         ok("failover after the primary is killed")
-
-
-if NOT_AS_ROOT and subprocess.run([*NOT_AS_ROOT, "true"]).returncode != 0:
-    print("programs: as root, patroni needs user namespaces", file=sys.stderr)
-    sys.exit(SKIPPED)
-main(check)

@@ -1,0 +1,1 @@
+"""The JSON gateway of core responds as that of etcd does."""

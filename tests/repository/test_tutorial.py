@@ -1,7 +1,6 @@
-#!/usr/bin/env -S python3 -B
 """Types the commands of docs/tutorial.md into three terminals, and compares their output with the page.
 
-It compiles nothing: run `make run` first, or let PROGRAMS name a directory that contains both programs.
+PROGRAMS may name the directory that contains both programs. SEED chooses the member that is killed.
 
 The text before a block tells the test what it tells the reader:
 
@@ -13,7 +12,6 @@ An `sh` block contains one command on each line. A `text` block is everything th
 last `text` block, and `...` stands for any lines. Commands without a `text` block must print nothing.
 """
 
-import argparse
 import contextlib
 import difflib
 import os
@@ -23,13 +21,13 @@ import re
 import select
 import signal
 import socket
-import sys
 import tempfile
 import termios
 import time
 from collections.abc import Mapping
 from pathlib import Path
 
+import pytest
 from framework.commands import command
 from framework.machine import ROOT
 from framework.pages import Block, Page, replaced
@@ -294,18 +292,20 @@ def kill_processes(scratch: Path) -> bool:
     return not left
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    random.seed(os.environ.get("SEED"))
-    parser.add_argument("--leader", choices=MEMBERS, default=random.choice(MEMBERS), help="by default a random one")
-    parser.add_argument("--shell", choices=SHELLS, default="bash")
-    parser.add_argument("--etcdctl", type=Path, help="by default that of tests/tools/build")
-    arguments = parser.parse_args()
-    programs = Path(os.environ.get("PROGRAMS") or f"{command(ROOT / '.ci/target-dir').strip()}/debug").resolve()
-    assert (programs / "metastore-core").exists(), f"{programs} contains no metastore-core: run `make run` first"
-    etcdctl = arguments.etcdctl or Path(command(ROOT / "tests/tools/build", timeout=1800).strip()) / "etcdctl"
-    print(f"tutorial: --leader {arguments.leader} --shell {arguments.shell}", flush=True)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("tutorial: terminated"))
+@pytest.mark.parametrize(
+    "shell",
+    [
+        pytest.param("bash", id="default", marks=pytest.mark.gate),
+        pytest.param("zsh", marks=[pytest.mark.extended, pytest.mark.named]),
+    ],
+)
+def test_tutorial(shell, etcd_tools, request):
+    programs = Path(os.environ.get("PROGRAMS") or request.getfixturevalue("programs")).resolve()
+    assert (programs / "metastore-core").exists(), f"{programs} contains no metastore-core"
+    etcdctl = etcd_tools / "etcdctl"
+    seed = os.environ.get("SEED") or str(random.getrandbits(30))
+    leader = random.Random(seed).choice(MEMBERS)
+    print(f"SEED={seed} makes {leader} the leader")
 
     with contextlib.ExitStack() as cleanup:
         scratch = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="tutorial-"))).resolve()
@@ -314,23 +314,16 @@ def main() -> None:
         make_clone(clone, programs)
         first_port = free_first_port()
         variables = environment(scratch, programs, etcdctl.resolve(), first_port)
-        terminals = [
-            cleanup.enter_context(contextlib.closing(Terminal(arguments.shell, clone, variables))) for _ in range(3)
-        ]
-        reader = Reader(terminals, clone, first_port, arguments.leader, etcdctl)
+        terminals = [cleanup.enter_context(contextlib.closing(Terminal(shell, clone, variables))) for _ in range(3)]
+        reader = Reader(terminals, clone, first_port, leader, etcdctl)
         for block in Page(PAGE).all_blocks():
             try:
                 reader.follow(block)
             except AssertionError as error:
-                sys.exit(f'docs/{PAGE}, "{block.heading}": {error}')
+                pytest.fail(f'docs/{PAGE}, "{block.heading}": {error}', pytrace=False)
         reader.check_silence()
 
         left = processes(scratch) - {terminal.pid for terminal in terminals}
         assert not left, f"the page leaves the processes {left}"
         files = sorted(file.name for file in [*scratch.iterdir(), *clone.iterdir()])
         assert files == [".ci", "Makefile", "metastore", "target"], f"the page leaves files: {files}"
-    print("tutorial: every command printed what the page shows")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,34 +1,35 @@
-#!/usr/bin/env python3
 """Does what the README tells a newcomer: starts one member, and then three, writes with etcdctl, and stops them with Ctrl-C.
 
-  tests/repository/first_run.py     on free ports, with data of its own
+It uses free ports, and data of its own. `make run` compiles the programs, unless PROGRAMS names their directory.
 """
 
 import os
 import re
 import signal
 import subprocess
-import sys
 import tempfile
-import threading
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests/clients/etcdctl"))
-from servers import free_port  # noqa: E402
+import pytest
+
+from framework.machine import ROOT
+from framework.ports import free_port
 
 # The first build of all takes ten minutes.
 READY_S = 1200
 STOP_S = 30
 
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(READY_S, func_only=True)]
 
-def main():
-    tools = subprocess.check_output([ROOT / "tests/tools/build"], text=True).strip()
+
+def test_one_member(etcd_tools):
     client, sidecar = free_port(), free_port()
     alone = {"METASTORE_LISTEN_CLIENT_URLS": f"http://127.0.0.1:{client}", "METASTORE_SIDECAR_LISTEN": f"127.0.0.1:{sidecar}"}
-    try_out("one member", alone, [], r"etcdctl --endpoints=(\S+) put", tools)
+    try_out("one member", alone, [], r"etcdctl --endpoints=(\S+) put", etcd_tools)
+
+
+def test_three_members(etcd_tools):
     # Each member has three ports, ten after those of the one before.
-    try_out("three members", {}, ["MEMBERS=3", f"FIRST_PORT={free_port()}"], r"ETCDCTL_ENDPOINTS=(\S+)", tools)
+    try_out("three members", {}, ["MEMBERS=3", f"FIRST_PORT={free_port()}"], r"ETCDCTL_ENDPOINTS=(\S+)", etcd_tools)
 
 
 def try_out(what, environment, arguments, endpoints, tools):
@@ -61,16 +62,13 @@ def try_out(what, environment, arguments, endpoints, tools):
 
 
 def use(run, what, endpoints, tools):
-    overdue = threading.Timer(READY_S, interrupt, [run])
-    overdue.start()
-    output, found = "", None
+    found = None
     for line in run.stdout:
-        output += line
+        print(line, end="")
         found = found or re.search(endpoints, line)
         if found and line.startswith("Ctrl-C"):
             break
-    overdue.cancel()
-    assert found, f"make run with {what} says no endpoints:\n{output}"
+    assert found, f"make run with {what} says no endpoints"
     etcdctl = [f"{tools}/etcdctl", f"--endpoints={found[1]}"]
     for command, answer in [(["put", "greeting", "hello"], "OK\n"), (["get", "greeting"], "greeting\nhello\n")]:
         assert subprocess.check_output([*etcdctl, *command], text=True) == answer, (what, command)
@@ -84,8 +82,3 @@ def use(run, what, endpoints, tools):
 def interrupt(run):
     """As Ctrl-C does, to all that the terminal runs."""
     os.killpg(run.pid, signal.SIGINT)
-
-
-
-if __name__ == "__main__":
-    main()

@@ -7,10 +7,11 @@ import resource
 import shlex
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
+
+from ports import free_port  # a link to tests/framework/ports.py
 
 START_LIMIT_S = 60
 STOP_LIMIT_S = 60
@@ -74,12 +75,6 @@ def fresh(directory, programs):
 
 def cores(programs):
     return {name: program for name, program in programs.items() if name != "etcd"}
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def start(command, log, variables=None):

@@ -1,0 +1,1 @@
+../framework/ports.py

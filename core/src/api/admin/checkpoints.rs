@@ -64,7 +64,7 @@ impl Checkpoints {
             return Err(Status::failed_precondition(why));
         }
         // A checkpoint flushes, and a flush that fails ends the member.
-        if status.space.free() == 0 || !status.space.left_for_deletes().1 {
+        if status.space.free() == 0 || !status.space.left_for_deletes().is_enough {
             return Err(Status::resource_exhausted(
                 "the disk of this member is full; see docs/operations/space.md, \"Full disk\"",
             ));
@@ -189,7 +189,7 @@ fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
 /// Why a checkpoint has to end. One that began on a low disk stays until the disk is full: such a
 /// member needs backups, too.
 fn excess(status: &MemberStatus, was_low: bool, held_ms: i64) -> Option<&'static str> {
-    let (_bytes, is_enough) = status.space.left_for_deletes();
+    let is_enough = status.space.left_for_deletes().is_enough;
     if status.space.level() == Level::Low && !was_low || !is_enough {
         return Some("the disk of this member fills, and the backup keeps old files on it");
     }

@@ -271,7 +271,7 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     }
     // A checkpoint flushes the memtables. On a full disk that flush would stop this member.
     context.replica.quota.make_space();
-    let (_bytes, is_enough) = context.replica.status.space.left_for_deletes();
+    let is_enough = context.replica.status.space.left_for_deletes().is_enough;
     if !is_enough {
         return Err(Status::unavailable("the disk of the leader is nearly full; free space on it"));
     }

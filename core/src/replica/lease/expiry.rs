@@ -142,7 +142,7 @@ impl Expiry {
                 self.proposed.insert(id, counter);
                 due.push((counter, Command::LeaseRevoke { id, limit }));
             } else {
-                let left = self.status.space.left_for_deletes().0;
+                let left = self.status.space.left_for_deletes().bytes;
                 let entry = self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, left });
                 entry.left = left;
                 delayed += 1;
@@ -182,7 +182,7 @@ impl Expiry {
     /// by at most a quarter, and [`TIMEOUT_MS`] has not passed.
     fn must_wait(&self, id: i64, now_ms: i64) -> bool {
         let Some(delayed) = self.delayed.get(&id) else { return false };
-        let has_grown = self.status.space.left_for_deletes().0 / 5 * 4 > delayed.left;
+        let has_grown = self.status.space.left_for_deletes().bytes / 5 * 4 > delayed.left;
         !has_grown && !delayed.has_waited_long(now_ms)
     }
 
@@ -192,10 +192,11 @@ impl Expiry {
 
     /// The bytes that deleting the keys of a lease may take.
     fn allowance(&self, id: i64, now_ms: i64) -> u64 {
-        let (left, is_enough) = self.status.space.left_for_deletes();
+        let left = self.status.space.left_for_deletes();
         // While space is scarce, only small leases may use it. A large lease first waits 20 s.
-        let may_use_all = is_enough || self.has_waited_long(id, now_ms);
-        if may_use_all { left.max(reservations::SMALL_BYTES) } else { reservations::SMALL_BYTES }
+        let may_use_all = left.is_enough || self.has_waited_long(id, now_ms);
+        let bytes = if may_use_all { left.bytes } else { 0 };
+        bytes.max(reservations::SMALL_BYTES)
     }
 
     /// Reserves the space to delete the keys of a lease. Returns how many of them may be deleted
@@ -209,7 +210,7 @@ impl Expiry {
         has_begun: bool,
         now_ms: i64,
     ) -> Option<i64> {
-        let is_enough = self.status.space.left_for_deletes().1;
+        let is_enough = self.status.space.left_for_deletes().is_enough;
         let may_be_divided = self.has_waited_long(id, now_ms) || (is_enough && has_begun);
         let limit = if fitting.is_all {
             ALL_KEYS

@@ -181,7 +181,7 @@ impl Quota {
     /// the row of each key.
     pub fn bytes_to_delete(&self, command: &Command) -> Result<Option<u64>, Fault> {
         let count = || {
-            let most = self.status.space.left_for_deletes().0.max(SMALL_BYTES);
+            let most = self.status.space.left_for_deletes().bytes.max(SMALL_BYTES);
             delete_cost::of_command(&self.store, command, most)
         };
         if let Some(bytes) = count()? {

@@ -42,7 +42,7 @@ impl TransferCost {
     /// newer snapshot.
     pub fn excess(&self, now_ms: i64) -> Option<&'static str> {
         let space = &self.status.space;
-        let (_bytes, is_enough) = space.left_for_deletes();
+        let is_enough = space.left_for_deletes().is_enough;
         let has_become_low = space.level() == Level::Low && !self.was_low;
         if has_become_low || !is_enough {
             return Some("the disk of this member fills, and the transfer keeps old files on it");

@@ -39,16 +39,18 @@ impl MemberStatus {
     /// When the consensus loop last ticked, and when it last applied something, on the monotonic
     /// clock.
     pub fn moved_at(&self) -> (i64, i64) {
-        let ticked_at = &self.liveness.ticked_at;
-        let applied_at = &self.liveness.applied_at;
-        (ticked_at.load(Ordering::Relaxed), applied_at.load(Ordering::Relaxed))
+        (self.ticked_at(), self.liveness.applied_at.load(Ordering::Relaxed))
+    }
+
+    pub(in crate::replica) fn ticked_at(&self) -> i64 {
+        self.liveness.ticked_at.load(Ordering::Relaxed)
     }
 
     /// The oldest disk call that is under way, and since when, in microseconds of the monotonic
     /// clock. A sync of the log in the background counts, too.
     pub fn operation(&self) -> (Operation, i64) {
         // A background sync cannot explain a stalled loop, unless that waits for the same log.
-        let is_ticking = clock::monotonic_ms() - self.moved_at().0 < STILL_MS;
+        let is_ticking = clock::monotonic_ms() - self.ticked_at() < STILL_MS;
         let is_appending = matches!(self.liveness.consensus.get(), (Operation::LogAppend, _));
         let syncing = match self.syncing_since() {
             Some(since_ms) if is_ticking || is_appending => (Operation::LogSync, 1000 * since_ms),

@@ -51,6 +51,15 @@ pub struct Measured {
     pub for_rewriting: u64,
 }
 
+/// What is left for the deletes of one more proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeleteSpace {
+    pub bytes: u64,
+    /// Whether that is enough to begin large work: to delete the keys of a lease in parts, or to
+    /// send a snapshot to another member.
+    pub is_enough: bool,
+}
+
 /// The measured space, without the bytes that were reserved since. Before the first measurement
 /// there is no limit.
 #[derive(Debug)]
@@ -191,12 +200,10 @@ impl SpaceReservations {
         account.free() >= bytes.saturating_add(account.measured.for_rewriting)
     }
 
-    /// Bytes that the deletes of one more proposal may take, and whether that is enough to begin
-    /// large work: to delete the keys of a lease in parts, or to send a snapshot to another member.
-    pub fn left_for_deletes(&self) -> (u64, bool) {
+    pub fn left_for_deletes(&self) -> DeleteSpace {
         let account = self.account.lock();
-        let left = account.left_for_deletes();
-        (left, left >= account.measured.for_rewriting / 2)
+        let bytes = account.left_for_deletes();
+        DeleteSpace { bytes, is_enough: bytes >= account.measured.for_rewriting / 2 }
     }
 
     /// Bytes that are free when all rows are flushed, all reserved bytes are written, and the
@@ -323,9 +330,9 @@ mod tests {
     fn all_fits_only_with_space_to_rewrite_files() {
         let space = space(100 * MIB);
         assert!(space.fits_all(68 << 20) && !space.fits_all(69 << 20));
-        assert_eq!(space.left_for_deletes(), (68 * MIB, true));
+        assert_eq!(space.left_for_deletes(), DeleteSpace { bytes: 68 * MIB, is_enough: true });
         assert!(space.reserve_deletes(1, 60 * MIB));
-        assert_eq!(space.left_for_deletes(), (8 * MIB, false));
+        assert_eq!(space.left_for_deletes(), DeleteSpace { bytes: 8 * MIB, is_enough: false });
     }
 
     #[test]

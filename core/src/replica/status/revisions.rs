@@ -38,7 +38,7 @@ impl MemberStatus {
     /// A part of a large change is applied. The time is that of the last tick, because the
     /// replica decides by it and reads no clock of its own.
     pub(in crate::replica) fn advance_large_change(&self) {
-        self.revisions.large_change_at.store(self.moved_at().0.max(1), Ordering::Relaxed);
+        self.revisions.large_change_at.store(self.ticked_at().max(1), Ordering::Relaxed);
     }
 
     /// The rows of `revision` are about to be written.

@@ -67,7 +67,7 @@ impl Replica {
     /// A leader sends heartbeats at each tick. As in etcd, each of them is late if more than two
     /// intervals have passed since the one before.
     fn count_late_heartbeats(&self) {
-        let (ticked_at, _applied_at) = self.status.moved_at();
+        let ticked_at = self.status.ticked_at();
         if self.leads() && self.now_ms - ticked_at > 2 * self.config.heartbeat_ms() {
             let others = self.membership.members.len().saturating_sub(1);
             self.status.counters.late_heartbeats.fetch_add(others as u64, Ordering::Relaxed);

@@ -69,12 +69,11 @@ impl<'r> Entries<'r> {
     }
 
     pub(crate) fn hash(mut self) -> Result<KvHash, Fault> {
-        // Twice the free space at which core raises the alarm NOSPACE.
-        let keep_free = |directory| 2 * keep_free_bytes(volume_bytes(directory));
-        let disk = self
-            .reads
-            .directory()
-            .map(|directory| ScratchDisk { directory, keep_free: keep_free(directory) });
+        let disk = self.reads.directory().map(|directory| {
+            // This is twice the free space at which core raises the alarm NOSPACE.
+            let keep_free = 2 * keep_free_bytes(volume_bytes(directory));
+            ScratchDisk { directory, keep_free }
+        });
         self.hash_within(Room { checksums: CHECKSUMS_MAX, disk })
     }
 

@@ -70,10 +70,16 @@ enum LeaderEvent {
     Lost(u64),
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Elected {
+    leader: u64,
+    term: u64,
+}
+
 #[derive(Debug, Default)]
 struct Leadership {
     /// The leader and the term of the last line; `None` if that line reported a loss.
-    logged: Option<(u64, u64)>,
+    logged: Option<Elected>,
     leaderless_since: Option<Instant>,
 }
 
@@ -82,14 +88,17 @@ impl Leadership {
     fn follow(&mut self, leader: u64, term: u64, now: impl Fn() -> Instant) -> Option<LeaderEvent> {
         if leader != 0 {
             self.leaderless_since = None;
-            let is_new = self.logged.replace((leader, term)) != Some((leader, term));
+            let elected = Some(Elected { leader, term });
+            let is_new = self.logged != elected;
+            self.logged = elected;
             return is_new.then_some(LeaderEvent::Elected(leader));
         }
         let now = now();
-        if now.duration_since(*self.leaderless_since.get_or_insert(now)) < LEADERLESS_MIN {
+        let since = *self.leaderless_since.get_or_insert(now);
+        if now.duration_since(since) < LEADERLESS_MIN {
             return None;
         }
-        self.logged.take().map(|(last, _term)| LeaderEvent::Lost(last))
+        self.logged.take().map(|last| LeaderEvent::Lost(last.leader))
     }
 }
 

@@ -77,8 +77,10 @@ impl Limits {
         let store = self.budget(settings, machine_bytes, 1);
         let store_bytes = store.cache_bytes_max.saturating_add(store.memtable_bytes_max);
         let left = self.memory(machine_bytes).saturating_sub(store_bytes);
-        let least = self.memory_bytes.map_or(CLIENT_BYTES_UNLIMITED_MIN, |_| CLIENT_BYTES_MIN);
-        left.saturating_sub(OWN_BYTES_MIN.max(left / OWN_SHARE)).max(least)
+        let least =
+            if self.memory_bytes.is_some() { CLIENT_BYTES_MIN } else { CLIENT_BYTES_UNLIMITED_MIN };
+        let own_bytes = OWN_BYTES_MIN.max(left / OWN_SHARE);
+        left.saturating_sub(own_bytes).max(least)
     }
 
     /// A warning for each limit that is too low.
@@ -157,8 +159,10 @@ pub(super) fn store_budget(settings: &Settings) -> Budget {
 
 /// The most table files that stay open in a process with this limit of open files.
 fn table_files(limit: u64) -> u16 {
-    let least = (2 * (limit / TABLE_FILES_SHARE)).clamp(TABLE_FILES_MIN, OPEN_FILES.0.into());
-    (limit / TABLE_FILES_SHARE).clamp(least, OPEN_FILES.1.into()) as u16
+    let (usual_min, most) = OPEN_FILES;
+    let share = limit / TABLE_FILES_SHARE;
+    let least = (2 * share).clamp(TABLE_FILES_MIN, usual_min.into());
+    share.clamp(least, most.into()) as u16
 }
 
 fn store_files(limit: u64) -> u64 {
@@ -184,11 +188,12 @@ fn check_cache(settings: &Settings) -> Result<(), Fault> {
 
 /// A warning if the median of the synced test writes is too long.
 pub(super) fn slow_disk(settings: &Settings, median: Duration) -> Option<Finding> {
-    (median > SYNC_SLOW).then(|| {
-        let reason = format!("a synced write of 4 KiB takes {median:.1?} there: every write waits");
-        let remedy = "use a faster disk (a local SSD takes less than 2ms)";
-        settings.finding("METASTORE_DATA_DIR", reason, remedy)
-    })
+    if median <= SYNC_SLOW {
+        return None;
+    }
+    let reason = format!("a synced write of 4 KiB takes {median:.1?} there: every write waits");
+    let remedy = "use a faster disk (a local SSD takes less than 2ms)";
+    Some(settings.finding("METASTORE_DATA_DIR", reason, remedy))
 }
 
 /// Raises the limit of open files as far as the system allows, and returns it. Processes start with

@@ -123,7 +123,10 @@ impl FirstMembers {
             return self.clone();
         };
         let index = incarnation.agreed.iter().position(|it| *it == incarnation.number);
-        let name = index.and_then(|at| members.get(at)).map_or(&self.name, |own| &own.0).clone();
+        let name = match index.and_then(|at| members.get(at)) {
+            Some((agreed_name, _peer_urls)) => agreed_name.clone(),
+            None => self.name.clone(),
+        };
         let members = members.into_iter().map(|(name, peer_urls)| ListedMember { name, peer_urls });
         Self { token, members: members.collect(), name }
     }
@@ -136,10 +139,10 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     let identity = opening.identity()?;
     // RocksDB needs some space to open: on a full disk the ballast is freed, and then the store's
     // unfinished files are removed.
-    let attempt = || set_log_compression(opening, open_parts(opening, false)?);
+    let attempt = || set_log_compression(opening, open_parts(opening)?);
     let mut parts = attempt();
     for free in [free_ballast, free_leftovers] {
-        if parts.as_ref().is_err_and(|fault| fault.is_disk_full() && free(opening)) {
+        if parts.as_ref().is_err_and(Fault::is_disk_full) && free(opening) {
             parts = attempt();
         }
     }
@@ -195,11 +198,13 @@ fn assemble(
     // A log that cannot be read may have them.
     let has_users_in_log = may_commit_users(&mut log).unwrap_or(true);
     status.update(|state| state.has_users_in_log = has_users_in_log);
+
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
     let inbox = Arc::new(Inbox::for_memory(queue_memory(settings)));
     let woken = Arc::clone(&inbox);
     log.wake_when_synced(move || woken.wake());
     let leases = Arc::new(LeaseKeeper::default());
+
     let tick = settings.raft.heartbeat_interval.as_millis().max(1);
     let election = settings.raft.election_timeout.as_millis();
     let keys = Limit::DeletePartKeys.or(PartSizes::USUAL.keys);
@@ -224,6 +229,7 @@ fn assemble(
         Arc::clone(status),
         Arc::clone(&leases),
     )?;
+
     let status = Arc::clone(status);
     let ballast = Arc::clone(ballast);
     let quota =
@@ -244,14 +250,21 @@ fn assemble(
 fn may_commit_users(log: &mut dyn LogStore) -> Result<bool, Fault> {
     let commit = log.load()?.hard_state.commit;
     let of_users = |command| matches!(command, Command::Auth(_)).then_some(());
-    Ok(!commands_after(log, commit, false, of_users)?.is_empty())
+    Ok(!commands_after(log, commit, Entries::Others, of_users)?.is_empty())
 }
 
-/// What `keep` makes of the commands after `index`: those that change members, or the others.
+/// The entries of the log that are read. Changes of members have an encoding of their own.
+#[derive(Clone, Copy)]
+pub(super) enum Entries {
+    OfMembers,
+    Others,
+}
+
+/// What `keep` makes of the commands in the `wanted` entries after `index`.
 pub(super) fn commands_after<T>(
     log: &mut dyn LogStore,
     index: u64,
-    of_members: bool,
+    wanted: Entries,
     keep: impl Fn(Command) -> Option<T>,
 ) -> Result<Vec<T>, Fault> {
     let terms = log.load()?.terms;
@@ -261,9 +274,17 @@ pub(super) fn commands_after<T>(
         let entries = log.read(next, terms.last().index + 1, READ_BYTES)?;
         next = entries.last().map_or(u64::MAX, |last| last.index + 1);
         for LogEntry { index, kind, data, .. } in entries {
-            if (kind != 0) == of_members && !data.is_empty() {
-                let data = if of_members { members::payload(index, &data)? } else { data };
-                kept.extend(keep(payload::decode(data)?.command));
+            if data.is_empty() {
+                continue;
+            }
+            let changes_members = kind != 0;
+            let data = match wanted {
+                Entries::OfMembers if changes_members => members::payload(index, &data)?,
+                Entries::Others if !changes_members => data,
+                _ => continue,
+            };
+            if let Some(value) = keep(payload::decode(data)?.command) {
+                kept.push(value);
             }
         }
     }
@@ -336,9 +357,10 @@ pub(super) fn create(
         member_id: own.unwrap_or_default(),
         name: name.clone(),
     };
+
     let members = first.len();
     directory.begin()?;
-    let (store, log) = open_parts(opening, true)?;
+    let (store, log) = create_parts(opening)?;
     bootstrap(&store, first)?;
     directory.finish(&identity)?;
     tracing::info!(
@@ -392,24 +414,27 @@ pub(super) fn adopt(
     directory.finish(identity)
 }
 
-pub(super) fn open_parts(
-    Opening { settings, directory, ballast, .. }: &Opening,
-    is_new: bool,
-) -> Result<(Store, FileLog), Fault> {
+/// Opens the store and the log, which must exist.
+pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
+    let Opening { settings, directory, ballast, .. } = opening;
     for part in [directory.state(), directory.log()] {
-        if !is_new && !part.is_dir() {
+        if !part.is_dir() {
             let fault = damaged(format!("{}: this directory is missing", part.display()));
             return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
         }
     }
-    let engine = RocksEngine::open_within(&directory.state(), is_new, store_budget(settings))?;
-    let log = if is_new {
-        // See `FIRST_BASE`: the log does not begin with index 1.
-        let base = LogPosition { index: FIRST_BASE.index, term: FIRST_BASE.term };
-        FileLog::create(&directory.log(), base, Arc::clone(ballast))?
-    } else {
-        FileLog::open(&directory.log(), Arc::clone(ballast))?
-    };
+    let engine = RocksEngine::open_within(&directory.state(), false, store_budget(settings))?;
+    let log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
+    Ok((Store::new(Arc::new(engine)), log))
+}
+
+/// Creates an empty store and an empty log.
+fn create_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
+    let Opening { settings, directory, ballast, .. } = opening;
+    let engine = RocksEngine::open_within(&directory.state(), true, store_budget(settings))?;
+    // See `FIRST_BASE`: the log does not begin with index 1.
+    let base = LogPosition { index: FIRST_BASE.index, term: FIRST_BASE.term };
+    let log = FileLog::create(&directory.log(), base, Arc::clone(ballast))?;
     Ok((Store::new(Arc::new(engine)), log))
 }
 

@@ -124,7 +124,8 @@ async fn follow(
                 is_serving = true;
             }
             // After the port is open: the members that this one calls will call back at once.
-            if members.len() > 1 && std::mem::take(&mut is_to_confirm) {
+            if members.len() > 1 && is_to_confirm {
+                is_to_confirm = false;
                 tokio::spawn(relocation::confirm_place(Arc::clone(context), service.calls.clone()));
             }
             known = members;
@@ -170,17 +171,21 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
     // The file of a Unix socket stays as long as this task, which the process does not wait for.
     let mut files = Vec::new();
     for mut socket in sockets {
-        files.extend(socket.take_file());
+        if let Some(file) = socket.take_file() {
+            files.push(file);
+        }
         let has_plain = socket.has_plain;
-        let handshakes = handshakes.clone().filter(|_| socket.has_tls);
+        let handshakes = if socket.has_tls { handshakes.clone() } else { None };
         if handshakes.is_none() && !has_plain {
             tracing::error!(
                 "other members cannot connect: https:// needs METASTORE_PEER_CERT_FILE"
             );
             continue;
         }
-        let runtime =
-            handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
+        let runtime = match &handshakes {
+            Some(handshakes) => handshakes.port.runtime.clone(),
+            None => Handle::current(),
+        };
         let _entered = runtime.enter();
         let intake = Intake { pending: Arc::clone(&pending), sender: sender.clone() };
         match socket.begin() {
@@ -188,6 +193,7 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
             Err(error) => tracing::error!(%error, "cannot listen for other members"),
         }
     }
+
     let server = Server::builder()
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)

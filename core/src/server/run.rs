@@ -144,9 +144,13 @@ async fn serve(
 async fn stopped_while_starting(settings: &Settings, directory: &Directory, stop: &mut Signals) {
     // A pod that is scaled away while it starts needs its data to leave the cluster.
     let has = |name| directory.record(name).exists();
-    let may_leave = settings.pod.as_ref().filter(|pod| pod.manage_members);
-    let may_leave = may_leave.filter(|_| has(Name::Identity) && !has(Name::Rejoin));
-    sleep(may_leave.map_or(Duration::ZERO, |pod| pod.leave_timeout / 4)).await;
+    let delay = match &settings.pod {
+        Some(pod) if pod.manage_members && has(Name::Identity) && !has(Name::Rejoin) => {
+            pod.leave_timeout / 4
+        }
+        _ => Duration::ZERO,
+    };
+    sleep(delay).await;
     stop.recv().await;
     tracing::info!("core stops before its data is open");
 }

@@ -75,6 +75,7 @@ impl Running {
             traces,
             memory: Budget::new(client_memory(settings)),
         }));
+
         traces::start(&context, Exporter::new(outgoing, settings.member.name.clone()))?;
         tokio::spawn(stall::watch(Arc::clone(status), store.clone(), faults.clone()));
         tokio::spawn(Arc::clone(&context).run_lease_clock());
@@ -95,6 +96,7 @@ impl Running {
         })?;
         // The page cache has what clients do not use of their budget.
         warm::start(&store, client_memory(settings) as u64);
+
         let root_password = secrets.root_password.clone();
         Ok(Self {
             workers,
@@ -124,12 +126,13 @@ impl Running {
             let joined = self.consensus.join();
             // A panic of that thread is in the log already.
             drop(self.usage.join());
-            (joined.is_ok(), self.store.engine().flush())
+            let flushed = self.store.engine().flush();
+            (joined, flushed)
         });
         match ended.await {
-            Ok((true, Ok(()))) => {}
-            Ok((false, _)) | Err(_) => tracing::error!("the consensus thread panicked"),
-            Ok((true, Err(fault))) => {
+            Ok((Ok(()), Ok(()))) => {}
+            Ok((Err(_), _)) | Err(_) => tracing::error!("the consensus thread panicked"),
+            Ok((Ok(()), Err(fault))) => {
                 tracing::error!(
                     "the last flush failed, so the next start replays the log: {fault}"
                 );

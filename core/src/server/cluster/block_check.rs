@@ -30,7 +30,8 @@ pub(crate) async fn run(context: Arc<Context>, every: Duration) {
         // Until a check ends, it keeps the tables that a compaction replaces.
         let has_space = status.space.level() != Level::Low;
         let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
-        if ended.elapsed() < pause || !is_due && !status.state().is_check_requested {
+        let is_wanted = is_due || status.state().is_check_requested;
+        if ended.elapsed() < pause || !is_wanted {
             continue;
         }
         let began = Instant::now();

@@ -47,10 +47,14 @@ pub(crate) async fn ask_listed(
     me: &Introduction,
 ) -> (Listed, Responses) {
     let agreed = first_members.as_agreed(incarnation);
-    let now = |name: &String| first_members.members.iter().find(|now| now.name == *name);
+    let as_listed_now = |name: &String| first_members.members.iter().find(|it| it.name == *name);
     let own = agreed.members.iter().position(|it| it.name == agreed.name).unwrap_or_default();
-    let others = agreed.members.iter().enumerate().filter(|(at, _)| *at != own);
-    let others: Vec<_> = others.map(|(_, member)| now(&member.name).unwrap_or(member)).collect();
+    let mut others = Vec::new();
+    for (at, member) in agreed.members.iter().enumerate() {
+        if at != own {
+            others.push(as_listed_now(&member.name).unwrap_or(member));
+        }
+    }
     let responses = Responses { environment: environment(&agreed), ..ask_all(&others, me).await };
     let members = agreed.members.iter().enumerate().map(|(at, member)| {
         let newest = if at == own { Some(me) } else { responses.by_name.get(&member.name) };
@@ -63,10 +67,13 @@ impl Responses {
     /// Stores the list for ever, with the settings of a member that has agreed to it already.
     pub(crate) fn agree(&self, directory: &Directory, list: &[u64]) -> Result<(), Fault> {
         let other = self.by_name.values().find(|response| response.agreed == list);
-        let environment = Some(other.map_or_else(|| self.environment.clone(), agreed));
+        let environment = match other {
+            Some(response) => agreed(response),
+            None => self.environment.clone(),
+        };
         let incarnation = directory.incarnation()?;
         directory.write_incarnation(&Incarnation {
-            environment,
+            environment: Some(environment),
             agreed: list.to_vec(),
             ..incarnation
         })

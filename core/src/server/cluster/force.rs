@@ -15,7 +15,7 @@ use metastore_settings::Settings;
 
 use crate::raft::LogStore;
 use crate::replica::remain_alone;
-use crate::server::open::{self, Opening};
+use crate::server::open::{self, Entries, Opening};
 use crate::store::Recovered;
 use crate::store::directory::{Name, Record};
 
@@ -35,15 +35,14 @@ pub(crate) fn compare_with_backups(
     revision: i64,
 ) -> Option<String> {
     let repository = Repository::open(settings.backup.url.as_ref()?);
-    let ask = move |it: &Repository| it.archive(cluster_id).newest();
+    let ask = move |repository: &Repository| repository.archive(cluster_id).newest();
     match repository.and_then(|it| it.within(BACKUPS_TIMEOUT, ask)) {
-        Ok(newest) => newest.filter(|it| it.revision > revision).map(|it| {
-            format!(
-                "this member's data has revision {revision}, and the object store has revision {}: a forced \
-                 recovery drops the writes in between, unless this member's log has them; to keep them, restore {}",
-                it.revision, it.source
-            )
-        }),
+        Ok(Some(newest)) if newest.revision > revision => Some(format!(
+            "this member's data has revision {revision}, and the object store has revision {}: a forced \
+             recovery drops the writes in between, unless this member's log has them; to keep them, restore {}",
+            newest.revision, newest.source
+        )),
+        Ok(_not_ahead) => None,
         Err(error) => Some(format!(
             "this member's data has revision {revision}, and that of the object store is unknown ({error}): \
              compare it with `metastore-sidecar backups`"
@@ -55,7 +54,7 @@ pub(crate) fn compare_with_backups(
 /// would still add. Blocks. After a crash it is called again, on data that is already alone.
 pub(crate) fn recover(opening: &Opening) -> Result<(), Fault> {
     let identity = opening.identity()?;
-    let (store, mut log) = open::open_parts(opening, false)?;
+    let (store, mut log) = open::open_parts(opening)?;
     let Recovered { applied, machine, .. } = store.recover()?;
     let added = added_after(&mut log, applied.index)?;
     // The entries up to `last_index` are applied after the recovery, and may raise the revision.
@@ -68,7 +67,9 @@ pub(crate) fn recover(opening: &Opening) -> Result<(), Fault> {
         "a forced recovery begins; writes that only other members have are dropped"
     );
     let behind = compare_with_backups(&opening.settings, identity.cluster_id, machine.revision);
-    behind.iter().for_each(|warning| tracing::warn!("{warning}"));
+    if let Some(warning) = behind {
+        tracing::warn!("{warning}");
+    }
     let removed = remain_alone(&store, identity.member_id, added)?;
     tracing::warn!(removed, "this member is the only one of its cluster now");
     Ok(())
@@ -76,7 +77,7 @@ pub(crate) fn recover(opening: &Opening) -> Result<(), Fault> {
 
 /// The members that the entries after `applied` would add.
 fn added_after(log: &mut dyn LogStore, applied: u64) -> Result<Vec<u64>, Fault> {
-    open::commands_after(log, applied, true, |command| match command {
+    open::commands_after(log, applied, Entries::OfMembers, |command| match command {
         Command::ChangeMember(MemberChange::Add(member)) => Some(member.id),
         _ => None,
     })

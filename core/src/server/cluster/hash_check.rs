@@ -50,8 +50,14 @@ impl Schedule {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let every_ms = ms(every);
         let retry_ms = ms(RETRY.min(every));
-        let (due_at, unconfirmed) = Default::default();
-        Self { every_ms, retry_ms, due_at, pause_until: 0, misses: 0, unconfirmed }
+        Self {
+            every_ms,
+            retry_ms,
+            due_at: BTreeMap::new(),
+            pause_until: 0,
+            misses: 0,
+            unconfirmed: BTreeSet::new(),
+        }
     }
 
     /// Follows the list of the other members. The first comparison comes early: members that
@@ -105,9 +111,13 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
         let now_ms = clock::monotonic_ms();
         schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
-        let unconfirmed = members.iter().map(|member| member.id).filter(|id| origin(*id) != 0);
-        let own_unconfirmed = (context.replica.status.state().origin != 0).then_some(own);
-        schedule.follow_unconfirmed(unconfirmed.chain(own_unconfirmed).collect(), now_ms);
+        let mut unconfirmed: BTreeSet<_> =
+            members.iter().map(|member| member.id).filter(|id| origin(*id) != 0).collect();
+        if context.replica.status.state().origin != 0 {
+            unconfirmed.insert(own);
+        }
+        schedule.follow_unconfirmed(unconfirmed, now_ms);
+
         let leads = context.replica.status.role() == Role::Leader;
         if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
             continue;
@@ -115,8 +125,9 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
         let mut equal = Vec::new();
         match hashes(&worker).await {
             Ok(votes) => {
-                let own = votes.get(&own).map(|vote| vote.sum);
-                equal.extend(votes.iter().filter(|(_, it)| Some(it.sum) == own).map(|(id, _)| *id));
+                let own_sum = votes.get(&own).map(|vote| vote.sum);
+                let agreeing = votes.iter().filter(|(_, vote)| Some(vote.sum) == own_sum);
+                equal.extend(agreeing.map(|(id, _)| *id));
                 if is_confirmed(&votes, members.len()) {
                     confirm(context, &votes).await;
                 }
@@ -153,6 +164,7 @@ async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let began = Instant::now();
     let revision = context.replica.status.visible_revision();
     let mut calls = JoinSet::new();
+    // This has the name of each member without a hash, and the reason.
     let mut silent = BTreeMap::new();
     for member in context.replica.status.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
@@ -171,10 +183,10 @@ async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
     while let Ok(Some(Ok((id, response)))) = timeout_at(until, calls.join_next()).await {
         match response.map(Response::into_inner) {
-            Ok(it) => {
+            Ok(theirs) => {
                 silent.remove(&id);
-                if (it.compacted, it.auth_changes) == (own.compacted, own.auth_changes) {
-                    hashes.insert(id, vote(it));
+                if (theirs.compacted, theirs.auth_changes) == (own.compacted, own.auth_changes) {
+                    hashes.insert(id, vote(theirs));
                 }
             }
             Err(status) => {

@@ -84,6 +84,7 @@ fn decide(context: &Context, policy: &mut Policy) -> Decision {
     policy.decide(&facts, now_ms)
 }
 
+/// The work under way that a transfer would disturb.
 fn work(context: &Context, now_ms: i64) -> Option<Obstacle> {
     let status = &context.replica.status;
     let state = status.state();
@@ -97,8 +98,10 @@ fn work(context: &Context, now_ms: i64) -> Option<Obstacle> {
         Some(Obstacle::TakeOver)
     } else if changes_members {
         Some(Obstacle::ChangeOfMembers)
+    } else if deletes {
+        Some(Obstacle::LargeDelete)
     } else {
-        deletes.then_some(Obstacle::LargeDelete)
+        None
     }
 }
 

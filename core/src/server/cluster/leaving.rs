@@ -114,13 +114,15 @@ async fn transfer_after_large_change(context: &Context) -> Result<(), RequestErr
 pub(crate) fn restart() -> Fault {
     let program =
         std::env::current_exe().map(|path| match path.to_string_lossy().strip_suffix(REPLACED) {
-            Some(path) => path.into(),
+            Some(original) => original.into(),
             None => path,
         });
     // The new process derives the mode of its Unix sockets from the umask that it inherits.
     metastore_messages::file_modes::restore_umask();
-    let started = program.map(|path| Command::new(path).args(std::env::args_os().skip(1)).exec());
-    let error = started.unwrap_or_else(|error| error);
+    let error = match program {
+        Ok(path) => Command::new(path).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    };
     Fault::system(format!("core cannot start itself again: {error}; start it"))
 }
 

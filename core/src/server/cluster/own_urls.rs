@@ -63,25 +63,25 @@ async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
 /// data directory can replace this member only at a listed URL. Unchanged settings leave the list
 /// alone, because an operator may have edited it with `etcdctl member update`.
 pub(super) async fn follow(worker: &Arc<Worker>, directory: &Arc<Directory>, last: &Incarnation) {
-    let now = worker.context.settings().member.advertise_peer_urls.clone();
-    let has_new_urls = last.advertised != now || last.is_moving;
+    let configured = worker.context.settings().member.advertise_peer_urls.clone();
+    let has_new_urls = last.advertised != configured || last.is_moving;
     if has_new_urls && !last.is_moving && !last.advertised.is_empty() {
         // If this start is a mistake, the corrected one must publish its URLs again.
         update(Arc::clone(directory), |it| it.is_moving = true).await;
     }
     worker.context.peers.has_new_urls.store(has_new_urls, Ordering::Relaxed);
     if last.advertised.is_empty() {
-        update(Arc::clone(directory), |it| it.advertised = now).await;
+        update(Arc::clone(directory), |it| it.advertised = configured).await;
     } else if has_new_urls {
-        tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), now));
+        tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), configured));
     }
 }
 
 /// Without a record of its URLs, the next start could not tell this directory from a copy.
 pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Directory>) {
     worker.context.until(|state| state.members.len() > 1).await;
-    let now = worker.context.settings().member.advertise_peer_urls.clone();
-    update(directory, |it| it.advertised = now).await;
+    let configured = worker.context.settings().member.advertise_peer_urls.clone();
+    update(directory, |it| it.advertised = configured).await;
 }
 
 /// Publishes each of `urls` once it is known to lead to this process. So a typing error never
@@ -95,8 +95,11 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
     let mut attempts = 0;
     while !is_listed(&urls) {
         let peer_urls = confirmed(context, &urls, &listed()).await;
-        attempts += u32::from(peer_urls.len() < urls.len());
-        if attempts == ATTEMPTS_BEFORE_WARNING && peer_urls.len() < urls.len() {
+        let lacks_some = peer_urls.len() < urls.len();
+        if lacks_some {
+            attempts += 1;
+        }
+        if lacks_some && attempts == ATTEMPTS_BEFORE_WARNING {
             tracing::warn!(
                 urls = urls.join(","),
                 "a new peer URL does not lead to this member, so it is not published; correct it, or run \
@@ -109,7 +112,8 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
             let outcome = worker.propose(command, AS_MEMBER).await;
             is_taken = matches!(outcome, Err(RequestError::Rejected(Rejection::PeerUrlExists)));
         }
-        if is_taken && !std::mem::replace(&mut has_warned, true) {
+        if is_taken && !has_warned {
+            has_warned = true;
             tracing::warn!(
                 urls = urls.join(","),
                 "this member has moved, and the list has another member at its URL: run etcdctl member update"
@@ -118,9 +122,9 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
         sleep(if is_taken { TAKEN_RETRY } else { RETRY }).await;
     }
     context.peers.has_new_urls.store(false, Ordering::Relaxed);
-    let finish = |it: &mut Incarnation| {
-        it.advertised = urls;
-        it.is_moving = false;
+    let finish = |incarnation: &mut Incarnation| {
+        incarnation.advertised = urls;
+        incarnation.is_moving = false;
     };
     update(directory, finish).await;
 }

@@ -55,7 +55,8 @@ pub(crate) async fn prepare_to_serve(
         .members()
         .iter()
         .any(|member| member.id == id && member.name == name && member.client_urls == client_urls);
-    let command = (!is_published).then_some(Command::PublishMember { id, name, client_urls });
+    let command =
+        if is_published { None } else { Some(Command::PublishMember { id, name, client_urls }) };
     if status.members().len() > 1 {
         own_urls::follow(worker, directory, &last).await;
         let published = tokio::spawn(publish_when_led(Arc::clone(worker), command));

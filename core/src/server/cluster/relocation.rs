@@ -31,13 +31,16 @@ fn decide(
 ) -> FormerUrls {
     let advertised = &settings.member.advertise_peer_urls;
     let aliases = [advertised, settings.member.listed_peer_urls(), aliases].concat();
-    let first = last.environment.iter().flat_map(|it| &it.members);
+    let first_urls: Vec<_> = match &last.environment {
+        Some(first) => first.members.iter().flat_map(|(_name, urls)| urls.clone()).collect(),
+        None => Vec::new(),
+    };
     former_urls(&Start {
         id,
         list: &member_list(members, 0, settings),
         advertised,
         aliases: &aliases,
-        first_urls: &first.flat_map(|(_, urls)| urls.clone()).collect::<Vec<_>>(),
+        first_urls: &first_urls,
         is_pod: settings.pod.is_some(),
         last_advertised: &last.advertised,
         last_former_urls: &last.former_urls,

@@ -32,7 +32,8 @@ fn others(settings: &Settings) -> Vec<ListedMember> {
 
 /// Asks the other listed members whether they have data.
 pub(crate) async fn ask_others(settings: &Settings) -> Siblings {
-    (0..).zip(join_all(others(settings).iter().map(ask)).await).collect()
+    let answers = join_all(others(settings).iter().map(ask)).await;
+    (0..).zip(answers).collect()
 }
 
 async fn ask(member: &ListedMember) -> Sibling {
@@ -61,9 +62,11 @@ pub(crate) fn explain(settings: &Settings, answers: &Siblings) -> String {
         Sibling::Unreachable(why) => Some(format!("{name} {why}")),
         _ => None,
     });
-    let remedy = match answers.values().any(|it| matches!(it, Sibling::Unreachable(_))) {
-        true => "; if a host is lost, remove it from that list and restart",
-        false => "",
+    let is_any_unreachable = answers.values().any(|it| matches!(it, Sibling::Unreachable(_)));
+    let remedy = if is_any_unreachable {
+        "; if a host is lost, remove it from that list and restart"
+    } else {
+        ""
     };
     format!(
         "this member was restored, and each other member of METASTORE_INITIAL_CLUSTER must run \
@@ -87,7 +90,7 @@ pub(crate) fn name_members(opening: &Opening) -> Result<(), Fault> {
         is_joining: true,
         ..Member::default()
     });
-    let (store, _log) = open::open_parts(opening, false)?;
+    let (store, _log) = open::open_parts(opening)?;
     let mut batch = Batch::default();
     replace_members(&mut batch, &store.recover()?.machine, announced.chain([own]).collect());
     store.engine().write(&batch)?;

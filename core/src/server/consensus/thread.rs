@@ -65,6 +65,7 @@ impl Consensus {
             let timeout = due_in.map_or(until_tick, |due_in| due_in.min(until_tick));
             self.inbox.take(&mut inputs, timeout, takes_proposals);
             let is_last = self.inbox.is_closed();
+
             let finished = apply.take(is_last)?;
             let mut outputs = Outputs::default();
             self.replica.set_now(clock::monotonic_ms());
@@ -78,6 +79,7 @@ impl Consensus {
             if is_last && self.replica.is_backlog_full() {
                 return Ok(());
             }
+
             if Instant::now() >= next_tick {
                 self.replica.tick(&mut outputs);
                 self.mailboxes.tick();
@@ -86,6 +88,7 @@ impl Consensus {
             for input in inputs.drain(..) {
                 self.replica.step(input, &mut outputs)?;
             }
+
             // This iteration tells raft what is applied, which may give the next one work.
             has_more = self.iterate(&mut apply, prefetch, &mut outputs)? || has_applied;
             // A single member commits what it has synced. It responds to that whole group before it
@@ -95,6 +98,7 @@ impl Consensus {
                 has_more = self.iterate(&mut apply, prefetch, &mut outputs)?;
             }
             self.deliver(&mut outputs);
+
             if self.replica.is_recovered() {
                 events.follow(&self.context);
             }
@@ -149,7 +153,9 @@ impl Consensus {
             let member = members.iter().find(|member| member.id == replicated.member);
             traces.replicated(replicated, member.map_or("", |member| &member.name));
         }
-        if outputs.compacted.take().is_some() || outputs.events.iter().any(|it| it.is_spilled) {
+
+        let has_compacted = outputs.compacted.take().is_some();
+        if has_compacted || outputs.events.iter().any(|it| it.is_spilled) {
             self.upkeep.wake();
         }
         peers.send(std::mem::take(&mut outputs.packets));

@@ -27,7 +27,9 @@ pub(crate) async fn follow(worker: Arc<Worker>, directory: Arc<Directory>) {
         if known != Some(quota) && settle_alarm(&worker, known, quota).await {
             known = Some(quota);
         }
-        if let Some(quota) = known.filter(|_| known != recorded) {
+        if let Some(quota) = known
+            && known != recorded
+        {
             let record = record.clone();
             // On a full disk this fails, and the next round tries again.
             if let Ok(Ok(())) = spawn_blocking(move || record.write(format!("{quota}\n"))).await {

@@ -131,19 +131,24 @@ impl Reclamation {
     pub(super) fn is_due(&mut self) -> bool {
         let reclaim = &self.context.replica.reclaim;
         let wanted = reclaim.wanted.load(Ordering::Acquire);
-        let is_physical = replace(&mut self.wanted, wanted) < wanted;
+        let has_new_compaction = wanted > self.wanted;
+        self.wanted = wanted;
         let asked = reclaim.defragmentations.load(Ordering::Acquire);
-        let is_waited_for = replace(&mut self.defragmentations, asked) < asked || is_physical;
+        let has_new_defragmentation = asked > self.defragmentations;
+        self.defragmentations = asked;
+        let is_waited_for = has_new_defragmentation || has_new_compaction;
+
         let (kept, compacted) = self.context.replica.status.history_bytes();
         let is_worth_it =
             compacted - self.task.compacted_bytes.load(Ordering::Acquire) > worth_bytes(kept);
-        let is_short = self.is_space_short() || is_physical && self.is_disk_short();
+        let is_short = self.is_space_short() || (has_new_compaction && self.is_disk_short());
         if is_short {
             self.thorough_index = self.context.replica.status.applied_index();
             self.thorough_bytes = compacted;
             self.thorough_at = clock::monotonic_ms();
             self.task.is_thorough.store(true, Ordering::Release);
         }
+
         let freed = *self.freed.borrow();
         let is_owed = freed.revision < wanted || freed.defragmentations < asked;
         let is_needed = is_owed || self.lacks_space() || self.is_disk_short();
@@ -155,9 +160,8 @@ impl Reclamation {
     /// Wakes the thread. The record of the compaction to `compacted` must be durable.
     pub(crate) fn begin(&self, compacted: i64) {
         self.task.revision.fetch_max(compacted, Ordering::AcqRel);
-        self.task
-            .compacted_bytes
-            .store(self.context.replica.status.history_bytes().1, Ordering::Release);
+        let (_kept, compacted_bytes) = self.context.replica.status.history_bytes();
+        self.task.compacted_bytes.store(compacted_bytes, Ordering::Release);
         // After the revision, which the thread reads after this number.
         self.task.defragmentations.store(self.defragmentations, Ordering::Release);
         self.task.is_due.store(true, Ordering::Release);
@@ -212,8 +216,10 @@ impl Reclamation {
         let kept = status.logical_bytes();
         let deleted = self.context.replica.quota.physical_bytes() - kept;
         let is_full = self.lacks_space() && deleted > worth_bytes(kept);
-        let is_compacted = status.history_bytes().1 > self.thorough_bytes;
-        (is_full || is_compacted && status.space.has_refused_lately(now))
+        let (_kept, compacted_bytes) = status.history_bytes();
+        let is_compacted = compacted_bytes > self.thorough_bytes;
+        let is_short = is_full || (is_compacted && status.space.has_refused_lately(now));
+        is_short
             && status.applied_index() > self.thorough_index
             && now - self.thorough_at > THOROUGH_MS
     }
@@ -287,8 +293,11 @@ impl Thread {
         if has_space() {
             engine.compact_tombstones(Column::LeaseKeys)?;
         }
-        while has_space() && engine.merge_small_files() && !self.task.is_due.load(Ordering::Acquire)
-        {
+        while has_space() {
+            let has_merged = engine.merge_small_files();
+            if !has_merged || self.task.is_due.load(Ordering::Acquire) {
+                break;
+            }
         }
         Ok(())
     }
@@ -313,16 +322,15 @@ impl Thread {
         // The sidecar excuses a member that is slow while it reclaims, but not while it only waits.
         let begin =
             || self.status.update(|state| state.reclaiming_since = Some(clock::monotonic_ms()));
-        let reclaimed =
-            self.store.reclaim_when(pressure, begin, revision, how).and_then(|()| match how {
-                Thoroughness::Thorough => {
-                    begin();
-                    self.store.engine().reclaim_deleted()
-                }
-                Thoroughness::Thrifty => Ok(()),
-            });
-        reclaimed.inspect_err(|_fault| {
+        let mut reclaimed = self.store.reclaim_when(pressure, begin, revision, how);
+        if reclaimed.is_ok() && is_thorough {
+            begin();
+            reclaimed = self.store.engine().reclaim_deleted();
+        }
+        if reclaimed.is_err() {
+            // The next attempt must be as thorough as this one.
             self.task.is_thorough.fetch_or(is_thorough, Ordering::AcqRel);
-        })
+        }
+        reclaimed
     }
 }

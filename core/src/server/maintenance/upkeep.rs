@@ -105,6 +105,7 @@ impl Rounds {
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.replica.status.space.note_reclaimable(reclaimable);
         self.reclamation.follow_compaction();
+
         let mut reclaims = self.reclamation.is_due();
         if self.flushes.are_due() || reclaims {
             // New files are written before old ones can go.
@@ -112,16 +113,15 @@ impl Rounds {
             // Without space for a flush, there is no space to rewrite files either.
             reclaims &= self.flush()?;
         }
+
         let durable = self.store.durable()?;
         self.flushes.durable = durable.applied;
         let input = Input::Durable { index: durable.applied };
         let status = &self.context.replica.status;
         let is_held = status.state().holds_log && status.space.level() == Level::Ample;
+        let is_news = durable.applied > self.log_knows || status.stored_log.is_holding();
         // The inbox refuses this input only when the member is stopping.
-        if (durable.applied > self.log_knows || status.stored_log.is_holding())
-            && !is_held
-            && self.context.replica.inbox.put(input).is_ok()
-        {
+        if is_news && !is_held && self.context.replica.inbox.put(input).is_ok() {
             self.log_knows = durable.applied;
         }
         if reclaims {
@@ -184,8 +184,10 @@ pub(super) struct Flushes {
     status: Arc<MemberStatus>,
     /// The index of the last entry whose rows are flushed. A restart replays the entries after it.
     pub durable: u64,
-    /// An applied index, and the bytes of all entries that were applied until then.
-    applied: (u64, u64),
+    /// An earlier applied index. Once it is durable, its bytes count as flushed.
+    marked_index: u64,
+    /// The bytes of all entries that were applied up to `marked_index`.
+    marked_bytes: u64,
     /// The bytes of entries whose rows are flushed, at least.
     flushed_bytes: u64,
     /// Live keys in the last round.
@@ -202,7 +204,8 @@ impl Flushes {
         Self {
             status,
             durable,
-            applied: (0, 0),
+            marked_index: 0,
+            marked_bytes: 0,
             flushed_bytes: 0,
             keys,
             deleted: 0,
@@ -231,9 +234,10 @@ impl Flushes {
         self.deleted += before.saturating_sub(self.keys).max(0).cast_unsigned();
         let applied = self.status.applied_index();
         let bytes = self.status.applied_bytes();
-        if self.durable >= self.applied.0 {
-            self.flushed_bytes = self.applied.1;
-            self.applied = (applied, bytes);
+        if self.durable >= self.marked_index {
+            self.flushed_bytes = self.marked_bytes;
+            self.marked_index = applied;
+            self.marked_bytes = bytes;
         }
         let entries_max = Limit::UnflushedEntries.or(REPLAY_MAX as usize) as u64;
         let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };

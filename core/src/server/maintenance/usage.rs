@@ -142,7 +142,8 @@ impl Scanner {
         let is_urgent =
             running.is_requested || self.context.replica.status.has_alarm(AlarmKind::NoSpace);
         self.running = Some(running);
-        Ok((began.elapsed() * if is_urgent { 1 } else { PAUSE_FACTOR }).min(PAUSE_MAX))
+        let factor = if is_urgent { 1 } else { PAUSE_FACTOR };
+        Ok((began.elapsed() * factor).min(PAUSE_MAX))
     }
 
     /// A request replaces a periodic scan, which is slow, and waits for the end of a requested one.
@@ -153,8 +154,11 @@ impl Scanner {
             !interval.is_zero() && matches!(status.phase(), Phase::Serving | Phase::Draining);
         // The writes of a replay, and those that a member has missed, are not new.
         self.context.usage.set_sampling(is_periodic && status.state().has_caught_up);
-        self.running.take_if(|it| !it.is_requested && (!is_periodic || request > self.request));
         let is_requested = request > self.request;
+        if is_requested || !is_periodic {
+            // This abandons a periodic scan.
+            self.running.take_if(|running| !running.is_requested);
+        }
         let is_due = is_periodic && self.ended.is_none_or(|it| it.elapsed() >= interval);
         if self.running.is_some() || !(is_requested || is_due) {
             return Ok(());
@@ -258,6 +262,9 @@ fn scan(context: &Context, store: &Store, sum: &Arc<Sum>) -> Result<bool, Fault>
         return Ok(false);
     }
     let snapshot = quotas.begin_scan(sum, || store.engine().snapshot());
-    let scanned = scan_prefix(snapshot.as_ref(), &sum.prefix, &mut goes_on)?;
-    Ok(scanned.map(|scanned| sum.end_scan(scanned)).is_some())
+    let Some(scanned) = scan_prefix(snapshot.as_ref(), &sum.prefix, &mut goes_on)? else {
+        return Ok(false);
+    };
+    sum.end_scan(scanned);
+    Ok(true)
 }

@@ -47,8 +47,11 @@ pub fn was_never_sent(status: &Status) -> bool {
 pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
     let host = uri.host().unwrap_or_default();
     let port = uri.port_u16().unwrap_or(80);
-    let by_address = address.map(|ip| SocketAddr::new(ip, port).to_string());
-    let name = names::resolve(&by_address.unwrap_or_else(|| format!("{host}:{port}"))).await?;
+    let authority = match address {
+        Some(ip) => SocketAddr::new(ip, port).to_string(),
+        None => format!("{host}:{port}"),
+    };
+    let name = names::resolve(&authority).await?;
     let mut why = String::new();
     for address in name.addresses {
         why = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {

@@ -71,13 +71,15 @@ pub(crate) async fn resolve(authority: &str) -> Result<Name, DialError> {
     if let Ok(address) = authority.parse() {
         return Ok(Name { addresses: vec![address], ..Name::default() });
     }
-    let mut name = look_up(authority)?;
-    let is_new = name.borrow().addresses.is_empty();
+    let mut updates = look_up(authority)?;
+    let is_new = updates.borrow().addresses.is_empty();
     let limit = if is_new { LOOKUP_TIMEOUT } else { REFRESH_TIMEOUT };
-    let is_late = timeout(limit, name.wait_for(|name| !name.is_pending)).await.is_err();
-    let name = name.borrow().clone();
+    let is_late = timeout(limit, updates.wait_for(|name| !name.is_pending)).await.is_err();
+    let name = updates.borrow().clone();
+    if !name.addresses.is_empty() {
+        return Ok(name);
+    }
     match name.error {
-        _ if !name.addresses.is_empty() => Ok(name),
         Some(error) if !is_late => Err(error),
         _ => Err(unresolved(&format!("timeout after {LOOKUP_TIMEOUT:?}; check the name servers"))),
     }
@@ -114,8 +116,10 @@ pub fn had_same_address(one: &str, other: &str) -> Option<bool> {
         }
         let kept = NAMES.lock().get(authority).map(watch::Sender::subscribe);
         let name = kept.or_else(|| look_up(authority).ok())?.borrow().clone();
-        (!name.addresses.is_empty() || name.error.is_some()).then_some(name.addresses)
+        let has_result = !name.addresses.is_empty() || name.error.is_some();
+        has_result.then_some(name.addresses)
     };
+    // Both look-ups begin, even if the first has no result yet.
     let (one, other) = known(one).zip(known(other))?;
     Some(one.iter().any(|address| other.contains(address)))
 }
@@ -123,8 +127,10 @@ pub fn had_same_address(one: &str, other: &str) -> Option<bool> {
 /// The `host:port` of two TCP URLs that have the same port.
 fn comparable<'u>(one: &'u str, other: &'u str) -> Option<(&'u str, &'u str)> {
     let authority = |url: &'u str| url.strip_prefix("http://").or(url.strip_prefix("https://"));
-    let both = authority(one).zip(authority(other));
-    both.filter(|(one, other)| one.rsplit(':').next() == other.rsplit(':').next())
+    let port = |authority: &'u str| authority.rsplit(':').next();
+    let one = authority(one)?;
+    let other = authority(other)?;
+    (port(one) == port(other)).then_some((one, other))
 }
 
 /// The standard library has only the text of `getaddrinfo`'s error. These are glibc's and musl's
@@ -189,7 +195,10 @@ fn finish(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
     name.send_modify(|name| {
         name.is_pending = false;
         match found {
-            Ok(addresses) => (name.addresses, name.error) = (addresses, None),
+            Ok(addresses) => {
+                name.addresses = addresses;
+                name.error = None;
+            }
             Err(error) => name.error = Some(unresolved(&error.to_string())),
         }
     });

@@ -1,6 +1,7 @@
 //! The calls to one member of the source, each with a timeout. This file also decides which sources
 //! a standby supports, and how their versions differ.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -145,7 +146,8 @@ impl SourceClient {
 
     /// Replaces the token by one that has its whole lifetime left.
     pub async fn log_in_again(&self) -> Result<Token, SourceError> {
-        self.log_in(self.token().0).await.map(Token)
+        let Token(current) = self.token();
+        self.log_in(current).await.map(Token)
     }
 
     pub async fn status(&self) -> Result<pb::StatusResponse, SourceError> {
@@ -284,10 +286,11 @@ impl SourceClient {
     ) -> Result<Option<AsciiMetadataValue>, SourceError> {
         let _exclusive = self.logging_in.lock().await;
         let Token(token) = self.token();
-        let Some(Login { user, password }) = self.login.as_ref().filter(|_| token == refused)
-        else {
+        let Some(Login { user, password }) = &self.login else { return Ok(token) };
+        if token != refused {
             return Ok(token);
-        };
+        }
+
         let password = password_text(password).map_err(|why| {
             let file = match password {
                 Password::File(path) => path.display().to_string(),
@@ -303,12 +306,7 @@ impl SourceClient {
             Err(status) => match CallFailure::of(&status) {
                 CallFailure::Refused(Refusal::AuthIsOff) => None,
                 _ => {
-                    return Err(match (self.explain(&status), invisible_in_password(&password)) {
-                        (SourceError::Refused(why), Some(cause)) => {
-                            SourceError::Refused(format!("{why}; {cause}"))
-                        }
-                        (error, _) => error,
-                    });
+                    return Err(with_cause(self.explain(&status), invisible_in_password(&password)));
                 }
             },
         };
@@ -379,6 +377,14 @@ impl SourceClient {
                 _ => Err(SourceError::of(&self.url, &status)),
             },
         }
+    }
+}
+
+/// Adds a likely cause to a refused login.
+fn with_cause(error: SourceError, cause: Option<impl Display>) -> SourceError {
+    match (error, cause) {
+        (SourceError::Refused(why), Some(cause)) => SourceError::Refused(format!("{why}; {cause}")),
+        (error, _) => error,
     }
 }
 

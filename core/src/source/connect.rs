@@ -54,8 +54,12 @@ pub(super) async fn connect(
     url: &str,
     access: &Access,
 ) -> Result<(Channel, Watchdog), SourceError> {
-    let outgoing = url.starts_with("https://").then(|| Outgoing::load(&access.files, &access.tls));
-    let outgoing = outgoing.transpose().map_err(|error| SourceError::Refused(error.to_string()))?;
+    let outgoing = if url.starts_with("https://") {
+        let loaded = Outgoing::load(&access.files, &access.tls);
+        Some(loaded.map_err(|error| SourceError::Refused(error.to_string()))?)
+    } else {
+        None
+    };
     // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
     let endpoint = connect::shared_endpoint(connect::authority(url))
         .map_err(|error| SourceError::of_connection(url, &error))?

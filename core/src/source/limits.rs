@@ -34,19 +34,28 @@ struct PaddedRange {
     padding: Vec<u8>,
 }
 
+/// What the source reports of its space.
+#[derive(Debug)]
+pub struct Space {
+    /// The source has the alarm NOSPACE.
+    pub is_full: bool,
+    /// This is negative if the source has no quota, and `None` if the quota cannot be seen.
+    pub quota_bytes: Option<i64>,
+}
+
 impl SourceClient {
-    /// Whether the source has the alarm NOSPACE, and its quota: negative if it has none.
-    pub async fn space(&self) -> (bool, Option<i64>) {
+    pub async fn space(&self) -> Space {
         let status = self.status().await.unwrap_or_default();
         let is_full = status.errors.iter().any(|error| error.contains("NOSPACE"));
         if status.db_size_quota != 0 {
-            return (is_full, Some(status.db_size_quota));
+            return Space { is_full, quota_bytes: Some(status.db_size_quota) };
         }
         // Before etcd 3.6, only a metric has the quota.
         let page = self.page("/metrics").await.map(Response::into_body).unwrap_or_default();
         let quota =
             page.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
-        (is_full, quota.and_then(|text| text.parse::<f64>().ok()).map(|bytes| bytes as i64))
+        let quota_bytes = quota.and_then(|text| text.parse::<f64>().ok()).map(|bytes| bytes as i64);
+        Space { is_full, quota_bytes }
     }
 
     /// Whether the source accepts a message that is longer than `bytes`.

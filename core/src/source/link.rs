@@ -19,8 +19,15 @@ pub struct Link {
     pub suspected: Notify,
     /// The number of reads of the source's revision that have begun.
     reads: AtomicU64,
-    /// The number and the result of the last successful read. It is locked during a read.
-    last_read: Mutex<(u64, i64)>,
+    /// The last successful read. It is locked during a read.
+    last_read: Mutex<RevisionRead>,
+}
+
+#[derive(Debug, Default)]
+struct RevisionRead {
+    /// Reads are numbered from 1, in the order in which they begin.
+    number: u64,
+    revision: i64,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -55,8 +62,11 @@ impl Link {
 
     /// With `None`, renewals are treated like all other requests.
     pub fn set_for_renewals(&self, source: Option<Arc<SourceClient>>) {
-        let usual = || self.connected.borrow().clone();
-        self.renewing.send_replace(source.map_or_else(usual, Connected::To));
+        let renewing = match source {
+            Some(source) => Connected::To(source),
+            None => self.connected.borrow().clone(),
+        };
+        self.renewing.send_replace(renewing);
     }
 
     pub fn for_renewals(&self) -> Option<Arc<SourceClient>> {
@@ -89,7 +99,7 @@ impl Link {
     }
 
     pub fn subscribe(&self, is_for_renewals: bool) -> watch::Receiver<Connected> {
-        if is_for_renewals { &self.renewing } else { &self.connected }.subscribe()
+        if is_for_renewals { self.renewing.subscribe() } else { self.connected.subscribe() }
     }
 
     /// Renews a lease. That it has ended counts only once the source's history is verified: the
@@ -111,10 +121,10 @@ impl Link {
     pub async fn revision(&self, source: &SourceClient) -> Result<i64, SourceError> {
         let begun = self.reads.load(Ordering::SeqCst);
         let mut last = self.last_read.lock().await;
-        if last.0 <= begun {
+        if last.number <= begun {
             let number = self.reads.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = (number, source.revision().await?);
+            *last = RevisionRead { number, revision: source.revision().await? };
         }
-        Ok(last.1)
+        Ok(last.revision)
     }
 }

@@ -22,6 +22,7 @@ mod watch;
 pub use client::{ANY_KEY, AuthStatus, Hashed, Past, SourceClient, Token};
 pub use connect::Access;
 pub use error::{SourceError, Unchanged};
+pub use limits::Space;
 pub use link::{Connected, Link};
 pub use raw::framed;
 pub use relay::{Incoming, Unanswered, take_header};

@@ -43,7 +43,10 @@ pub(super) async fn send(
     let failed = |error| Status::from_error(Box::new(error));
     poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
     let (head, body) = channel.call(request).await.map_err(failed)?.into_parts();
-    Status::from_header_map(&head.headers).map_or(Ok(body), Err)
+    match Status::from_header_map(&head.headers) {
+        Some(status) => Err(status),
+        None => Ok(body),
+    }
 }
 
 /// The next bytes of the response; `None` at its end.
@@ -51,9 +54,9 @@ pub(super) async fn next(body: &mut Body) -> Result<Option<Bytes>, Status> {
     match body.frame().await.transpose()?.map(Frame::into_data) {
         None => Ok(None),
         Some(Ok(data)) => Ok(Some(data)),
-        Some(Err(trailers)) => {
-            let status = trailers.trailers_ref().and_then(Status::from_header_map);
-            status.filter(|status| status.code() != Code::Ok).map_or(Ok(None), Err)
-        }
+        Some(Err(trailers)) => match trailers.trailers_ref().and_then(Status::from_header_map) {
+            Some(status) if status.code() != Code::Ok => Err(status),
+            _ => Ok(None),
+        },
     }
 }

@@ -40,9 +40,12 @@ impl SourceClient {
         let ttl = match replied.await {
             Ok(ttl) => ttl,
             // The batch has failed or stalled, so this renewal gets a stream of its own.
-            Err(_dropped) => self.start_renewing(vec![id]).await?.0.ttl,
+            Err(_dropped) => {
+                let (response, _rest) = self.start_renewing(vec![id]).await?;
+                response.ttl
+            }
         };
-        Ok(Some(ttl).filter(|ttl| *ttl > 0))
+        Ok((ttl > 0).then_some(ttl))
     }
 
     async fn send_waiting(self: Arc<Self>) {
@@ -61,7 +64,8 @@ impl SourceClient {
         let (first, mut rest) = timeout(STALL_TIMEOUT, starting).await.ok()?.ok()?;
         let mut next = Some(first);
         for (id, reply) in batch {
-            let _is_cancelled = reply.send(next.filter(|response| response.id == id)?.ttl);
+            let response = next.filter(|response| response.id == id)?;
+            let _is_cancelled = reply.send(response.ttl);
             // After the last response, this reads the end, so that the stream is not reset.
             next = timeout(STALL_TIMEOUT, rest.message()).await.ok()?.ok()?;
         }

@@ -80,6 +80,7 @@ impl Download {
             let next = next.map_err(|status| SourceError::of(&self.url, &status))?;
             part = next.map(|response| response.blob);
         }
-        out.flush().map(|()| done).map_err(unwritable)
+        out.flush().map_err(unwritable)?;
+        Ok(done)
     }
 }

@@ -22,7 +22,8 @@ use super::failure;
 
 /// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
 /// its own loopback address, at a privileged port that no service uses.
-const VOTER_URL: [&str; 2] = ["http://metastore-", "@127.0.0.1:1"];
+const VOTER_URL_PREFIX: &str = "http://metastore-";
+const VOTER_URL_SUFFIX: &str = "@127.0.0.1:1";
 /// etcd may drop a change of members that follows another one closely, and then never responds. The
 /// take-over repeats it after this time, if the members show that it is still missing.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -92,7 +93,7 @@ pub struct Report {
 
 /// The peer URL of the voter that the standby `cluster_id` adds.
 pub fn voter_url(cluster_id: u64) -> String {
-    format!("{}{cluster_id:x}{}", VOTER_URL[0], VOTER_URL[1])
+    format!("{VOTER_URL_PREFIX}{cluster_id:x}{VOTER_URL_SUFFIX}")
 }
 
 impl SourceClient {
@@ -120,12 +121,13 @@ impl SourceClient {
         limit: Duration,
     ) -> Result<wire::HandOverResponse, Unchanged> {
         let Successor { cluster_id, hand_overs } = successor;
+        let (is_auth_enabled, auth_revision) = users;
         let request = wire::HandOverRequest {
             successor: Some(wire::Successor { cluster_id, hand_overs }),
             revision,
             source_hand_overs,
-            is_auth_enabled: users.0,
-            auth_revision: users.1,
+            is_auth_enabled,
+            auth_revision,
         };
         let send = async |channel, mut request: Request<_>| {
             request.set_timeout(limit);
@@ -190,7 +192,9 @@ impl SourceClient {
             Described::Metastore(primary) => Some(primary.source_bump).filter(|bump| *bump > 0),
             Described::Etcd | Described::Older => None,
         };
-        self.revision().await.map(|_revision| bump)
+        // A linearizable read succeeds only if the source has a quorum.
+        self.revision().await?;
+        Ok(bump)
     }
 
     /// Raises or clears CORRUPT. etcd accepts any id, so the alarm names the standby.
@@ -217,15 +221,19 @@ impl SourceClient {
 }
 
 fn added_by(peer_url: &str) -> Option<u64> {
-    let id = peer_url.strip_prefix(VOTER_URL[0])?.strip_suffix(VOTER_URL[1])?;
+    let id = peer_url.strip_prefix(VOTER_URL_PREFIX)?.strip_suffix(VOTER_URL_SUFFIX)?;
     u64::from_str_radix(id, 16).ok()
 }
 
 /// The member of an alarm CORRUPT, which Status lists in protobuf's text format.
 fn corrupt_member(error: &str) -> Option<u64> {
-    let id = error.split_once("memberID:").map_or("", |(_, rest)| rest.trim_start());
-    let id = id.split(|c: char| !c.is_ascii_digit()).next().and_then(|id| id.parse().ok());
-    error.contains("CORRUPT").then_some(id.unwrap_or(0))
+    if !error.contains("CORRUPT") {
+        return None;
+    }
+    // The text format omits an id of 0.
+    let Some((_, rest)) = error.split_once("memberID:") else { return Some(0) };
+    let digits = rest.trim_start().split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
+    Some(digits.parse().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -190,8 +190,10 @@ impl WatchDecoder {
             let Some(left) = self.left else {
                 let Some(&[flag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
                 // The call accepts no compression.
-                self.left = (flag == 0).then(|| u32::from_be_bytes([a, b, c, d]) as usize);
-                self.left.ok_or(Undecodable)?;
+                if flag != 0 {
+                    return Err(Undecodable);
+                }
+                self.left = Some(u32::from_be_bytes([a, b, c, d]) as usize);
                 self.buffer.advance(PREFIX_LEN);
                 continue;
             };
@@ -200,15 +202,15 @@ impl WatchDecoder {
                 return Ok(Some(Decoded::End(std::mem::take(&mut self.rest))));
             }
             let Some(head) = self.buffer.get(..left.min(HEAD_BYTES_MAX)) else { return Ok(None) };
-            let (number, head_len, len) = field(head).ok_or(Undecodable)?;
+            let FieldHead { number, head_len, len } = field_head(head).ok_or(Undecodable)?;
             if len > left.min(RESPONSE_BYTES_MAX) {
                 return Err(Undecodable);
             }
             let Some(field) = self.buffer.get(..len) else { return Ok(None) };
             // The field is decoded from a slice, so that a key does not keep the buffer in memory.
-            let event = match field.get(head_len..).filter(|_| number == EVENTS) {
-                Some(event) => mvccpb::Event::decode(event).map(Some),
-                None => self.rest.merge(field).map(|()| None),
+            let event = match field.get(head_len..) {
+                Some(content) if number == EVENTS => mvccpb::Event::decode(content).map(Some),
+                _ => self.rest.merge(field).map(|()| None),
             };
             self.buffer.advance(len);
             self.left = Some(left - len);
@@ -219,20 +221,33 @@ impl WatchDecoder {
     }
 }
 
-/// The number of the field at the start of `head`, the bytes before its content, and all its bytes.
-fn field(head: &[u8]) -> Option<(u32, usize, usize)> {
+/// What the first bytes of a protobuf field say about it.
+struct FieldHead {
+    number: u32,
+    /// The bytes before the content.
+    head_len: usize,
+    /// All bytes of the field.
+    len: usize,
+}
+
+/// Decodes the start of the field with which `head` begins.
+fn field_head(head: &[u8]) -> Option<FieldHead> {
     let mut rest = head;
     let (number, kind) = decode_key(&mut rest).ok()?;
     let content = match kind {
         WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
         _ if number == EVENTS => return None,
-        WireType::Varint => decode_varint(&mut rest).ok().map(|_value| 0)?,
+        WireType::Varint => {
+            // The value counts as part of the head.
+            decode_varint(&mut rest).ok()?;
+            0
+        }
         WireType::SixtyFourBit => 8,
         WireType::ThirtyTwoBit => 4,
         WireType::StartGroup | WireType::EndGroup => return None,
     };
     let head_len = head.len() - rest.len();
-    Some((number, head_len, head_len.checked_add(content)?))
+    Some(FieldHead { number, head_len, len: head_len.checked_add(content)? })
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ const HASTEN_FACTOR: u32 = 10;
 const LAG_MAX: i64 = 10_000;
 const LAG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// It lasts as long as the leadership, so that new connections cause few comparisons.
+/// The schedule of comparisons. It lasts as long as the leadership, so that new connections cause
+/// few comparisons.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// A comparison holds this lock, because the standby must not compact meanwhile.
@@ -70,17 +71,26 @@ impl History {
             tokio::time::sleep_until(at).await;
         }
         let began = Instant::now();
-        let comparison = self.hashes(session).await?;
-        // A compaction that runs at the source may disturb one comparison.
-        let confirmed =
-            comparison.filter(|new| self.has_differed.replace(!new.is_equal) || new.is_equal);
+        let mut confirmed = None;
+        if let Some(comparison) = self.hashes(session).await? {
+            // A compaction that runs at the source may disturb one comparison, so a difference
+            // counts only when it is seen twice in a row.
+            let has_differed_before = self.has_differed.replace(!comparison.is_equal);
+            if comparison.is_equal || has_differed_before {
+                confirmed = Some(comparison);
+            }
+        }
+
         let pause = if confirmed.is_some() { interval } else { REPEAT.min(interval) };
         let after =
             |pause: Duration| Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed()));
         self.next_comparison.set(after(pause));
         self.earliest_comparison.set(after(pause / HASTEN_FACTOR));
+
         let last = session.context.replica.status.standby().and_then(|standby| standby.comparison);
-        if let Some(comparison) = confirmed.filter(|new| Some(*new) != last) {
+        if let Some(comparison) = confirmed
+            && confirmed != last
+        {
             if !comparison.is_equal {
                 let revision = comparison.revision;
                 tracing::error!(

@@ -80,14 +80,19 @@ impl Leases {
         let took = began.elapsed();
         ended.retain(|id| !listed.contains(id));
         propose(session, &[], &ended).await?;
+
         let due = self.due(&listed, |id| keeper.granted_ttl(id).is_some());
         let lookups =
             stream::iter(&due).map(async |id| source.granted_ttl(*id).await.map(|ttl| (*id, ttl)));
         let found: Vec<_> = lookups.buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
-        let differs = |(id, ttl): (i64, Option<i64>)| {
-            Some((id, ttl?)).filter(|_| keeper.granted_ttl(id) != ttl)
-        };
-        let granted: Vec<_> = found.into_iter().filter_map(differs).collect();
+        let mut granted = Vec::new();
+        for (id, ttl) in found {
+            if let Some(ttl) = ttl
+                && keeper.granted_ttl(id) != Some(ttl)
+            {
+                granted.push((id, ttl));
+            }
+        }
         propose(session, &granted, &[]).await?;
         self.asked.extend(due);
         Ok(Round { is_complete: self.asked.len() == listed.len(), listed, took })
@@ -107,6 +112,7 @@ impl Leases {
     }
 }
 
+/// `granted` contains the id and the time to live of each lease.
 async fn propose(
     session: &Session<'_>,
     granted: &[(i64, i64)],

@@ -77,7 +77,8 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
     let settling = async {
         sleep(SETTLED).await;
         // A failure of this call says nothing about the revisions that have arrived.
-        session.reach(session.source.revision().await.unwrap_or(first).min(first)).await;
+        let at_source = session.source.revision().await.unwrap_or(first);
+        session.reach(at_source.min(first)).await;
         session.context.following.succeed(Task::Revisions);
         Ok(())
     };
@@ -107,9 +108,10 @@ impl<'s> Intake<'s> {
         let number = first.revision;
         let changes = if first.is_last { first.changes } else { self.condense(first).await? };
         // A large delete may wait before it is queued, and no revision may overtake it.
-        let bytes = match changes.iter().any(KeyChange::may_delete_many) {
-            true => WINDOW_BYTES,
-            false => changes.iter().map(KeyChange::bytes).sum::<usize>().min(WINDOW_BYTES),
+        let bytes = if changes.iter().any(KeyChange::may_delete_many) {
+            WINDOW_BYTES
+        } else {
+            changes.iter().map(KeyChange::bytes).sum::<usize>().min(WINDOW_BYTES)
         };
         let permit = self.window.acquire_many(bytes as u32).await.ok();
         if self.asked.len() > ENTRIES_MAX {
@@ -136,8 +138,11 @@ impl<'s> Intake<'s> {
             }
             part = self.watches.next().await?;
         }
-        match condenser.finish() {
-            _ if session.revision() != before => Err(Failure::Outdated),
+        let condensed = condenser.finish();
+        if session.revision() != before {
+            return Err(Failure::Outdated);
+        }
+        match condensed {
             Some(changes) => Ok(changes),
             None => Err(Failure::Local(format!(
                 "revision {} of the source exceeds {bytes_max} bytes; set \
@@ -206,7 +211,7 @@ impl<'s> Watches<'s> {
             };
             match timeout(SILENCE, queue.recv()).await {
                 Ok(Some(Ok((part, _memory)))) => {
-                    self.next = part.revision + i64::from(part.is_last);
+                    self.next = if part.is_last { part.revision + 1 } else { part.revision };
                     return Ok(part);
                 }
                 Ok(Some(Err(Ended::Compacted))) => {
@@ -228,7 +233,9 @@ impl<'s> Watches<'s> {
     async fn open(&mut self) -> Result<(), Failure> {
         let source = &self.session.source;
         let status = &self.session.context.replica.status;
-        let live_bytes = status.logical_bytes() - status.history_bytes().0;
+        let logical_bytes = status.logical_bytes();
+        let (history_bytes, _compacted) = status.history_bytes();
+        let live_bytes = logical_bytes - history_bytes;
         let revision_bytes = usize::try_from(live_bytes / status.keys().max(1)).unwrap_or(0);
         let segments = catch_up::segments(self.next, source.revision().await?, revision_bytes);
         let watches =

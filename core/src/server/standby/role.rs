@@ -92,8 +92,11 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
             )),
             Named::Nothing(_) | Named::Standby(_) => None,
         };
-        let of_primary = finding.as_ref().filter(|_| matches!(named, Named::Primary(_)));
-        *context.following.second_primary.lock() = of_primary.map(Finding::to_string);
+        let conflict = match named {
+            Named::Primary(_) => finding.as_ref().map(Finding::to_string),
+            Named::Nothing(_) | Named::Standby(_) => None,
+        };
+        *context.following.second_primary.lock() = conflict;
         show(context, shown, finding);
         sleep(IDENTIFY_INTERVAL).await;
     }
@@ -132,20 +135,32 @@ pub fn follow_warnings(
 ) -> Option<Vec<Finding>> {
     let data = &settings.member.data_dir;
     let state = data.join(Name::State);
-    let own = directory::cluster_id(data).filter(|_| !settings.follow.urls.is_empty())?;
+    let own = directory::cluster_id(data)?;
+    if settings.follow.urls.is_empty() {
+        return None;
+    }
     let stored = || was_standby(&state).ok().zip(flushed_revision(&state).ok());
-    let (false, revision) = running().or_else(stored)? else { return None };
+    let (is_standby, revision) = running().or_else(stored)?;
+    if is_standby {
+        return None;
+    }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let named = runtime.block_on(identify(settings, own));
     // A name server that does not respond must not delay the command further.
     runtime.shutdown_background();
-    let of_source = match named {
-        Named::Standby(_) => return None,
-        Named::Primary(id) => Some(second_primary(settings, id)),
-        Named::Nothing(_) => None,
-    };
-    let reason = "this cluster is not a copy of the source, and has never had a key; unless it has \
-                  a lease, a user or a role, core refuses its clients";
-    let of_empty = settings.finding("METASTORE_FOLLOW", reason, NEW_COPY);
-    Some((revision == Revision::FIRST).then_some(of_empty).into_iter().chain(of_source).collect())
+    if matches!(named, Named::Standby(_)) {
+        return None;
+    }
+
+    let mut findings = Vec::new();
+    if revision == Revision::FIRST {
+        let reason = "this cluster is not a copy of the source, and has never had a key; unless it \
+                      has a lease, a user or a role, core refuses its clients";
+        findings.push(settings.finding("METASTORE_FOLLOW", reason, NEW_COPY));
+    }
+    if let Named::Primary(id) = named {
+        findings.push(second_primary(settings, id));
+    }
+    Some(findings)
 }

@@ -124,9 +124,10 @@ pub(super) async fn connect_with(
     let status = &context.replica.status;
     let source = SourceClient::connect_with(url, &access, token).await?;
     source.check_supported()?;
-    let expected = status.standby().map(|standby| standby.source_cluster_id);
-    let expected =
-        expected.or_else(|| Some(status.state().take_over?.source_cluster_id)).unwrap_or(0);
+    let expected = match status.standby() {
+        Some(standby) => standby.source_cluster_id,
+        None => status.state().take_over.map_or(0, |take_over| take_over.source_cluster_id),
+    };
     match source.cluster_id {
         id if id == expected => Ok(source),
         id if id == context.identity.cluster_id => Err(SourceError::Refused(format!(
@@ -160,14 +161,16 @@ impl<'w> Session<'w> {
             () = given_up => return Err(no_response(&source.url).into()),
         }
         let session = Self { worker, context, source };
-        session.verify_history().await.map(|()| session)
+        session.verify_history().await?;
+        Ok(session)
     }
 
     /// A restored etcd may keep its cluster id, and may have passed the standby's revision since.
     /// Then the keys that were written last differ at that revision.
     pub(super) async fn verify_history(&self) -> Result<(), Failure> {
         let keys = self.context.replica.reader.last_written_keys()?;
-        for key in if keys.is_empty() { vec![ANY_KEY] } else { keys } {
+        let keys = if keys.is_empty() { vec![ANY_KEY] } else { keys };
+        for key in keys {
             self.verify_key(key).await?;
         }
         Ok(())
@@ -270,14 +273,14 @@ pub(super) struct Next {
 }
 
 impl Retry {
-    /// Goes on with the next of `urls` members at once. After all have failed, or the standby
-    /// itself, reports the reasons and pauses.
+    /// Decides what follows a failure. The task goes on with the next member at once. After all
+    /// members have failed, or the standby itself, this reports the reasons, and the task pauses.
     pub(super) fn after(
         &mut self,
         context: &Context,
         task: Task,
         failure: &Failure,
-        urls: usize,
+        url_count: usize,
     ) -> Next {
         let successes = context.following.successes(task);
         if successes != self.successes {
@@ -291,15 +294,16 @@ impl Retry {
         }
         let is_local = matches!(failure, Failure::Local(_));
         let is_refused = matches!(failure, Failure::Source(SourceError::Refused(_)));
-        let tries = if urls == 1 && !is_refused { TRIES_OF_ONE_URL } else { urls };
+        let tries = if url_count == 1 && !is_refused { TRIES_OF_ONE_URL } else { url_count };
         if self.reasons.len() < tries && !is_local {
             return Next { stop: None, pause: PAUSE_MIN };
         }
+
         let mut reasons = std::mem::take(&mut self.reasons);
-        let stop = self.stop.take();
+        let found_stop = self.stop.take();
         reasons.sort();
         reasons.dedup();
-        let stop = stop.filter(|_| !is_local);
+        let stop = if is_local { None } else { found_stop };
         if stop.is_none() {
             context.following.fail(task, &reasons.join("; "));
         }

@@ -54,20 +54,22 @@ pub(super) async fn run<'w>(
     let mut renewal_ms = None;
     while notes.is_in(Phase::Fencing) {
         let source = heard.as_ref().map(|heard| standing(&heard.description, own));
-        renewal_ms = heard.as_ref().map(|heard| heard.description.renewal_ms).or(renewal_ms);
+        if let Some(heard) = &heard {
+            renewal_ms = Some(heard.description.renewal_ms);
+        }
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
-        let done =
-            match (asking.next(&AskingFacts { source, is_stopped, is_overdue }), heard.take()) {
-                (AskingStep::Ask, Some(before)) => {
-                    let outcome;
-                    (outcome, heard) = ask(before, own, notes).await;
-                    asking = Asking::after(outcome);
-                    continue;
-                }
-                (AskingStep::Serve, Some(heard)) => serve(heard, own, notes).await,
-                (AskingStep::Undo(cause), _) => notes.undo(cause).await,
-                _ => Err(Failure::Local(WAITING.to_owned())),
-            };
+        let step = asking.next(&AskingFacts { source, is_stopped, is_overdue });
+        let done = match (step, heard.take()) {
+            (AskingStep::Ask, Some(before)) => {
+                let (outcome, after) = ask(before, own, notes).await;
+                heard = after;
+                asking = Asking::after(outcome);
+                continue;
+            }
+            (AskingStep::Serve, Some(heard)) => serve(heard, own, notes).await,
+            (AskingStep::Undo(cause), _) => notes.undo(cause).await,
+            _ => Err(Failure::Local(WAITING.to_owned())),
+        };
         if let Err(failure) = done {
             notes.fail(&failure.to_string());
             sleep(PAUSE).await;

@@ -39,23 +39,23 @@ pub(super) async fn plan<'w>(
         Described::Etcd => {}
         Described::Older => return Err(OLDER.to_owned()),
         Described::Metastore(description) => {
-            let plan = of_metastore(&survey, &description, is_thorough).await;
+            let plan = metastore_plan(&survey, &description, is_thorough).await;
             return Ok((plan, Survey { description: Some(description), ..survey }));
         }
     }
     let is_fenced = survey.source.fenced_by() == Some(own);
-    let mut obstacles = of_standby(worker, LEVEL_TAKE_OVER).await;
-    obstacles.extend(of_etcd(members, &survey));
+    let mut obstacles = standby_obstacles(worker, LEVEL_TAKE_OVER).await;
+    obstacles.extend(etcd_obstacles(members, &survey));
     if obstacles.is_empty() && is_thorough && !is_fenced {
         members.forget_silent();
         let until = Instant::now() + HEALTH_INTERVAL;
-        obstacles.extend(of_data(&survey).await);
+        obstacles.extend(data_obstacles(&survey).await);
         if obstacles.is_empty() && survey.members.len() > 1 {
             sleep_until(until).await;
         }
         // A member that has restarted has lost its connection, and is silent now.
         survey = self::survey(members).await?;
-        obstacles.extend(of_etcd(members, &survey));
+        obstacles.extend(etcd_obstacles(members, &survey));
     }
     let kept_id = survey.source.reporter;
     let voter_url = voter_url(own);
@@ -66,7 +66,7 @@ pub(super) async fn plan<'w>(
     Ok((plan, survey))
 }
 
-async fn of_metastore(
+async fn metastore_plan(
     survey: &Survey<'_>,
     source: &Description,
     is_thorough: bool,
@@ -75,7 +75,7 @@ async fn of_metastore(
     let context = survey.session.context;
     let own = Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
     let standing = standing(source, own);
-    let mut obstacles = of_standby(worker, LEVEL_HAND_OVER).await;
+    let mut obstacles = standby_obstacles(worker, LEVEL_HAND_OVER).await;
     match (standing, source.standby_of) {
         (Standing::HandedOver, _) => {}
         (Standing::Primary, _) => obstacles.extend(sentences(&source.obstacles)),
@@ -84,7 +84,7 @@ async fn of_metastore(
     }
     let is_primary = standing == Standing::Primary;
     if obstacles.is_empty() && is_thorough && is_primary {
-        obstacles.extend(of_data(survey).await);
+        obstacles.extend(data_obstacles(survey).await);
     }
     pb::TakeOverPlan {
         is_metastore: true,
@@ -120,24 +120,28 @@ fn outline(survey: &Survey<'_>) -> pb::TakeOverPlan {
 }
 
 async fn survey<'w>(members: &mut Members<'w>) -> Result<Survey<'w>, String> {
-    members.survey().await.ok_or_else(|| match members.failures.join("; ") {
-        none if none.is_empty() => standby::NO_URLS.to_owned(),
-        failures => failures,
-    })
+    if let Some(survey) = members.survey().await {
+        return Ok(survey);
+    }
+    let failures = members.failures.join("; ");
+    Err(if failures.is_empty() { standby::NO_URLS.to_owned() } else { failures })
 }
 
-async fn of_standby(worker: &Worker, level: u32) -> Vec<String> {
+async fn standby_obstacles(worker: &Worker, level: u32) -> Vec<String> {
     let status = &worker.context.replica.status;
     let stopped = status.standby().and_then(|standby| standby.stopped);
-    let mut found =
-        Vec::from_iter(stopped.map(|stop| standby::stopped(stop, status.visible_revision())));
+    let mut found = Vec::new();
+    if let Some(stop) = stopped {
+        found.push(standby::stopped(stop, status.visible_revision()));
+    }
     if status.has_alarms() {
         found.push(
             "the standby has an alarm, so it does not follow; see `etcdctl alarm list`".into(),
         );
     }
-    let unready = worker.check_level(level).await.err();
-    found.extend(unready.map(|unready| unready.obstacle("standby", "finish the upgrade first")));
+    if let Err(unready) = worker.check_level(level).await {
+        found.push(unready.obstacle("standby", "finish the upgrade first"));
+    }
     found
 }
 
@@ -145,7 +149,7 @@ fn taken_over_by(id: u64) -> String {
     format!("the standby with the cluster id {id:x} has taken over from the source; use that one")
 }
 
-fn of_etcd(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
+fn etcd_obstacles(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
     let sentence = |obstacle| match obstacle {
         Obstacle::NoLeader => {
             "the source has no leader; start its members, and run the command again".to_owned()
@@ -166,11 +170,16 @@ fn of_etcd(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
     survey.source.obstacles(own).into_iter().map(sentence).collect()
 }
 
-async fn of_data(survey: &Survey<'_>) -> Option<String> {
-    compare(survey).await.unwrap_or_else(|failure| Some(failure.to_string()))
+async fn data_obstacles(survey: &Survey<'_>) -> Vec<String> {
+    match compare(survey).await {
+        Ok(None) => Vec::new(),
+        Ok(Some(difference)) => vec![difference],
+        Err(failure) => vec![failure.to_string()],
+    }
 }
 
-/// HashKV also requires the role root, as the changes of a take-over do.
+/// Returns how the standby differs from the source, if it does. HashKV also requires
+/// the role root, as the changes of a take-over do.
 async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, Failure> {
     session.verify_history().await?;
     if !History::default().is_equal(session).await? {
@@ -183,10 +192,10 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
         let own = AuthStatus::of(&status.auth());
         (own.revision, own.is_enabled) >= (at_source.revision, at_source.is_enabled)
     });
-    let has_users = timeout(USERS_TIMEOUT, copied).await.is_ok();
-    Ok((!has_users).then(|| {
-        "the standby has not copied the source's newest users; run the command again, or see \
-         `metastore-sidecar status` at the leader"
-            .to_owned()
-    }))
+    if timeout(USERS_TIMEOUT, copied).await.is_ok() {
+        return Ok(None);
+    }
+    let why = "the standby has not copied the source's newest users; run the command again, or see \
+               `metastore-sidecar status` at the leader";
+    Ok(Some(why.to_owned()))
 }

@@ -39,17 +39,20 @@ struct Fence<'a, 'w> {
 }
 
 /// A step that has failed, with its sentence.
-struct Failed(Outcome, String);
+struct Failed {
+    outcome: Outcome,
+    why: String,
+}
 
 impl From<Unchanged> for Failed {
     fn from(Unchanged { outcome, error }: Unchanged) -> Self {
-        Self(outcome, error.to_string())
+        Self { outcome, why: error.to_string() }
     }
 }
 
 impl From<Failure> for Failed {
     fn from(failure: Failure) -> Self {
-        Self(Outcome::Unknown, failure.to_string())
+        Self { outcome: Outcome::Unknown, why: failure.to_string() }
     }
 }
 
@@ -76,10 +79,13 @@ pub(super) async fn run<'w>(
             Some(survey) => fence.perform(step, survey, &attempt).await,
             None => Err(waiting(Waiting::ForResponse, &attempt)),
         };
-        attempt.record(step, performed.as_ref().map_or_else(|failed| failed.0, |()| Outcome::Done));
-        if let Err(Failed(_, why)) = performed {
-            notes.fail(&why);
-            sleep(PAUSE).await;
+        match performed {
+            Ok(()) => attempt.record(step, Outcome::Done),
+            Err(Failed { outcome, why }) => {
+                attempt.record(step, outcome);
+                notes.fail(&why);
+                sleep(PAUSE).await;
+            }
         }
     }
 }
@@ -115,7 +121,9 @@ impl Fence<'_, '_> {
             FenceStep::Verify { .. } => return Ok(self.verify(session).await?),
             FenceStep::CopyRest { revision } => {
                 copy_rest(session, revision).await.map_err(|failure| match failure {
-                    Failure::Source(it) => Failed(Outcome::Unknown, format!("{it}; {FORCE}")),
+                    Failure::Source(error) => {
+                        Failed { outcome: Outcome::Unknown, why: format!("{error}; {FORCE}") }
+                    }
                     other => other.into(),
                 })?;
                 format!("copied revision {revision}, and the leases of the source's last snapshot")
@@ -163,12 +171,13 @@ fn waiting(waiting: Waiting, attempt: &Attempt) -> Failed {
         Waiting::ForLeader => "waiting for the source to have a leader; start all of its members",
         Waiting::ForLastEntries => "waiting for the source's last member to step down",
     };
-    Failed(Outcome::Unknown, why.to_owned())
+    Failed { outcome: Outcome::Unknown, why: why.to_owned() }
 }
 
 async fn copy_rest(session: &Session<'_>, revision: i64) -> Result<(), Failure> {
     copy_revisions(session, revision).await?;
-    Leases::replace(session, &settle::copy_users(session).await?).await
+    let leases = settle::copy_users(session).await?;
+    Leases::replace(session, &leases).await
 }
 
 /// The leader's own session does not work with a fenced source, so this watches by itself.

@@ -66,12 +66,14 @@ impl<'w> Members<'w> {
         let endpoints = self.endpoints.iter_mut();
         let reports = endpoints.map(|endpoint| endpoint.report(context, token.clone(), limit));
         let outcomes = join_all(reports).await;
+
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         self.failures = errors.map(ToString::to_string).collect();
         let reports: Vec<_> = outcomes.into_iter().flatten().collect();
         self.has_leader =
             reports.iter().any(|(report, _)| report.source.leader == report.source.reporter);
         let responding: Vec<_> = reports.iter().map(|(report, _)| report.source.reporter).collect();
+
         let rank = |(Report { source, term, .. }, _): &(Report, _)| {
             let leads = source.leader == source.reporter;
             (source.fenced_by().is_some(), leads, *term, source.leader != 0)

@@ -31,16 +31,22 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
     }
     notes.done("waiting up to 100 seconds for the source's last member to step down");
     let has_stepped_down = timeout(STEP_DOWN_MAX, step_down(members)).await.is_ok();
-    for _ in (0..TRIES).take_while(|_| has_stepped_down && notes.is_in(Phase::Settling)) {
+    for _ in 0..TRIES {
+        if !has_stepped_down || !notes.is_in(Phase::Settling) {
+            break;
+        }
         let failure = match members.survey().await {
-            Some(survey) => finish(&survey, notes).await.err().map(|error| error.to_string()),
-            None => Some(members.failures.join("; ")),
+            Some(survey) => match finish(&survey, notes).await {
+                Ok(()) => return,
+                Err(failure) => failure.to_string(),
+            },
+            None => members.failures.join("; "),
         };
-        let Some(failure) = failure else { return };
         notes.fail(&failure);
         sleep(PAUSE).await;
     }
-    while notes.is_in(Phase::Settling) && give_up(notes, !has_stepped_down).await.is_err() {
+    let may_renew = !has_stepped_down;
+    while notes.is_in(Phase::Settling) && give_up(notes, may_renew).await.is_err() {
         sleep(PAUSE).await;
     }
 }
@@ -99,5 +105,6 @@ async fn give_up(notes: Notes<'_>, may_renew: bool) -> Result<(), Failure> {
 /// Copies the users of a snapshot, and returns its leases.
 pub(super) async fn copy_users(session: &Session<'_>) -> Result<Leases, Failure> {
     let (tables, leases) = users::download(session).await?;
-    users::replace(session, &tables).await.map(|()| leases)
+    users::replace(session, &tables).await?;
+    Ok(leases)
 }

@@ -24,9 +24,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leases>) {
     let context = &worker.context;
     let mut requests = context.take_over.requests.lock().await;
-    let unfinished = |state: &MemberState| {
-        let newest = state.take_over.filter(|_| state.role == Role::Leader)?;
-        (!newest.has_ended()).then_some((newest.attempt, newest.source_kind))
+    let unfinished = |state: &MemberState| match state.take_over {
+        Some(newest) if state.role == Role::Leader && !newest.has_ended() => Some(newest),
+        _ => None,
     };
     loop {
         tokio::select! {
@@ -35,7 +35,7 @@ pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leas
                 // A new leader may not have applied the end of the attempt.
                 let is_current = worker.linearize().await.is_ok();
                 let found = unfinished(&context.replica.status.state());
-                if let Some((attempt, kind)) = found.filter(|_| is_current) {
+                if is_current && let Some(TakeOver { attempt, source_kind: kind, .. }) = found {
                     let notes = Notes { worker, attempt };
                     notes.done("this member continues an interrupted take-over");
                     carry_out(Members::new(worker), notes, leases.lock().await, kind, None).await;
@@ -64,13 +64,16 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
     let notes = Notes { worker, attempt };
     let beginning = async {
         let preparing = Box::pin(prepare(&mut members, leases));
-        let prepared = unless_overtaken(worker, attempt, &mut reply, preparing).await?;
+        let (plan, survey, leases) =
+            unless_overtaken(worker, attempt, &mut reply, preparing).await?;
         // Another leader would take the attempt for an interrupted one, and undo it.
         if context.replica.status.role() != Role::Leader {
             return Err("another member has become the leader; run the command again".to_owned());
         }
-        let begun = notes.propose(Change::Begin(kind(&prepared.0))).await;
-        begun.map(|()| prepared).map_err(|failure| format!("{failure}; run the command again"))
+        match notes.propose(Change::Begin(kind(&plan))).await {
+            Ok(()) => Ok((plan, survey, leases)),
+            Err(failure) => Err(format!("{failure}; run the command again")),
+        }
     };
     match beginning.await {
         Ok((plan, survey, leases)) => {
@@ -122,7 +125,8 @@ async fn prepare<'w, 'l>(
     ask_for_leadership(&members.worker.context).await.map_err(|error| {
         format!("this member cannot become the leader ({error}); run the command at the leader")
     })?;
-    let (plan, survey) = checks::plan(members, true).await?;
+    let is_thorough = true;
+    let (plan, survey) = checks::plan(members, is_thorough).await?;
     if !plan.obstacles.is_empty() {
         return Err(plan.obstacles.join(". Also, "));
     }

@@ -89,13 +89,14 @@ fn of_members(inspected: &[Inspected]) -> Vec<String> {
         inspected.iter().any(|(_, report)| report.as_ref().is_ok_and(|report| report.forwards));
     let mut findings: Vec<(String, Vec<&str>)> = Vec::new();
     for (name, report) in inspected {
-        let mut own = report
-            .as_ref()
-            .map_or_else(|why| vec![(*why).to_owned()], |report| sentences(&report.warnings));
+        let mut of_member = match report {
+            Ok(report) => sentences(&report.warnings),
+            Err(why) => vec![(*why).to_owned()],
+        };
         if some_forward && report.as_ref().is_ok_and(|report| !report.forwards) {
-            own.push(FORWARD.to_owned());
+            of_member.push(FORWARD.to_owned());
         }
-        for finding in own {
+        for finding in of_member {
             match findings.iter_mut().find(|(known, _)| *known == finding) {
                 Some((_, names)) => names.push(name),
                 None => findings.push((finding, vec![name])),
@@ -163,55 +164,61 @@ async fn of_limits(source: &SourceClient, reports: &[&Inspection]) -> Vec<String
     let quota = lowest(|report| u64::try_from(report.quota_bytes).unwrap_or(u64::MAX));
     let bytes = usize::try_from(lowest(|report| report.max_request_bytes)).unwrap_or(usize::MAX);
     let operations = usize::try_from(lowest(|report| report.max_txn_ops)).unwrap_or(usize::MAX);
-    let ((is_full, of_source), has_more_bytes, has_more_operations) = tokio::join!(
+    let (space, has_more_bytes, has_more_operations) = tokio::join!(
         source.space(),
         source.accepts_more_bytes(bytes.saturating_add(MESSAGE_OVERHEAD)),
         source.accepts_more_operations(operations)
     );
-    let of_source = of_source.map(|limit| u64::try_from(limit).unwrap_or(u64::MAX));
-    let higher_quota = of_source.filter(|limit| *limit > quota).map(|limit| {
+
+    let mut findings = Vec::new();
+    if space.is_full {
+        findings.push(
+            "the source has the alarm NOSPACE, so it refuses writes, including forwarded ones; free \
+             its space, and run `etcdctl alarm disarm` there"
+                .to_owned(),
+        );
+    }
+    let source_quota = space.quota_bytes.map(|limit| u64::try_from(limit).unwrap_or(u64::MAX));
+    if let Some(limit) = source_quota
+        && limit > quota
+    {
         let shown = if limit == u64::MAX { "unlimited".to_owned() } else { words::bytes(limit) };
-        format!(
+        findings.push(format!(
             "the source's quota is {shown}, and this cluster's is only {}; raise \
              METASTORE_QUOTA_BACKEND_BYTES, or expand the volumes",
             words::bytes(quota)
-        )
-    });
-    let findings = [
-        is_full.then(|| {
-            "the source has the alarm NOSPACE, so it refuses writes, including forwarded ones; free \
-             its space, and run `etcdctl alarm disarm` there"
-                .to_owned()
-        }),
-        higher_quota,
-        has_more_bytes.then(|| {
-            format!(
-                "the source accepts larger requests than this cluster's {bytes} bytes; set \
-                 METASTORE_MAX_REQUEST_BYTES to the source's --max-request-bytes"
-            )
-        }),
-        has_more_operations.then(|| {
-            format!(
-                "the source accepts transactions with more than this cluster's {operations} \
-                 operations; set METASTORE_MAX_TXN_OPS to the source's --max-txn-ops"
-            )
-        }),
-    ];
-    findings.into_iter().flatten().collect()
+        ));
+    }
+    if has_more_bytes {
+        findings.push(format!(
+            "the source accepts larger requests than this cluster's {bytes} bytes; set \
+             METASTORE_MAX_REQUEST_BYTES to the source's --max-request-bytes"
+        ));
+    }
+    if has_more_operations {
+        findings.push(format!(
+            "the source accepts transactions with more than this cluster's {operations} \
+             operations; set METASTORE_MAX_TXN_OPS to the source's --max-txn-ops"
+        ));
+    }
+    findings
 }
 
 async fn of_etcd(source: &SourceClient) -> Vec<String> {
-    let of_v2 = source.may_have_v2_keys().await.then(|| {
-        "the source has v2 keys or v2 users, which are not copied, and metastore does not serve the \
-         v2 API; move their clients to the v3 API or to another etcd first"
-            .to_owned()
-    });
-    let of_version = (!source.keeps_compacted_deletes()).then(|| {
-        format!(
+    let mut findings = Vec::new();
+    if source.may_have_v2_keys().await {
+        findings.push(
+            "the source has v2 keys or v2 users, which are not copied, and metastore does not serve \
+             the v2 API; move their clients to the v3 API or to another etcd first"
+                .to_owned(),
+        );
+    }
+    if !source.keeps_compacted_deletes() {
+        findings.push(format!(
             "the source is etcd {}, which is older than 3.5.16; if it compacts a revision that the \
              standby has not copied yet, a new copy may be required, so keep the lag low",
             source.version
-        )
-    });
-    of_v2.into_iter().chain(of_version).collect()
+        ));
+    }
+    findings
 }

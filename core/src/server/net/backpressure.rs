@@ -69,7 +69,9 @@ impl Backpressure {
             if self.uncharged < SHORT_BYTES {
                 return frame;
             }
-            memory.insert(self.memory.another()).resize(std::mem::take(&mut self.uncharged));
+            let mut share = self.memory.another();
+            share.resize(std::mem::take(&mut self.uncharged));
+            memory = Some(share);
         }
         let unsent = Arc::clone(self.unsent.get_or_insert_default());
         unsent.frames.fetch_add(1, Relaxed);

@@ -19,7 +19,8 @@ use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_b
 
 /// The least and the most connections beyond the limit, so that clients keep no probe out. The
 /// client URLs and the metrics URLs each have that many before their request, and as many after it.
-const FOR_PROBES: (usize, usize) = (4, 32);
+const PROBES_MIN: usize = 4;
+const PROBES_MAX: usize = 32;
 /// Such a connection is closed unless it begins a request within this time.
 const PROBE_BEGINS_WITHIN: Duration = Duration::from_secs(1);
 /// How often a probe that waits for admission checks whether evicted connections have closed.
@@ -57,7 +58,7 @@ impl ConnectionLimit {
         let connections_max = files_max.min(context.admission.memory.connections_max());
         // Both kinds of URLs have probes before their request, after it, and after their eviction.
         let spare_files = (files_max - connections_max) / 6;
-        let probes_max = spare_files.clamp(FOR_PROBES.0, FOR_PROBES.1);
+        let probes_max = spare_files.clamp(PROBES_MIN, PROBES_MAX);
         Self {
             context: Arc::clone(context),
             connections_max,

@@ -65,7 +65,14 @@ impl Handshakes {
         let until = Instant::now() + Port::HANDSHAKE_TIMEOUT;
         let fail = |error: &io::Error| self.fail(address, error);
         let opening = self.before_hello.pass(until, open(socket, allows_plain, &fail)).await;
-        let opening = opening.inspect_err(fail).ok()??;
+        let opening = match opening {
+            Ok(opening) => opening?,
+            Err(error) => {
+                fail(&error);
+                return None;
+            }
+        };
+
         let mut has_failed = false;
         let handshake = async {
             match opening {
@@ -82,8 +89,16 @@ impl Handshakes {
             }
         };
         let secured = self.after_hello.pass(until, handshake).await;
-        let mut connection =
-            secured.inspect_err(|error| _ = (!has_failed).then(|| fail(error))).ok()??;
+        let mut connection = match secured {
+            Ok(connection) => connection?,
+            // The time may end while a connection lingers whose failure is already counted.
+            Err(_) if has_failed => return None,
+            Err(error) => {
+                fail(&error);
+                return None;
+            }
+        };
+
         // A caller that has finished its handshake and sends no request has not failed in it.
         let is_http2 = self.before_request.hold(connection.is_http2()).await?.ok()?;
         connection.detach().ok()?;
@@ -107,10 +122,17 @@ async fn open(
     allows_plain: bool,
     fail: &impl Fn(&io::Error),
 ) -> Option<Opening> {
-    if socket.peek().await.ok()?? == HANDSHAKE {
+    let Ok(Some(first_byte)) = socket.peek().await else { return None };
+    if first_byte == HANDSHAKE {
         socket.expect_hello();
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
-        return hello.inspect_err(fail).ok().map(|hello| Opening::Tls(Box::new(hello)));
+        return match hello {
+            Ok(hello) => Some(Opening::Tls(Box::new(hello))),
+            Err(error) => {
+                fail(&error);
+                None
+            }
+        };
     }
     if allows_plain {
         return Some(Opening::Plain(socket));
@@ -144,11 +166,14 @@ struct Waiting {
 }
 
 /// Frees a place in a stage when it is dropped.
-struct Place<'s>(&'s Stage, u64);
+struct Place<'s> {
+    stage: &'s Stage,
+    number: u64,
+}
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.0.waiting.lock().places.remove(&self.1);
+        self.stage.waiting.lock().places.remove(&self.number);
     }
 }
 
@@ -165,7 +190,7 @@ impl Stage {
         waiting.entered += 1;
         let number = waiting.entered;
         waiting.places.insert(number, sender);
-        Place(self, number)
+        Place { stage: self, number }
     }
 
     /// Does the work. `None`: newer connections need the place.

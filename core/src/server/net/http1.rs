@@ -76,8 +76,6 @@ struct Place {
 
 impl Http1 {
     pub(super) fn new(stream: Connection, first: Arc<Worker>, remote: Arc<Remote>) -> Self {
-        let (serving, wants_to_move, outlives_close, is_handling, has_unread_body) =
-            Default::default();
         let memory = first.context.admission.memory.common_share(Held::Sockets);
         let receive_buffer =
             stream.tcp_socket().and_then(|socket| ReceiveBuffer::limit(&socket, memory).ok());
@@ -88,11 +86,11 @@ impl Http1 {
             buffers: Arc::new(buffers),
             remote,
             first,
-            serving,
-            wants_to_move,
-            outlives_close,
-            is_handling,
-            has_unread_body,
+            serving: OnceLock::new(),
+            wants_to_move: AtomicBool::new(false),
+            outlives_close: AtomicBool::new(false),
+            is_handling: AtomicBool::new(false),
+            has_unread_body: AtomicBool::new(false),
             has_to_close: AtomicBool::new(false),
         });
         let (open, closed) = oneshot::channel();
@@ -159,7 +157,7 @@ impl Timer for HeadTimer {
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        let more = self.0.serving.get().map_or(Duration::ZERO, |_| IDLE_BETWEEN_CALLS);
+        let more = if self.0.serving.get().is_some() { IDLE_BETWEEN_CALLS } else { Duration::ZERO };
         TokioTimer::new().sleep_until(deadline + more)
     }
 }
@@ -197,8 +195,9 @@ impl Service<Request<Incoming>> for Requests {
                 connection.or_insert(HeaderValue::from_static("close"));
             }
             let is_read = is_json && response.status().is_success();
-            place.has_unread_body.store(has_body && !is_read, Ordering::Relaxed);
-            if has_body && !is_read {
+            let has_unread_body = has_body && !is_read;
+            place.has_unread_body.store(has_unread_body, Ordering::Relaxed);
+            if has_unread_body {
                 // The library then notices a dropped body, and announces its close in the response.
                 tokio::task::yield_now().await;
             }
@@ -273,7 +272,8 @@ impl Socket {
         if has_unread_body && !remote.memory.is_limited() && memory.is_ample() {
             memory.grow(RECEIVE_BUFFER_BYTES);
         }
-        (has_unread_body || has_to_close.load(Ordering::Relaxed)).then(|| Linger::begin(memory))
+        let may_send_more = has_unread_body || has_to_close.load(Ordering::Relaxed);
+        may_send_more.then(|| Linger::begin(memory))
     }
 
     fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {

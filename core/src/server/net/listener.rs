@@ -81,12 +81,16 @@ pub(crate) fn listen(
         tls::port(Side::Client).map(|port| Arc::new(Handshakes::new(Arc::clone(port), stage_max)));
     for Sockets { bound, variable, serves } in sockets {
         for mut socket in bound {
-            let handshakes = handshakes.clone().filter(|_| socket.has_tls);
+            let handshakes = if socket.has_tls { handshakes.clone() } else { None };
             let has_plain = socket.has_plain;
-            let runtime =
-                handshakes.as_ref().map_or_else(Handle::current, |it| it.port.runtime.clone());
+            let runtime = match &handshakes {
+                Some(handshakes) => handshakes.port.runtime.clone(),
+                None => Handle::current(),
+            };
             let _entered = runtime.enter();
-            acceptor.files.extend(socket.take_file());
+            if let Some(file) = socket.take_file() {
+                acceptor.files.push(file);
+            }
             if let Some(socket) = socket.tcp_socket() {
                 // A kernel without the option still serves the clients.
                 drop(receive_buffer::start_small(&socket));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::Request;
 use metastore_domain::Fault;
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -69,7 +70,7 @@ struct Accepted {
     stream: Connection,
     is_http2: bool,
     serves: Serves,
-    counted: [Open; 2],
+    counted: Counted,
     memory: Arc<ConnectionMemory>,
 }
 
@@ -81,7 +82,13 @@ struct Target {
 }
 
 /// A connection with a request for the JSON gateway, and the counters of open connections.
-type Moved = (Http1, [Open; 2]);
+type Moved = (Http1, Counted);
+
+/// Counts a connection twice, until it is dropped.
+struct Counted {
+    of_member: Open,
+    of_thread: Open,
+}
 
 /// Counts a connection until it is dropped.
 pub(crate) struct Open {
@@ -116,8 +123,11 @@ impl ServingThreads {
         memory: Arc<ConnectionMemory>,
     ) {
         let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
-        let thread = least.filter(|_| is_http2 && serves != Serves::Metrics).unwrap_or(&self.http);
-        let counted = [open, Open::count(&thread.connections)];
+        let thread = match least {
+            Some(least) if is_http2 && serves != Serves::Metrics => least,
+            _ => &self.http,
+        };
+        let counted = Counted { of_member: open, of_thread: Open::count(&thread.connections) };
         // Sending fails only if the thread has ended. The connection is then closed.
         drop(thread.sender.send(Accepted { stream, is_http2, serves, counted, memory }).await);
     }
@@ -125,7 +135,9 @@ impl ServingThreads {
 
 /// The number of threads that serve gRPC. `configured` is the setting; 0 means that core chooses.
 pub(crate) fn threads(configured: usize) -> usize {
-    if configured == 0 { default_threads() } else { configured }.min(THREADS_MAX - 3)
+    let wanted = if configured == 0 { default_threads() } else { configured };
+    // The threads `http`, `admin` and `peers` have workers too.
+    wanted.min(THREADS_MAX - 3)
 }
 
 pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
@@ -152,12 +164,13 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
         let target = Target { connections: Arc::clone(&connections), sender: mover };
         Ok::<_, Fault>((Serving { connections, sender }, target))
     };
+
     let workers: Vec<_> = (0..count).map(|_| next_worker()).collect();
     let numbered = workers.iter().cloned().enumerate();
     let grpc =
         numbered.map(|(number, worker)| start(format!("serve-{number}"), worker, Vec::new()));
     let (grpc, targets) = grpc.collect::<Result<(Vec<_>, Vec<_>), _>>()?;
-    let http = start("http".to_owned(), next_worker(), targets)?.0;
+    let (http, _target) = start("http".to_owned(), next_worker(), targets)?;
     let unauthenticated = Arc::clone(&context.admission.unauthenticated);
     let threads = ServingThreads { grpc, http, unauthenticated };
     let admin = next_worker();
@@ -227,6 +240,7 @@ impl Thread {
                 tokio::spawn(Arc::clone(&thread).serve_http1(connection, counted));
             }
         });
+
         while let Some(Accepted { stream, is_http2, serves, counted, memory }) =
             accepted.recv().await
         {
@@ -236,7 +250,7 @@ impl Thread {
             let context = &self.worker.context;
             let mut remote = Remote::new(&context.admission.rates, client, common_name, memory);
             remote.note_certificate(&context.replica.status.auth());
-            remote.is_beyond_limit = counted.iter().all(|open| open.memory.is_none());
+            remote.is_beyond_limit = counted.of_member.memory.is_none();
             remote.has_tls = stream.has_tls();
             let thread = Arc::clone(&self);
             let remote = Arc::new(remote.served_only(serves));
@@ -250,18 +264,21 @@ impl Thread {
         self.drain().await;
     }
 
-    async fn serve_http1(self: Arc<Self>, connection: Http1, [open, _here]: [Open; 2]) {
+    async fn serve_http1(self: Arc<Self>, connection: Http1, counted: Counted) {
+        let Counted { of_member, of_thread: _of_this_thread } = counted;
         let remote = connection.remote();
         let serving = self.unless_evicted(&remote, connection.serve(self.goes_away()));
-        let served = match remote.is_beyond_limit {
-            true => Box::pin(tokio::time::timeout(PROBE_TIMEOUT, serving)).await.ok().flatten(),
-            false => serving.await,
+        let served = if remote.is_beyond_limit {
+            Box::pin(tokio::time::timeout(PROBE_TIMEOUT, serving)).await.ok().flatten()
+        } else {
+            serving.await
         };
         let Some(connection) = served.flatten() else { return };
         let least = self.targets.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
         if let Some(Target { connections, sender }) = least {
+            let counted = Counted { of_member, of_thread: Open::count(connections) };
             // Sending fails only if the thread has ended. The connection is then closed.
-            drop(sender.send((connection, [open, Open::count(connections)])).await);
+            drop(sender.send((connection, counted)).await);
         }
     }
 
@@ -269,7 +286,7 @@ impl Thread {
         self: Arc<Self>,
         stream: Connection,
         remote: Arc<Remote>,
-        _counted: [Open; 2],
+        _counted: Counted,
     ) {
         let worker = &self.worker;
         let streams_max = worker.context.settings().listen.max_concurrent_streams;
@@ -281,7 +298,9 @@ impl Thread {
         let serving =
             Box::pin(http2::serve(stream, streams_max, route, accounting, self.goes_away()));
         let ended = self.unless_evicted(&remote, serving).await;
-        if ended.is_some_and(|ended| ended.is_err_and(|error| http2::is_misuse(&error))) {
+        if let Some(Err(error)) = ended
+            && http2::is_misuse(&error)
+        {
             let abuse = &worker.context.telemetry.abuse;
             abuse.log(remote.connection.address, "its connection broke a limit of HTTP/2");
         }
@@ -344,7 +363,7 @@ fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
         buffers,
         note_buffers,
         resets_stalled,
-        last_unblocked: None.into(),
+        last_unblocked: Mutex::new(None),
     })
 }
 

@@ -66,7 +66,10 @@ impl Listener {
                 let address = SocketAddr::new(address.ip().to_canonical(), address.port());
                 Ok(tls::Socket::new(stream, address))
             }
-            Self::Unix(listener) => Ok(tls::Socket::unix(listener.accept().await?.0)),
+            Self::Unix(listener) => {
+                let (stream, _address) = listener.accept().await?;
+                Ok(tls::Socket::unix(stream))
+            }
         }
     }
 }
@@ -118,20 +121,16 @@ pub(crate) fn bind(
             continue;
         }
         bind_addresses(&mut bound, url, urls, settings).map_err(|(address, error)| {
-            let (why, remedy) = match error.kind() {
-                ErrorKind::AddrInUse => (
-                    format!("another process listens on {address}"),
-                    format!("stop it, or set {variable} to another port"),
-                ),
-                kind => (
-                    match kind {
-                        ErrorKind::PermissionDenied => {
-                            format!("core is not allowed to listen on port {}", address.port())
-                        }
-                        _ => format!("cannot listen on {address}: {error}"),
-                    },
-                    format!("set {variable} to another address or port"),
-                ),
+            let why = match error.kind() {
+                ErrorKind::AddrInUse => format!("another process listens on {address}"),
+                ErrorKind::PermissionDenied => {
+                    format!("core is not allowed to listen on port {}", address.port())
+                }
+                _ => format!("cannot listen on {address}: {error}"),
+            };
+            let remedy = match error.kind() {
+                ErrorKind::AddrInUse => format!("stop it, or set {variable} to another port"),
+                _ => format!("set {variable} to another address or port"),
             };
             Fault::in_use(format!("{}: {why}; {remedy}", url.text))
         })?;
@@ -161,7 +160,8 @@ fn bind_addresses(
     let mut is_served = false;
     for address in url.addresses() {
         let place = Place::Address(address);
-        if has_one_scheme && is_covered(&address) || share(bound, &place, url) {
+        let is_served_by_wildcard = has_one_scheme && is_covered(&address);
+        if is_served_by_wildcard || share(bound, &place, url) {
             is_served = true;
             continue;
         }
@@ -175,7 +175,10 @@ fn bind_addresses(
         }
     }
     // One of localhost's two addresses may not exist on this machine.
-    failed.filter(|_| !is_served).map_or(Ok(()), Err)
+    match failed {
+        Some(failure) if !is_served => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 /// Lets a socket that is bound already serve this URL too. Returns whether there is one.

@@ -112,6 +112,8 @@ async fn own_records(records: &Records, advertised: &[String]) -> Vec<String> {
 
 /// Empty if the name does not resolve: its member may not run yet.
 async fn addresses(authority: &str) -> Vec<SocketAddr> {
-    let found = timeout(TIMEOUT, lookup_host(authority)).await;
-    found.ok().and_then(Result::ok).into_iter().flatten().collect()
+    match timeout(TIMEOUT, lookup_host(authority)).await {
+        Ok(Ok(found)) => found.collect(),
+        _ => Vec::new(),
+    }
 }

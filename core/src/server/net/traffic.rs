@@ -71,10 +71,8 @@ impl Traffic {
     /// postpone that while a write is blocked, or the task has to yield.
     pub(super) fn take_settings_ack(&self) -> bool {
         let has_ack = self.has_settings_ack.load(Relaxed);
-        self.has_settings_ack.store(
-            has_ack && (self.is_blocked.load(Relaxed) || !coop::has_budget_remaining()),
-            Relaxed,
-        );
+        let may_be_postponed = self.is_blocked.load(Relaxed) || !coop::has_budget_remaining();
+        self.has_settings_ack.store(has_ack && may_be_postponed, Relaxed);
         has_ack
     }
 
@@ -112,6 +110,7 @@ fn add(counter: &AtomicUsize, more: usize) {
 struct Frames {
     /// Bytes until the next head.
     skip: usize,
+    /// The bytes of the head that is arriving, the newest lowest. `head_len` counts them.
     head: u128,
     head_len: usize,
     /// The frame that is arriving is the last of a header block.
@@ -158,7 +157,9 @@ impl Frames {
             };
             // A read buffer grows by doubling.
             add(&traffic.bytes, state + 2 * self.skip.min(PAYLOAD_MAX));
-            add(&traffic.requests, usize::from(kind == HEADERS));
+            if kind == HEADERS {
+                add(&traffic.requests, 1);
+            }
             frames += 1;
         }
     }
@@ -203,16 +204,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         let unanswered =
             if traffic.is_blocked.load(Relaxed) { traffic.requests.load(Relaxed) } else { 0 };
         if unanswered > UNANSWERED_MAX
-            || unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written && is_exhausted()
+            || (unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written && is_exhausted())
         {
             // The blocked write wakes the task.
             *is_paused = true;
             return Poll::Pending;
         }
+
         let header_block = traffic.header_block.load(Relaxed);
         let is_over = |stalled| stalled >= STALL_TIMEOUT && is_exhausted();
-        if header_block > SMALL_MESSAGE_BYTES && is_exhausted()
-            || header_block > 0 && frames.header_stall.poll(cx, is_over).is_ready()
+        if (header_block > SMALL_MESSAGE_BYTES && is_exhausted())
+            || (header_block > 0 && frames.header_stall.poll(cx, is_over).is_ready())
         {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
         }
@@ -220,12 +222,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
             // `Traffic::charge` wakes the task.
             return Poll::Pending;
         }
+
         let before = buffer.filled().len();
         ready!(Pin::new(stream).poll_read(cx, buffer))?;
         *has_written = false;
         add(&traffic.reads, 1);
         add(&traffic.burst, buffer.filled().len() - before);
-        spend(cx, frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic));
+        let frame_count = frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic);
+        spend(cx, frame_count);
         Poll::Ready(Ok(()))
     }
 }

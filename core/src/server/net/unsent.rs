@@ -58,7 +58,7 @@ impl BoundedWrites {
         let budget = &context.admission.memory;
         if memory.bytes() == 0 {
             // The kernel, HTTP and TLS each keep a write.
-            let buffers = 2 + usize::from(stream.has_tls());
+            let buffers = if stream.has_tls() { 3 } else { 2 };
             memory.resize(Socket::UNSENT_BYTES + buffers * write_bytes(memory));
         }
         // Thousands of sockets can fill up and exceed the budget long before the timeout.

@@ -65,6 +65,7 @@ impl Rewriting {
             self.fill(buffer);
         }
         step.made_progress();
+        // The frames are not counted here, so each read spends the most steps.
         spend(cx, usize::MAX);
         Poll::Ready(Ok(()))
     }
@@ -77,9 +78,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Self { stream, rewriting } = self.get_mut();
-        let Some(step) = rewriting else { return Pin::new(stream).poll_read(cx, buffer) };
-        let read = step.poll_read(Pin::new(stream), cx, buffer);
-        if step.unread.is_empty() && step.rewriter.is_done() {
+        let Some(active) = rewriting else { return Pin::new(stream).poll_read(cx, buffer) };
+        let read = active.poll_read(Pin::new(stream), cx, buffer);
+        if active.unread.is_empty() && active.rewriter.is_done() {
             *rewriting = None;
         }
         read

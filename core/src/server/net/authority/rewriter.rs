@@ -125,7 +125,8 @@ impl Rewriter {
             let continues = head.kind == CONTINUATION && head.stream == first.stream;
             let end = self.held + Head::BYTES + head.length;
             let is_too_large = head.length > PAYLOAD_MAX || end > self.header_bytes_max;
-            if is_too_large || self.held > 0 && !continues {
+            let is_interrupted = self.held > 0 && !continues;
+            if is_too_large || is_interrupted {
                 return Some(self.give_up());
             }
             if self.input.len() < end {

@@ -30,6 +30,7 @@ pub(super) struct AddressCheck {
     /// The hosts of the members in the settings. A wildcard cannot be looked up, but they can.
     members: Vec<String>,
     lookups: Arc<Semaphore>,
+    /// The callers whose last look-up has succeeded.
     known: Arc<Mutex<HashSet<(IpAddr, Names)>>>,
 }
 
@@ -41,9 +42,8 @@ impl AddressCheck {
     /// As in etcd, a certificate without any host name or address passes.
     pub(super) async fn check(&self, names: &Names, address: IpAddr) -> Result<(), String> {
         let address = address.to_canonical();
-        if names.addresses.contains(&address)
-            || names.addresses.is_empty() && names.hosts.is_empty()
-        {
+        let names_nothing = names.addresses.is_empty() && names.hosts.is_empty();
+        if names_nothing || names.addresses.contains(&address) {
             return Ok(());
         }
         let caller = (address, names.clone());
@@ -66,16 +66,17 @@ impl AddressCheck {
         // A look-up cannot be cancelled: it keeps its permit, and its result serves the next call.
         let work = move || {
             let _permit = permit;
-            let is_named = is_named(caller.0, &caller.1, &members);
+            let (address, names) = &caller;
+            let is_named = is_named(*address, names, &members);
             let mut known = known.lock();
             if known.len() >= KNOWN_MAX {
                 known.clear();
             }
             if is_named {
-                known.insert(caller)
+                known.insert(caller);
             } else {
-                known.remove(&caller)
-            };
+                known.remove(&caller);
+            }
             is_named
         };
         spawn_blocking(work).await.unwrap_or(false)
@@ -117,6 +118,9 @@ fn host_of(address: IpAddr) -> Option<String> {
             libc::NI_NAMEREQD,
         )
     };
-    let host = CStr::from_bytes_until_nul(&host).ok().filter(|_| code == 0)?.to_str().ok()?;
+    if code != 0 {
+        return None;
+    }
+    let host = CStr::from_bytes_until_nul(&host).ok()?.to_str().ok()?;
     Some(host.trim_end_matches('.').to_ascii_lowercase())
 }

@@ -7,7 +7,7 @@
 use metastore_settings::{Finding, PortTlsSettings, Settings};
 use rustls::pki_types::UnixTime;
 
-use super::credentials::{Credentials, Files, system_cas};
+use super::credentials::{Credentials, Files, Pair, system_cas};
 use super::files::Contents;
 use super::port::Side;
 use super::reload::{host, server_name};
@@ -25,17 +25,23 @@ pub fn check(settings: &Settings) -> (Vec<Finding>, Vec<Finding>) {
     if client.serves_tls
         && let Err(error) = check.port(Side::Client, client)
     {
-        check.add(true, *error);
+        check.add(Severity::Error, *error);
     }
     // A start also loads the peer files if no URL needs them, but then it only warns.
     if settings.needs_peer_tls() {
         if let Err(error) = check.port(Side::Peer, peer) {
-            check.add(true, *error);
+            check.add(Severity::Error, *error);
         }
     } else if let Err(error) = check.load(peer) {
-        check.add(false, *error);
+        check.add(Severity::Warning, *error);
     }
     (check.errors, check.warnings)
+}
+
+#[derive(Clone, Copy)]
+enum Severity {
+    Error,
+    Warning,
 }
 
 struct Check<'s> {
@@ -46,9 +52,12 @@ struct Check<'s> {
 }
 
 impl Check<'_> {
-    fn add(&mut self, is_error: bool, finding: Finding) {
+    fn add(&mut self, severity: Severity, finding: Finding) {
         let finding = self.settings.respelled(finding);
-        let all = if is_error { &mut self.errors } else { &mut self.warnings };
+        let all = match severity {
+            Severity::Error => &mut self.errors,
+            Severity::Warning => &mut self.warnings,
+        };
         if !all.contains(&finding) {
             all.push(finding);
         }
@@ -56,18 +65,21 @@ impl Check<'_> {
 
     fn load(&self, port: &PortTlsSettings) -> Result<(Files, Credentials), Box<Finding>> {
         let files = Files::read(port)?;
-        let credentials = Credentials::new(&files, port, &self.settings.tls, false)?;
+        let calls = false;
+        let credentials = Credentials::new(&files, port, &self.settings.tls, calls)?;
         Ok((files, credentials))
     }
 
     fn port(&mut self, side: Side, port: &PortTlsSettings) -> Result<(), Box<Finding>> {
         let (files, credentials) = self.load(port)?;
         let trust = credentials.trust.as_deref();
-        if let Some((file, trust)) = files.cas.as_ref().zip(trust) {
+        if let Some(file) = &files.cas
+            && let Some(trust) = trust
+        {
             self.authorities(file, trust);
         }
         match (side, &files.serving) {
-            (Side::Client, Some([file, _])) => self.for_clients(file, files.cas.as_ref()),
+            (Side::Client, Some(pair)) => self.for_clients(&pair.cert, files.cas.as_ref()),
             (Side::Client, None) => Ok(()),
             (Side::Peer, _) => self.for_members(&files, trust),
         }
@@ -79,28 +91,33 @@ impl Check<'_> {
         let unusable: Vec<_> =
             trust.trusted.iter().filter_map(|it| it.check(Role::Client, now).err()).collect();
         let are_all = unusable.len() == trust.trusted.len();
+        let severity = if are_all { Severity::Error } else { Severity::Warning };
         for refusal in unusable.iter().take(CAS_MAX) {
             let reason = format!("core will refuse callers that depend on this CA: {refusal}");
-            self.add(are_all, *file.error(reason, "replace the CA and its certificates"));
+            self.add(severity, *file.error(reason, "replace the CA and its certificates"));
         }
     }
 
     fn for_clients(&mut self, file: &Contents, cas: Option<&Contents>) -> Result<(), Box<Finding>> {
         let (leaf, others) = file.chain()?;
         let hosts = https_hosts(&self.settings.member.advertise_client_urls);
-        let own = leaf.check(Role::Server, self.now);
+        let of_leaf = leaf.check(Role::Server, self.now);
         let of_hosts = hosts.iter().filter_map(|host| leaf.check_host(host).err());
-        for refusal in own.clone().err().into_iter().chain(of_hosts) {
+        for refusal in of_leaf.clone().err().into_iter().chain(of_hosts) {
             let reason = format!("clients that verify it will refuse it: {refusal}");
-            self.add(false, *file.error(reason, "issue a new certificate"));
+            self.add(Severity::Warning, *file.error(reason, "issue a new certificate"));
         }
-        if let Some(cas) = cas.filter(|_| own.is_ok())
+        if let Some(cas) = cas
+            && of_leaf.is_ok()
             && let Err(refusal) =
                 Trust::new(cas.authorities()?).verify_parsed(&leaf, &others, Role::Server, self.now)
         {
             let variable = cas.file.variable;
             let reason = format!("clients with the CAs in {variable} will refuse it: {refusal}");
-            self.add(false, *file.error(reason, "ignore this if clients trust another CA"));
+            self.add(
+                Severity::Warning,
+                *file.error(reason, "ignore this if clients trust another CA"),
+            );
         }
         Ok(())
     }
@@ -112,27 +129,30 @@ impl Check<'_> {
         let refused = |file: &Contents, refusal: Refusal| {
             *file.error(format!("other members will refuse it: {refusal}"), remedy)
         };
-        if let Some([file, _]) =
-            files.serving.as_ref().filter(|_| self.settings.tls.peer.serves_tls)
+        if let Some(Pair { cert: file, .. }) = &files.serving
+            && self.settings.tls.peer.serves_tls
         {
             let (leaf, others) = file.chain()?;
-            let verify = |it: &Trust| it.verify_parsed(&leaf, &others, Role::Server, self.now);
-            let verified = trust.map_or_else(|| verify(&Trust::new(system_cas())), verify);
+            let verify = |cas: &Trust| cas.verify_parsed(&leaf, &others, Role::Server, self.now);
+            let (verified, severity) = match trust {
+                Some(trust) => (verify(trust), Severity::Error),
+                None => (verify(&Trust::new(system_cas())), Severity::Warning),
+            };
             let hosts = match server_name(self.settings) {
                 Some(domain) => vec![domain],
                 None => https_hosts(&self.settings.member.advertise_peer_urls),
             };
             let of_hosts = hosts.iter().filter_map(|host| leaf.check_host(host).err());
             for refusal in verified.err().into_iter().chain(of_hosts) {
-                self.add(trust.is_some(), refused(file, refusal));
+                self.add(severity, refused(file, refusal));
             }
         }
-        if let Some(([file, _], trust)) =
-            files.calling.as_ref().or(files.serving.as_ref()).zip(trust)
+        if let Some(Pair { cert: file, .. }) = files.calling.as_ref().or(files.serving.as_ref())
+            && let Some(trust) = trust
         {
             let (leaf, others) = file.chain()?;
             if let Err(refusal) = trust.verify_parsed(&leaf, &others, Role::Client, self.now) {
-                self.add(true, refused(file, refusal));
+                self.add(Severity::Error, refused(file, refusal));
             }
         }
         Ok(())

@@ -138,11 +138,16 @@ impl Socket {
         let count = match self.attach()? {
             Attached::Tcp(stream) => stream.peek(&mut byte).await?,
             Attached::Unix(stream) => {
-                let peek = || Ok(recv(&*stream, byte.as_mut_slice(), RecvFlags::PEEK)?.0);
+                let peek = || {
+                    let (count, _untruncated) =
+                        recv(&*stream, byte.as_mut_slice(), RecvFlags::PEEK)?;
+                    Ok(count)
+                };
                 stream.async_io(Interest::READABLE, peek).await?
             }
         };
-        Ok(byte.into_iter().take(count).next())
+        let [byte] = byte;
+        Ok((count > 0).then_some(byte))
     }
 
     fn attach(&mut self) -> io::Result<&mut Attached> {

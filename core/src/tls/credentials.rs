@@ -27,10 +27,17 @@ const CHAIN_BYTES_MAX: usize = 60_000;
 /// The files of a port, as they were read at one time.
 #[derive(PartialEq, Eq)]
 pub(super) struct Files {
-    pub serving: Option<[Contents; 2]>,
-    pub calling: Option<[Contents; 2]>,
+    pub serving: Option<Pair>,
+    pub calling: Option<Pair>,
     pub cas: Option<Contents>,
     revoked: Option<Contents>,
+}
+
+/// The file of a certificate chain, and the file of its key.
+#[derive(PartialEq, Eq)]
+pub(super) struct Pair {
+    pub cert: Contents,
+    key: Contents,
 }
 
 impl Files {
@@ -40,7 +47,7 @@ impl Files {
         };
         let pair = |cert, key| {
             let both = read(cert, BYTES_MAX)?.zip(read(key, BYTES_MAX)?);
-            Ok::<_, Box<Finding>>(both.map(<[Contents; 2]>::from))
+            Ok::<_, Box<Finding>>(both.map(|(cert, key)| Pair { cert, key }))
         };
         Ok(Self {
             serving: pair(&port.cert_file, &port.key_file)?,
@@ -57,12 +64,13 @@ impl Files {
         used: Option<&Self>,
         now: UnixTime,
     ) -> Result<(), Box<Finding>> {
-        let before = used.map_or([&None, &None], |used| [&used.serving, &used.calling]);
-        for (new, old) in [&self.serving, &self.calling].into_iter().zip(before) {
-            let Some([file, _]) = new else { continue };
+        let serving = (&self.serving, used.and_then(|used| used.serving.as_ref()));
+        let calling = (&self.calling, used.and_then(|used| used.calling.as_ref()));
+        for (new, old) in [serving, calling] {
+            let Some(Pair { cert: file, .. }) = new else { continue };
             let (leaf, _) = file.chain()?;
-            let old = old.as_ref().and_then(|[old, _]| old.chain().ok());
-            if old.is_none_or(|(old, _)| old.der != leaf.der) {
+            let old_chain = old.and_then(|old| old.cert.chain().ok());
+            if old_chain.is_none_or(|(old_leaf, _)| old_leaf.der != leaf.der) {
                 let remedy = "renew it, or check the clock";
                 leaf.check_time(now).map_err(|refusal| file.error(refusal.sentence, remedy))?;
             }
@@ -112,13 +120,12 @@ impl Credentials {
         calls: bool,
     ) -> Result<Self, Box<Finding>> {
         let mut expiries = Vec::new();
-        let mut load = |pair: &Option<[Contents; 2]>| {
-            pair.as_ref().map(|it| certified(it, &mut expiries)).transpose()
-        };
+        let mut load =
+            |pair: &Option<Pair>| pair.as_ref().map(|it| certified(it, &mut expiries)).transpose();
         let serving = load(&files.serving)?;
         let calling = load(&files.calling)?.or_else(|| serving.clone());
         let verifies = files.cas.is_some() || port.trusts_system();
-        let trust = verifies.then(|| trust(files, port, &mut expiries)).transpose()?;
+        let trust = if verifies { Some(trust(files, port, &mut expiries)?) } else { None };
         let versions = versions(settings);
         let unusable = |_: rustls::Error| {
             let reason = "none of these cipher suites works with the allowed versions of TLS";
@@ -167,10 +174,10 @@ fn provider(settings: &TlsSettings, unmasks: bool) -> Arc<CryptoProvider> {
     if unmasks {
         provider.cipher_suites.clone_from(&server_name::SUITES);
     }
-    provider.cipher_suites.retain(|it| {
+    provider.cipher_suites.retain(|suite| {
         listed.is_empty()
-            || matches!(it, SupportedCipherSuite::Tls13(_))
-            || listed.contains(&CipherSuite::Tls12(it.suite().into()))
+            || matches!(suite, SupportedCipherSuite::Tls13(_))
+            || listed.contains(&CipherSuite::Tls12(suite.suite().into()))
     });
     Arc::new(provider)
 }
@@ -178,11 +185,14 @@ fn provider(settings: &TlsSettings, unmasks: bool) -> Arc<CryptoProvider> {
 fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion> {
     let all = [(TlsVersion::Tls13, &version::TLS13), (TlsVersion::Tls12, &version::TLS12)];
     let allowed = settings.min_version..=settings.max_version;
-    all.into_iter().filter(|it| allowed.contains(&it.0)).map(|it| it.1).collect()
+    all.into_iter()
+        .filter(|(version, _)| allowed.contains(version))
+        .map(|(_, of_rustls)| of_rustls)
+        .collect()
 }
 
 fn certified(
-    [cert, key]: &[Contents; 2],
+    Pair { cert, key }: &Pair,
     expiries: &mut Vec<Expiry>,
 ) -> Result<Arc<SingleCertAndKey>, Box<Finding>> {
     let (leaf, others) = cert.chain()?;
@@ -211,10 +221,14 @@ fn trust(
     port: &PortTlsSettings,
     expiries: &mut Vec<Expiry>,
 ) -> Result<Arc<Trust>, Box<Finding>> {
-    let cas = files.cas.as_ref();
-    let trusted = cas.map_or_else(|| Ok(system_cas()), Contents::authorities)?;
-    expiries
-        .extend(cas.and_then(|cas| Expiry::earliest(cas, trusted.iter().map(|it| it.not_after))));
+    let trusted = match &files.cas {
+        Some(file) => {
+            let trusted = file.authorities()?;
+            expiries.extend(Expiry::earliest(file, trusted.iter().map(|it| it.not_after)));
+            trusted
+        }
+        None => system_cas(),
+    };
     let mut trust = Trust::new(trusted);
     trust.allowed_cn.clone_from(&port.allowed_cn);
     trust.allowed_hostname.clone_from(&port.allowed_hostname);
@@ -234,6 +248,6 @@ pub(super) fn system_cas() -> Vec<Certificate> {
         Some(path) => CertificateDer::pem_file_iter(path).ok(),
         None => SYSTEM_CAS.iter().find_map(|path| CertificateDer::pem_file_iter(path).ok()),
     };
-    let all = bundle.into_iter().flatten().map_while(Result::ok);
-    all.filter_map(|der| Certificate::parse(&der).ok()).collect()
+    let Some(bundle) = bundle else { return Vec::new() };
+    bundle.map_while(Result::ok).filter_map(|der| Certificate::parse(&der).ok()).collect()
 }

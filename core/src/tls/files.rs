@@ -97,8 +97,9 @@ impl Contents {
 
     fn parsed(&self) -> Result<Vec<Certificate>, Box<Finding>> {
         let parse = |(at, der): (usize, &Vec<u8>)| {
-            let reason = |_| format!("certificate {} in it is not X.509", at + 1);
-            Certificate::parse(der).map_err(reason).map_err(|it| self.error(it, "replace it"))
+            Certificate::parse(der).map_err(|_| {
+                self.error(format!("certificate {} in it is not X.509", at + 1), "replace it")
+            })
         };
         self.blocks(|label| label == CERTIFICATE)?.iter().enumerate().map(parse).collect()
     }

@@ -22,7 +22,9 @@ pub struct Outgoing(Arc<ClientConfig>);
 impl Outgoing {
     /// Without trusted CAs in `files`, those of the system verify the server.
     pub fn load(files: &PortTlsSettings, settings: &TlsSettings) -> Result<Self, Box<Finding>> {
-        Ok(Self(Credentials::new(&Files::read(files)?, files, settings, true)?.client))
+        let calls = true;
+        let credentials = Credentials::new(&Files::read(files)?, files, settings, calls)?;
+        Ok(Self(credentials.client))
     }
 
     /// The error says why the handshake has failed.

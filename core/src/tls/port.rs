@@ -100,6 +100,7 @@ impl Port {
         let config = config.ok_or_else(|| refused("core has no certificate".to_owned()))?;
         let (stream, refusal) = with_refusal(hello.into_stream(config).into_fallible()).await;
         let stream = stream.map_err(|(error, socket)| (refusal.unwrap_or(error), Some(socket)))?;
+
         let mut connection = self.watch(stream.into(), Role::Client, &credentials);
         let leaf = connection.verified.as_ref().and_then(|it| it.chain.first());
         if let Some(names) = leaf.and_then(|der| Certificate::parse(der).ok()).map(|it| it.names) {
@@ -138,17 +139,17 @@ impl Port {
     /// Keeps the certificates of the other side, if `used` has verified them.
     fn watch(&self, stream: TlsStream<Socket>, role: Role, used: &Arc<Credentials>) -> Connection {
         let (socket, state) = stream.get_ref();
-        let chain = state.peer_certificates().filter(|_| used.trust.is_some());
-        let verified = chain.map(|chain| {
-            Arc::new(Verified {
+        let verified = match state.peer_certificates() {
+            Some(chain) if used.trust.is_some() => Some(Arc::new(Verified {
                 chain: chain.to_vec(),
                 role,
                 at: UnixTime::now(),
                 address: socket.address(),
                 is_refused: AtomicBool::new(false),
                 task: AtomicWaker::new(),
-            })
-        });
+            })),
+            _ => None,
+        };
         if let Some(verified) = &verified {
             let mut all = self.verified.lock();
             if all.len() == all.capacity() {
@@ -178,8 +179,8 @@ impl Port {
     fn end_untrusted(&self, connections: &[Arc<Verified>]) {
         let Some(trust) = self.credentials.load().trust.clone() else { return };
         let mut by_chain: HashMap<_, Vec<_>> = HashMap::new();
-        for it in connections {
-            by_chain.entry((it.role, &it.chain)).or_default().push(it);
+        for verified in connections {
+            by_chain.entry((verified.role, &verified.chain)).or_default().push(verified);
         }
         for ((role, chain), same) in by_chain {
             let (Some((leaf, rest)), Some(first)) = (chain.split_first(), same.first()) else {

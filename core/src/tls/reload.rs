@@ -74,7 +74,10 @@ impl Reloader {
     /// still being written may look whole, and lack the CA of open connections. Blocks.
     pub fn poll(&mut self) {
         let now = UnixTime::now();
-        let renewed = self.self_signed.as_ref().map_or(Ok(()), |own| own.renew(now));
+        let renewed = match &self.self_signed {
+            Some(self_signed) => self_signed.renew(now),
+            None => Ok(()),
+        };
         let read = renewed.and_then(|()| Files::read(&self.files).map_err(|it| it.to_string()));
         let last = self.seen.take();
         if read.as_ref() == Ok(&self.used) {
@@ -85,7 +88,10 @@ impl Reloader {
             return;
         }
         let taken = read.and_then(|files| self.take(files, now).map_err(|it| it.to_string()));
-        self.seen = last.filter(|_| taken.is_err());
+        if taken.is_err() {
+            // The next poll tries the same files again.
+            self.seen = last;
+        }
         self.report(taken.err());
     }
 
@@ -148,8 +154,10 @@ fn self_signed(side: Side, settings: &Settings) -> SelfSigned {
 /// As in etcd: the system's CAs sign for any host that a forged SRV record may name, so a member
 /// must prove that it belongs to the domain.
 pub(super) fn server_name(settings: &Settings) -> Option<String> {
-    let discovery = settings.member.discovery.as_ref();
-    let discovery = discovery.filter(|_| settings.tls.peer.trusted_ca_file.is_none())?;
+    if settings.tls.peer.trusted_ca_file.is_some() {
+        return None;
+    }
+    let discovery = settings.member.discovery.as_ref()?;
     Some(discovery.domain.trim_end_matches('.').to_owned())
 }
 
@@ -161,7 +169,10 @@ fn member_hosts(settings: &Settings) -> Vec<String> {
 
 /// In lower case, and without brackets.
 pub(super) fn host(url: &str) -> Option<String> {
-    let (host, _port) =
-        url.split_once("://")?.1.rsplit_once(':').filter(|it| !it.0.contains('/'))?;
+    let (_scheme, authority) = url.split_once("://")?;
+    let (host, _port) = authority.rsplit_once(':')?;
+    if host.contains('/') {
+        return None;
+    }
     Some(host.trim_matches(['[', ']']).to_ascii_lowercase())
 }

@@ -38,7 +38,8 @@ fn extension(messages: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
     // The version and the random bytes; then the session, the suites and the compression methods.
     let mut rest = hello.get(34..)?;
     for width in [1, 2, 1] {
-        rest = counted(rest, width)?.1;
+        let (_skipped, after) = counted(rest, width)?;
+        rest = after;
     }
     rest = rest.get(2..)?;
     loop {
@@ -140,17 +141,17 @@ impl Hellos {
 
 /// The cipher suites for a connection with a masked hello. rustls requires them to be static.
 pub(super) static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
-    let common = |it: &CipherSuiteCommon| CipherSuiteCommon {
-        hash_provider: Box::leak(Box::new(Unmasking(it.hash_provider))),
-        ..*it
+    let common = |usual: &CipherSuiteCommon| CipherSuiteCommon {
+        hash_provider: Box::leak(Box::new(Unmasking(usual.hash_provider))),
+        ..*usual
     };
     let changed = |suite| match suite {
-        SupportedCipherSuite::Tls12(it) => {
-            let own = Tls12CipherSuite { common: common(&it.common), ..*it };
+        SupportedCipherSuite::Tls12(usual) => {
+            let own = Tls12CipherSuite { common: common(&usual.common), ..*usual };
             SupportedCipherSuite::Tls12(Box::leak(Box::new(own)))
         }
-        SupportedCipherSuite::Tls13(it) => {
-            let own = Tls13CipherSuite { common: common(&it.common), ..*it };
+        SupportedCipherSuite::Tls13(usual) => {
+            let own = Tls13CipherSuite { common: common(&usual.common), ..*usual };
             SupportedCipherSuite::Tls13(Box::leak(Box::new(own)))
         }
     };

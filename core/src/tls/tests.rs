@@ -336,13 +336,13 @@ fn name_in(trusted: &[&Made], chain: &[&Made], revoker: Option<&Made>) -> Option
 fn only_a_ca_that_may_issue_makes_a_client() {
     type Change = fn(&mut CertificateParams);
     let last: Change = |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    let signs_no_certificates: Change = |it| {
-        as_ca(it);
-        it.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
+    let signs_no_certificates: Change = |params| {
+        as_ca(params);
+        params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
     };
-    let for_servers: Change = |it| {
-        as_ca(it);
-        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let for_servers: Change = |params| {
+        as_ca(params);
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     };
     let cases: [(Change, Change, bool); 6] = [
         (as_ca, as_ca, true),
@@ -365,9 +365,9 @@ fn only_a_ca_that_may_issue_makes_a_client() {
 #[test]
 fn a_revoked_intermediate_ca_counts_no_more_although_it_is_in_the_file_of_cas() {
     let root = make("root", None, as_ca);
-    let middle = make("middle", Some(&root), |it| {
-        as_ca(it);
-        it.serial_number = Some(9.into());
+    let middle = make("middle", Some(&root), |params| {
+        as_ca(params);
+        params.serial_number = Some(9.into());
     });
     for leaf in [middle.leaf("admin"), make("admin", Some(&middle), as_ca)] {
         assert!(name_in(&[&root, &middle], &[&leaf], None).is_some());

@@ -57,8 +57,8 @@ pub(super) struct AnyServer;
 
 /// rustls's own function parses the certificate with webpki, which refuses version 1.
 fn verify_tls12(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> Signed {
-    let of_scheme = ALGORITHMS.mapping.iter().find(|it| it.0 == signed.scheme);
-    let algorithms = of_scheme.map(|it| it.1).unwrap_or_default();
+    let of_scheme = ALGORITHMS.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+    let algorithms = of_scheme.map(|(_, algorithms)| *algorithms).unwrap_or_default();
     let key = Certificate::parse(der).map_err(refuse)?.key;
     if key.has_signed(algorithms, message, signed.signature()) {
         Ok(HandshakeSignatureValid::assertion())

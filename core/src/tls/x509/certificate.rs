@@ -45,47 +45,47 @@ impl fmt::Display for Certificate {
 
 impl Certificate {
     pub fn parse(der: &[u8]) -> Result<Self, Refusal> {
-        let Ok(([], it)) = X509Certificate::from_der(der) else {
+        let Ok(([], x509)) = X509Certificate::from_der(der) else {
             return Err(Refusal::bad("a certificate in the chain is not valid X.509"));
         };
-        let is_version_3 = it.version() == X509Version::V3;
+        let is_version_3 = x509.version() == X509Version::V3;
         // Like Go, core ignores extensions in a version that has none.
         let read = syntax::check_certificate(der)
             .map_err(|part| format!("has an invalid {part}"))
-            .and_then(|()| Extensions::read(if is_version_3 { it.extensions() } else { &[] }));
+            .and_then(|()| Extensions::read(if is_version_3 { x509.extensions() } else { &[] }));
         let (mut extensions, mut defect) = match read {
             Ok(extensions) => (extensions, None),
             Err(defect) => (Extensions::default(), Some(defect)),
         };
-        let subject = it.subject().as_raw().to_vec();
-        let issuer = it.issuer().as_raw().to_vec();
+        let subject = x509.subject().as_raw().to_vec();
+        let issuer = x509.issuer().as_raw().to_vec();
         extensions.policies.is_self_issued = subject == issuer;
-        let common_name = names::common_name(it.subject());
+        let common_name = names::common_name(x509.subject());
         if common_name.is_none() {
             defect = Some("has a CommonName in an encoding that core cannot read".to_owned());
         }
         // The signature does not cover the outer identifier.
-        let algorithms = if it.signature_algorithm == it.tbs_certificate.signature {
-            signature::algorithms(&it.signature_algorithm.algorithm)
+        let algorithms = if x509.signature_algorithm == x509.tbs_certificate.signature {
+            signature::algorithms(&x509.signature_algorithm.algorithm)
         } else {
             Err("names two different signature algorithms")
         };
         Ok(Self {
             der: der.to_vec().into(),
             names: Names::new(common_name.unwrap_or_default(), &extensions.alternative_names),
-            key: Key::of(it.public_key()),
-            not_after: it.validity().not_after.timestamp(),
-            not_before: it.validity().not_before.timestamp(),
-            serial: it.serial.to_bytes_be(),
+            key: Key::of(x509.public_key()),
+            not_after: x509.validity().not_after.timestamp(),
+            not_before: x509.validity().not_before.timestamp(),
+            serial: x509.serial.to_bytes_be(),
             subject,
             issuer,
             extensions,
-            label: quoted(&names::label(it.subject())),
-            issuer_label: quoted(&names::label(it.issuer())),
+            label: quoted(&names::label(x509.subject())),
+            issuer_label: quoted(&names::label(x509.issuer())),
             is_version_3,
             defect,
-            signed: it.tbs_certificate.as_ref().to_vec(),
-            signature: it.signature_value.data.to_vec(),
+            signed: x509.tbs_certificate.as_ref().to_vec(),
+            signature: x509.signature_value.data.to_vec(),
             algorithms,
         })
     }
@@ -103,8 +103,10 @@ impl Certificate {
     }
 
     fn check_form(&self) -> Result<(), Refusal> {
-        let defect = self.defect.as_ref().or(self.key.defect.as_ref());
-        defect.map_or(Ok(()), |defect| Err(Refusal::bad(format!("{self} {defect}"))))
+        match self.defect.as_ref().or(self.key.defect.as_ref()) {
+            Some(defect) => Err(Refusal::bad(format!("{self} {defect}"))),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn check_time(&self, at: UnixTime) -> Result<(), Refusal> {
@@ -134,7 +136,8 @@ impl Certificate {
     /// Versions 1 and 2 cannot state that they are a CA, so they issue only if they are trusted.
     pub(super) fn check_issuing(&self, is_trusted: bool) -> Result<(), Refusal> {
         self.check_form()?;
-        let what = if !self.extensions.is_ca.unwrap_or(is_trusted && !self.is_version_3) {
+        let is_ca = self.extensions.is_ca.unwrap_or(is_trusted && !self.is_version_3);
+        let what = if !is_ca {
             "is not a CA"
         } else if self.extensions.forbids_issuing {
             "lacks the key usage keyCertSign"

@@ -19,15 +19,18 @@ impl Constraints {
 
     /// A malformed exclusion would exclude nothing, so it invalidates the certificate.
     pub(super) fn are_well_formed(&self) -> bool {
-        let is_domain = |it: &String| is_domain(it.strip_prefix('.').unwrap_or(it)) && it != ".";
-        [&self.permitted, &self.excluded].into_iter().all(|all| {
-            let is_mail = |it: &String| {
-                if it.contains('@') { mailbox(it).is_some() } else { is_domain(it) }
-            };
-            all.hosts.iter().all(is_domain)
-                && all.uris.iter().all(|it| is_domain(it) && it.parse::<IpAddr>().is_err())
-                && all.mailboxes.iter().all(is_mail)
-                && all.addresses.iter().all(|it| is_network(it))
+        let is_domain_constraint =
+            |text: &String| is_domain(text.strip_prefix('.').unwrap_or(text)) && text != ".";
+        let is_uri_constraint =
+            |text: &String| is_domain_constraint(text) && text.parse::<IpAddr>().is_err();
+        let is_mail_constraint = |text: &String| {
+            if text.contains('@') { mailbox(text).is_some() } else { is_domain_constraint(text) }
+        };
+        [&self.permitted, &self.excluded].into_iter().all(|names| {
+            names.hosts.iter().all(is_domain_constraint)
+                && names.uris.iter().all(is_uri_constraint)
+                && names.mailboxes.iter().all(is_mail_constraint)
+                && names.addresses.iter().all(|bytes| is_network(bytes))
         })
     }
 
@@ -43,9 +46,12 @@ impl Constraints {
         };
         let allows_mail = |text: &String| {
             let Some(mail) = mailbox(text) else { return false };
-            let matches = |constraint: &String, of_domains: fn(&str, &str) -> bool| {
-                mailbox(constraint).map_or_else(|| of_domains(constraint, &mail.1), |it| it == mail)
-            };
+            let matches =
+                |constraint: &String, of_domains: fn(&str, &str) -> bool| match mailbox(constraint)
+                {
+                    Some(whole) => whole == mail,
+                    None => of_domains(constraint, &mail.domain),
+                };
             (permitted.mailboxes.is_empty()
                 || permitted.mailboxes.iter().any(|it| matches(it, contains)))
                 && !excluded.mailboxes.iter().any(|it| matches(it, overlaps))
@@ -63,10 +69,10 @@ impl Constraints {
             .or_else(|| first("email address", &names.mailboxes, &allows_mail))
             .or_else(|| {
                 let refused = names.addresses.iter().find(|it| !allows_address(it))?;
-                Some(address(refused).map_or_else(
-                    || "a malformed IP address".to_owned(),
-                    |it| format!("the IP address {it}"),
-                ))
+                Some(match address(refused) {
+                    Some(address) => format!("the IP address {address}"),
+                    None => "a malformed IP address".to_owned(),
+                })
             })
     }
 }
@@ -79,19 +85,21 @@ fn allows_domain(permitted: &[String], excluded: &[String], domain: &str) -> boo
 /// A constraint contains its domain and all subdomains. With a leading dot it contains only the
 /// subdomains, and an empty constraint contains everything.
 fn contains(constraint: &str, domain: &str) -> bool {
-    let start = domain.len().checked_sub(constraint.len());
-    start.and_then(|at| domain.split_at_checked(at)).is_some_and(|(labels, suffix)| {
-        let is_whole = labels.is_empty() || labels.ends_with('.') || suffix.starts_with('.');
-        suffix.is_empty() || is_whole && suffix.eq_ignore_ascii_case(constraint)
-    })
+    let Some(start) = domain.len().checked_sub(constraint.len()) else { return false };
+    let Some((labels, suffix)) = domain.split_at_checked(start) else { return false };
+    let is_whole = labels.is_empty() || labels.ends_with('.') || suffix.starts_with('.');
+    suffix.is_empty() || (is_whole && suffix.eq_ignore_ascii_case(constraint))
 }
 
 /// `*.example.com` is also valid for an excluded `db.example.com`.
 fn overlaps(constraint: &str, domain: &str) -> bool {
-    let parents = constraint.split_once('.').zip(domain.split_once('.'));
-    contains(constraint, domain)
-        || domain.starts_with('*')
-            && parents.is_some_and(|(one, other)| one.1.eq_ignore_ascii_case(other.1))
+    let are_siblings = match (constraint.split_once('.'), domain.split_once('.')) {
+        (Some((_, one_parent)), Some((_, other_parent))) => {
+            one_parent.eq_ignore_ascii_case(other_parent)
+        }
+        _ => false,
+    };
+    contains(constraint, domain) || (domain.starts_with('*') && are_siblings)
 }
 
 fn is_domain(text: &str) -> bool {
@@ -113,8 +121,16 @@ fn host_of(uri: &str) -> Option<&str> {
     (is_name && has_port && host.parse::<IpAddr>().is_err()).then_some(host)
 }
 
-/// The local part without its quoting, and the domain in lower case (RFC 5321, section 4.1.2).
-fn mailbox(text: &str) -> Option<(String, String)> {
+#[derive(PartialEq, Eq)]
+struct Mailbox {
+    /// The local part, without its quoting.
+    local: String,
+    /// In lower case.
+    domain: String,
+}
+
+/// Parses an email address (RFC 5321, section 4.1.2).
+fn mailbox(text: &str) -> Option<Mailbox> {
     let (written, domain) = text.rsplit_once('@')?;
     let in_quotes = written.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     let is_plain = |letter: char| match in_quotes {
@@ -131,7 +147,7 @@ fn mailbox(text: &str) -> Option<(String, String)> {
         });
     }
     let has_atoms = in_quotes.is_some() || local.split('.').all(|atom| !atom.is_empty());
-    (has_atoms && is_domain(domain)).then(|| (local, domain.to_ascii_lowercase()))
+    (has_atoms && is_domain(domain)).then(|| Mailbox { local, domain: domain.to_ascii_lowercase() })
 }
 
 /// An address, followed by a mask whose ones come first.

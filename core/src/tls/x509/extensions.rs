@@ -76,36 +76,41 @@ impl Extensions {
                 let read = self.constraints.insert(constraints(extension.value)?);
                 return Some(!read.permitted.has_others && !read.excluded.has_others);
             }
-            (_, ParsedExtension::BasicConstraints(it)) => {
-                self.is_ca = Some(it.ca);
-                self.path_length = it.path_len_constraint;
+            (_, ParsedExtension::BasicConstraints(basic)) => {
+                self.is_ca = Some(basic.ca);
+                self.path_length = basic.path_len_constraint;
             }
-            (_, ParsedExtension::KeyUsage(it)) => {
-                self.forbids_issuing = it.flags != 0 && !it.key_cert_sign();
+            (_, ParsedExtension::KeyUsage(usage)) => {
+                self.forbids_issuing = usage.flags != 0 && !usage.key_cert_sign();
             }
-            (_, ParsedExtension::ExtendedKeyUsage(it)) => {
-                let allows_all = it.any || sequence(extension.value)?.is_empty();
-                let roles = [(Role::Client, it.client_auth), (Role::Server, it.server_auth)];
+            (_, ParsedExtension::ExtendedKeyUsage(usage)) => {
+                let allows_all = usage.any || sequence(extension.value)?.is_empty();
+                let roles = [(Role::Client, usage.client_auth), (Role::Server, usage.server_auth)];
                 let lacking = roles.into_iter().filter(|(_, is_listed)| !allows_all && !is_listed);
                 self.forbidden_roles = lacking.map(|(role, _)| role).collect();
             }
             (_, ParsedExtension::CertificatePolicies(all)) => {
                 self.policies.asserted = all.iter().map(|it| bytes(&it.policy_id)).collect();
                 let distinct: HashSet<_> = self.policies.asserted.iter().collect();
-                return (distinct.len() == all.len()).then_some(true);
+                if distinct.len() != all.len() {
+                    return None;
+                }
             }
             (_, ParsedExtension::PolicyMappings(all)) => {
-                for it in &all.mappings {
-                    let pair = (bytes(&it.issuer_domain_policy), bytes(&it.subject_domain_policy));
+                for mapping in &all.mappings {
+                    let pair = (
+                        bytes(&mapping.issuer_domain_policy),
+                        bytes(&mapping.subject_domain_policy),
+                    );
                     self.policies.mappings.push(pair);
                 }
             }
-            (_, ParsedExtension::PolicyConstraints(it)) => {
-                self.policies.require_explicit = it.require_explicit_policy;
-                self.policies.inhibit_mapping = it.inhibit_policy_mapping;
+            (_, ParsedExtension::PolicyConstraints(limits)) => {
+                self.policies.require_explicit = limits.require_explicit_policy;
+                self.policies.inhibit_mapping = limits.inhibit_policy_mapping;
             }
-            (_, ParsedExtension::InhibitAnyPolicy(it)) => {
-                self.policies.inhibit_any = Some(it.skip_certs);
+            (_, ParsedExtension::InhibitAnyPolicy(limit)) => {
+                self.policies.inhibit_any = Some(limit.skip_certs);
             }
             _ => return None,
         }
@@ -170,7 +175,9 @@ fn constraints(der: &[u8]) -> Option<Constraints> {
 }
 
 fn sequence(der: &[u8]) -> Option<Vec<Any<'_>>> {
-    elements(elements(der)?.first().filter(|it| it.tag() == Tag::Sequence)?.data)
+    let outer = elements(der)?;
+    let first = outer.first().filter(|it| it.tag() == Tag::Sequence)?;
+    elements(first.data)
 }
 
 fn elements(mut der: &[u8]) -> Option<Vec<Any<'_>>> {

@@ -59,13 +59,17 @@ pub(super) fn is_uri(text: &str) -> bool {
     };
     let is_escape = |it: &str| it.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let authority = rest.strip_prefix("//").and_then(|it| it.split('/').next()?.rsplit('@').next());
-    let is_server = |it: &str| {
-        let (host, port) = it.rsplit_once(':').filter(|_| !it.ends_with(']')).unwrap_or((it, ""));
-        let is_host = host.starts_with('[') && host.ends_with(']')
-            || consists_of(host, "-._~!$&'()*+,;=:<>\"%]");
+    let is_server = |server: &str| {
+        let (host, port) = match server.rsplit_once(':') {
+            // The colons of an IPv6 address in brackets begin no port.
+            Some(parts) if !server.ends_with(']') => parts,
+            _ => (server, ""),
+        };
+        let is_in_brackets = host.starts_with('[') && host.ends_with(']');
+        let is_host = is_in_brackets || consists_of(host, "-._~!$&'()*+,;=:<>\"%]");
         is_host
             && port.bytes().all(|byte| byte.is_ascii_digit())
-            && !it.split('.').any(str::is_empty)
+            && !server.split('.').any(str::is_empty)
     };
     rest.split('%').skip(1).all(is_escape)
         && authority.is_none_or(|it| it.is_empty() || is_server(it))
@@ -73,7 +77,10 @@ pub(super) fn is_uri(text: &str) -> bool {
 
 /// Empty if there is none. Of several, Go uses the last. `None`: it is not valid text.
 pub(super) fn common_name(name: &X509Name<'_>) -> Option<String> {
-    name.iter_common_name().last().map_or(Some(String::new()), text)
+    match name.iter_common_name().last() {
+        Some(attribute) => text(attribute),
+        None => Some(String::new()),
+    }
 }
 
 /// What a message calls the owner of this name.
@@ -121,9 +128,10 @@ impl Names {
         }
         let written = host.to_ascii_lowercase();
         let host = written.trim_end_matches('.');
-        let parent = host.split_once('.').filter(|(label, _)| !label.is_empty()).map(|it| it.1);
-        self.hosts.iter().any(|it| {
-            it == host || *it == written || parent.is_some() && it.strip_prefix("*.") == parent
-        })
+        let is_wildcard_for_host = |name: &str| match host.split_once('.') {
+            Some((label, parent)) => !label.is_empty() && name.strip_prefix("*.") == Some(parent),
+            None => false,
+        };
+        self.hosts.iter().any(|name| name == host || *name == written || is_wildcard_for_host(name))
     }
 }

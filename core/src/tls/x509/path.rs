@@ -48,6 +48,7 @@ pub(super) fn verify(
     if is_trusted(leaf) {
         return Ok(());
     }
+
     let mut seen = HashSet::new();
     let mut sent = ancestors(leaf, sent);
     sent.retain(|&it| !is_trusted(it) && seen.insert(&it.der));
@@ -57,19 +58,20 @@ pub(super) fn verify(
     let mut paths: Vec<Vec<&Certificate>> =
         anchors.filter(|it| search.may_issue(it, true)).map(|it| vec![*it]).collect();
     let has_anchor = !paths.is_empty();
-    let mut of_path = None;
+
+    let mut first_refusal = None;
     while !paths.is_empty() {
         for path in &paths {
             if search.continues(path, leaf)? {
                 match search.check(path, leaf) {
                     Ok(()) => return Ok(()),
-                    Err(refusal) => of_path = of_path.or(Some(refusal)),
+                    Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
                 }
             }
         }
         paths = search.lengthened(&paths, &sent)?;
     }
-    Err(of_path.or(search.obstacle).unwrap_or_else(|| untrusted(leaf, &sent, has_anchor)))
+    Err(first_refusal.or(search.obstacle).unwrap_or_else(|| untrusted(leaf, &sent, has_anchor)))
 }
 
 fn untrusted(leaf: &Certificate, sent: &[&Certificate], has_anchor: bool) -> Refusal {
@@ -93,8 +95,15 @@ struct Search {
 }
 
 impl Search {
+    /// Keeps the first refusal as the obstacle.
     fn note<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
-        result.map_err(|refusal| _ = self.obstacle.get_or_insert(refusal)).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(refusal) => {
+                self.obstacle.get_or_insert(refusal);
+                None
+            }
+        }
     }
 
     fn may_issue(&mut self, ca: &Certificate, is_trusted: bool) -> bool {
@@ -169,10 +178,11 @@ impl Search {
                 "{below} has too many names to compare with the name constraints of {ca}"
             )));
         }
-        constraints.violation(names).map_or(Ok(()), |name| {
-            Err(Refusal::bad(format!(
+        match constraints.violation(names) {
+            Some(name) => Err(Refusal::bad(format!(
                 "{below} contains {name}, which the name constraints of {ca} do not allow"
-            )))
-        })
+            ))),
+            None => Ok(()),
+        }
     }
 }

@@ -26,6 +26,7 @@ type Level<'a> = BTreeMap<&'a [u8], Vec<&'a [u8]>>;
 /// `intermediates` begins below the trusted CA, whose own policy extensions do not count.
 pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
     let mut level = Level::from([(ANY, vec![ANY])]);
+    // Each counts the further certificates until the limit of its name takes effect.
     let mut explicit = u32::MAX;
     let mut mapping = u32::MAX;
     let mut any = u32::MAX;
@@ -42,7 +43,8 @@ pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
             return false;
         }
         let lowered = |left: u32, limit: Option<u32>| {
-            left.saturating_sub(u32::from(!ca.is_self_issued)).min(limit.unwrap_or(u32::MAX))
+            let left = if ca.is_self_issued { left } else { left.saturating_sub(1) };
+            left.min(limit.unwrap_or(u32::MAX))
         };
         explicit = lowered(explicit, ca.require_explicit);
         mapping = lowered(mapping, ca.inhibit_mapping);

@@ -52,18 +52,20 @@ fn defect(info: &SubjectPublicKeyInfo<'_>) -> Option<String> {
         }
     }
     // The identifier of the key's algorithm follows the headers of two sequences.
-    let is_of = |it: &Algorithm| {
-        let id = it.public_key_alg_id();
+    let fits_key = |algorithm: &Algorithm| {
+        let id = algorithm.public_key_alg_id();
         (4..=6).any(|start| info.raw.get(start..).is_some_and(|rest| rest.starts_with(&id)))
     };
-    let unsupported = "has a key of a type other than RSA, P-256, P-384, P-521 and Ed25519";
-    (!ALGORITHMS.all.iter().any(is_of)).then(|| unsupported.to_owned())
+    if ALGORITHMS.all.iter().any(fits_key) {
+        return None;
+    }
+    Some("has a key of a type other than RSA, P-256, P-384, P-521 and Ed25519".to_owned())
 }
 
 /// The algorithms with this identifier: one for each type of key, and for RSA-PSS one for each
 /// hash. The error continues "the certificate …".
 pub(super) fn algorithms(oid: &Oid<'_>) -> Result<Vec<Algorithm>, &'static str> {
-    let is_named = |it: &Algorithm| match &*it.signature_alg_id() {
+    let is_named = |algorithm: &Algorithm| match &*algorithm.signature_alg_id() {
         [_tag, length, rest @ ..] => rest.get(..usize::from(*length)) == Some(oid.as_bytes()),
         _ => false,
     };

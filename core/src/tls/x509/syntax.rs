@@ -79,7 +79,10 @@ pub(super) fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     if !rest.is_empty() {
         return Err("list of extensions");
     }
-    are_all(&[ALGORITHM, WHOLE_BYTES], signature).then_some(()).ok_or("signature")
+    if !are_all(&[ALGORITHM, WHOLE_BYTES], signature) {
+        return Err("signature");
+    }
+    Ok(())
 }
 
 /// Whether `value` has the syntax of the extension with this name.
@@ -113,12 +116,15 @@ pub(super) fn is_extension(name: &str, value: &[u8]) -> bool {
 impl Syntax {
     /// What follows a match at the start of `der`. The recursion is only as deep as the syntax.
     fn skip<'a>(&self, der: &'a [u8]) -> Option<&'a [u8]> {
-        let content = |tag: &u8| element(der).filter(|it| it.0 == *tag).map(|it| (it.1, it.2));
         match self {
-            Any => element(der).map(|it| it.2),
-            Primitive(tag, is_valid) => content(tag).filter(|it| is_valid(it.0)).map(|it| it.1),
+            Any => element(der).map(|(_tag, _content, rest)| rest),
+            Primitive(tag, is_valid) => {
+                let (found, content, rest) = element(der)?;
+                (found == *tag && is_valid(content)).then_some(rest)
+            }
             Constructed(tag, fields) => {
-                content(tag).filter(|it| are_all(fields, it.0)).map(|it| it.1)
+                let (found, content, rest) = element(der)?;
+                (found == *tag && are_all(fields, content)).then_some(rest)
             }
             Optional(Primitive(tag, _) | Constructed(tag, _)) if der.first() != Some(tag) => {
                 Some(der)

@@ -60,10 +60,12 @@ impl Trust {
     /// then sends what it has, whereas a partial list could make it send nothing.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
         let mut names = BTreeSet::new();
-        for it in &self.trusted {
-            names.insert(&it.subject);
+        for certificate in &self.trusted {
+            names.insert(&certificate.subject);
             // A trusted leaf is selected by the name of its issuer.
-            names.extend(it.check_issuing(true).is_err().then_some(&it.issuer));
+            if certificate.check_issuing(true).is_err() {
+                names.insert(&certificate.issuer);
+            }
         }
         if names.iter().map(|name| 2 + name.len()).sum::<usize>() > HINT_BYTES_MAX {
             return Vec::new();

@@ -17,15 +17,25 @@ pub struct TooMany {
     pub again_after: Duration,
 }
 
-/// An admitted call. Holds the rules about bytes to which its response is charged: the enforced
-/// rules, then the trial rules.
+/// An admitted call, with the rules about bytes to which its request and response are charged.
 #[derive(Debug, Default)]
-pub struct Admission(pub(super) [Option<Arc<[Arc<Rate>]>>; 2]);
+pub struct Admission {
+    pub(super) enforced: Option<Arc<[Arc<Rate>]>>,
+    pub(super) trial: Option<Arc<[Arc<Rate>]>>,
+}
 
 impl Admission {
+    pub(super) fn charge_request(&self, client: &Client, bytes: usize) {
+        for rates in [&self.enforced, &self.trial] {
+            let Some(rates) = rates else { continue };
+            rates.iter().for_each(|rate| rate.charge_request(client.number, bytes));
+        }
+    }
+
     /// Charges bytes of the response.
     pub fn charge(&self, client: &Client, bytes: usize) {
-        for rates in self.0.iter().flatten() {
+        for rates in [&self.enforced, &self.trial] {
+            let Some(rates) = rates else { continue };
             let now = limiter::now();
             rates.iter().for_each(|rate| rate.charge(client.number, bytes, now));
         }

@@ -67,16 +67,30 @@ struct Known {
     seen: u64,
     /// The sums of the last seconds; the newest is at `second % SPAN`.
     sums: [Used; SPAN],
-    /// Calls that were refused: so far, before each period, and up to the last line in the log.
+    /// All calls that were refused so far.
     refused: u64,
+    /// The value of `refused` before each period; the oldest comes first.
     refused_before: [u64; REFUSAL_PERIODS],
+    /// The value of `refused` at the last line in the log.
     refused_in_log: u64,
     /// The next line may be written in this second.
     next_line: u64,
-    /// The first and the last second of the time in which a watcher has lagged.
-    lagged: Option<(u64, u64)>,
-    /// The first key of a list, and its second.
-    listed: Option<(Arc<[u8]>, u64)>,
+    lagged: Option<Lag>,
+    listed: Option<Listed>,
+}
+
+/// A time in which a watcher of the client has lagged.
+#[derive(Debug, Clone, Copy)]
+struct Lag {
+    first_second: u64,
+    last_second: u64,
+}
+
+/// A range that the client has listed.
+#[derive(Debug)]
+struct Listed {
+    first_key: Arc<[u8]>,
+    second: u64,
 }
 
 impl Busiest {
@@ -95,7 +109,8 @@ impl Busiest {
         *self.top.lock() = busiest(uses);
         if second.is_multiple_of(RULE_SECONDS) {
             let now = limiter::now();
-            rates.measure(now - std::mem::replace(&mut past.measured_at, now));
+            rates.measure(now - past.measured_at);
+            past.measured_at = now;
         }
     }
 
@@ -105,13 +120,16 @@ impl Busiest {
 }
 
 impl Past {
+    /// Records this second's sample of a client, and returns what the client has done recently.
     fn follow(&mut self, client: &Client, second: u64) -> ClientUse {
         let used = client.used();
         let refused = client.refused.load(Ordering::Relaxed);
         let known = self.clients.entry(client.name.clone()).or_insert_with(|| Known::new(used));
+
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
         let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
         let per_second = |now: u64, before: u64| now.saturating_sub(before) / SPAN as u64;
+
         if second.is_multiple_of(REFUSAL_PERIOD_SECONDS) {
             known.refused_before.rotate_left(1);
             let [.., newest] = &mut known.refused_before;
@@ -119,15 +137,21 @@ impl Past {
         }
         known.seen = second;
         known.refused = refused;
+
         // The workers report once a second, so a single sample may miss a report.
-        known.lagged.take_if(|(_, last)| second - *last > 2);
+        known.lagged.take_if(|lag| second - lag.last_second > 2);
         if client.has_lagged.swap(false, Ordering::Relaxed) {
-            known.lagged = Some((known.lagged.map_or(second, |(first, _)| first), second));
+            let first_second = known.lagged.map_or(second, |lag| lag.first_second);
+            known.lagged = Some(Lag { first_second, last_second: second });
         }
-        known.listed.take_if(|(_, at)| second - *at >= SPAN as u64);
+        let has_lagging_watchers =
+            known.lagged.is_some_and(|lag| lag.last_second - lag.first_second >= LAGGING_SECONDS);
+
+        known.listed.take_if(|listed| second - listed.second >= SPAN as u64);
         if let Some(key) = client.listed.lock().take() {
-            known.listed = Some((key.into(), second));
+            known.listed = Some(Listed { first_key: key.into(), second });
         }
+
         let [refused_before, ..] = known.refused_before;
         ClientUse {
             name: client.name.clone(),
@@ -137,10 +161,8 @@ impl Past {
             waiting: client.waiting.load(Ordering::Relaxed) as u64,
             refused: refused.saturating_sub(refused_before),
             watchers: client.watchers.load(Ordering::Relaxed),
-            has_lagging_watchers: known
-                .lagged
-                .is_some_and(|(first, last)| last - first >= LAGGING_SECONDS),
-            listed: known.listed.as_ref().map(|(key, _)| Arc::clone(key)),
+            has_lagging_watchers,
+            listed: known.listed.as_ref().map(|listed| Arc::clone(&listed.first_key)),
         }
     }
 
@@ -179,6 +201,7 @@ impl Known {
 /// The top ten clients by calls, by bytes, by calls that run, wait or were refused, and by
 /// watchers. Lists each client once.
 fn busiest(mut all: Vec<ClientUse>) -> Vec<ClientUse> {
+    // A value that is shifted by 32 bits outranks the values that are added to it.
     let measures: [fn(&ClientUse) -> u64; 4] = [
         |it| it.calls_per_second,
         |it| it.bytes_per_second,

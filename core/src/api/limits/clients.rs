@@ -40,7 +40,7 @@ pub struct Client {
     pub watchers: AtomicU64,
     /// A watcher has lagged since the last sample ([`super::Busiest`]).
     pub has_lagged: AtomicBool,
-    /// The first key of its first list since that sample.
+    /// The first key of the first range that the client has listed since that sample.
     pub(super) listed: Mutex<Option<Box<[u8]>>>,
     /// The permits that this client holds, and how many of its calls wait for one
     /// ([`super::Permits`]).
@@ -176,8 +176,8 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let mut connections = self.client.connections.lock();
         connections.remove(&self.open.id);
-        let add = |sum: &AtomicU64, of: &AtomicU64| {
-            sum.fetch_add(of.load(Ordering::Relaxed), Ordering::Relaxed);
+        let add = |sum: &AtomicU64, part: &AtomicU64| {
+            sum.fetch_add(part.load(Ordering::Relaxed), Ordering::Relaxed);
         };
         let past = &self.client.past;
         add(&past.started, &self.open.usage.started);
@@ -199,6 +199,7 @@ struct Table {
     last_id: u64,
     /// The lowest slot number that no client has had yet.
     next: usize,
+    /// The slot numbers of clients that were forgotten.
     free: Vec<usize>,
 }
 
@@ -220,7 +221,7 @@ impl Clients {
         let mut table = self.0.lock();
         let known = table.by_name.get(&name).cloned();
         let client = known.unwrap_or_else(|| {
-            let number = table.number();
+            let number = table.take_number();
             if number != SHARED {
                 forget(number);
             }
@@ -264,7 +265,7 @@ impl Clients {
 }
 
 impl Table {
-    fn number(&mut self) -> usize {
+    fn take_number(&mut self) -> usize {
         if self.free.is_empty() && self.next == SHARED {
             // No number is free, so all disconnected clients are forgotten. That opens no loophole:
             // a caller with thousands of addresses has a separate rate for each of them anyway.
@@ -282,11 +283,11 @@ impl Table {
         let Self { by_name, free, .. } = self;
         by_name.retain(|_, client| {
             // Calls and connections refer to their client.
-            let stays = Arc::strong_count(client) > 1 || stays(client);
-            if !stays && client.number != SHARED {
+            let is_kept = Arc::strong_count(client) > 1 || stays(client);
+            if !is_kept && client.number != SHARED {
                 free.push(client.number);
             }
-            stays
+            is_kept
         });
     }
 }

@@ -26,7 +26,7 @@ pub use memory::{
     STALL_TIMEOUT, Share, StallTimer, Supply, Turn, connection_bytes, guarded,
 };
 pub use names::{Address, ClientName};
-pub use permits::{Permit, Permits};
+pub use permits::{Permit, Permits, Priority};
 pub use rates::{AdmissionRequest, Rates};
 pub use rules::{READING_TXN, RuleUse};
 pub use unauthenticated::{Charge, ConnectionMemory, UnauthenticatedBudget};

@@ -83,8 +83,20 @@ struct WaitList {
     others: Calls,
 }
 
-/// A call, with the number of permits that it needs.
-type WaitingCall = (usize, oneshot::Sender<Permit>);
+#[derive(Debug)]
+struct WaitingCall {
+    /// The number of permits that the call needs.
+    count: usize,
+    sender: oneshot::Sender<Permit>,
+}
+
+/// Urgent calls go to the front of their client's wait list.
+#[derive(Debug, Clone, Copy)]
+pub enum Priority {
+    Urgent,
+    Normal,
+}
+
 type Calls = VecDeque<WaitingCall>;
 
 impl WaitList {
@@ -105,12 +117,12 @@ impl WaitList {
     /// of its calls are abandoned. Returns the number removed.
     fn skip_gone(&mut self, lane: Lane) -> usize {
         let before = self.len();
-        let are_most = before > 2 * self.client.waiting_for_permit.of(lane).load(Relaxed);
+        let are_most_gone = before > 2 * self.client.waiting_for_permit.of(lane).load(Relaxed);
         for calls in [&mut self.urgent, &mut self.others] {
-            if are_most {
-                calls.retain(|(_, call)| !call.is_closed());
+            if are_most_gone {
+                calls.retain(|call| !call.sender.is_closed());
             } else {
-                let gone = calls.iter().take_while(|(_, call)| call.is_closed()).count();
+                let gone = calls.iter().take_while(|call| call.sender.is_closed()).count();
                 calls.drain(..gone);
             }
         }
@@ -144,8 +156,10 @@ impl Permits {
     /// Takes a permit for a command that has this number of bytes, if the client may have one now.
     /// A call does not overtake the waiting calls of its client in its lane.
     pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
-        let is_next = client.waiting_for_permit.of(Lane::of(bytes)).load(Relaxed) == 0;
-        is_next.then(|| self.take_urgent(client, bytes)).flatten()
+        if client.waiting_for_permit.of(Lane::of(bytes)).load(Relaxed) > 0 {
+            return None;
+        }
+        self.take_urgent(client, bytes)
     }
 
     /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
@@ -154,7 +168,7 @@ impl Permits {
         if self.is_kept.load(Relaxed) {
             return None;
         }
-        let permit = self.try_take(client, lane, count(bytes))?;
+        let permit = self.try_take(client, lane, permits_for(bytes))?;
         let counts = self.lanes.of(lane);
         if counts.waiting.load(Relaxed) == 0 {
             counts.had_space.store(true, Relaxed);
@@ -169,12 +183,12 @@ impl Permits {
         bytes: usize,
         max_wait: Duration,
     ) -> Result<Permit, TooMany> {
-        let expected = self.expected(client, Lane::of(bytes));
+        let expected = self.expected_wait(client, Lane::of(bytes));
         if expected > max_wait {
             client.refused.fetch_add(1, Relaxed);
             return Err(TooMany { again_after: expected - max_wait });
         }
-        self.acquire(client, bytes, false, max_wait).await.ok_or_else(|| {
+        self.acquire(client, bytes, Priority::Normal, max_wait).await.ok_or_else(|| {
             client.refused.fetch_add(1, Relaxed);
             TooMany { again_after: max_wait }
         })
@@ -185,13 +199,13 @@ impl Permits {
         self: &Arc<Self>,
         client: &Arc<Client>,
         bytes: usize,
-        is_urgent: bool,
+        priority: Priority,
         max_wait: Duration,
     ) -> Option<Permit> {
         let lane = Lane::of(bytes);
         let (sender, permit) = oneshot::channel();
         let _waiting = Waiting::for_permit(client, lane);
-        self.add(client, lane, is_urgent, (count(bytes), sender));
+        self.add(client, lane, priority, WaitingCall { count: permits_for(bytes), sender });
         // A permit may have become free before the call was queued.
         self.grant_to_waiting();
         timeout(max_wait, permit).await.ok().and_then(Result::ok)
@@ -233,7 +247,7 @@ impl Permits {
 
     /// How long a call will probably wait. A call that gives up after a second of waiting has only
     /// cost time, so it is better refused at once.
-    fn expected(&self, client: &Client, lane: Lane) -> Duration {
+    fn expected_wait(&self, client: &Client, lane: Lane) -> Duration {
         // In each round, one call of each client gets its permit. The call needs a round for
         // each waiting call of its client, and one for itself.
         let rounds = 1 + client.waiting_for_permit.of(lane).load(Relaxed);
@@ -274,6 +288,7 @@ impl Permits {
             return None;
         }
         let is_owed = self.taken(lane) < LANE_MIN;
+        // The permits are taken before the check, so that concurrent checks include them.
         let permit = self.hold(client, lane, count);
         let taken = self.taken(Lane::Small) + self.taken(Lane::Large);
         let held = client.permits.load(Relaxed);
@@ -290,7 +305,7 @@ impl Permits {
         None
     }
 
-    fn add(&self, client: &Arc<Client>, lane: Lane, is_urgent: bool, call: WaitingCall) {
+    fn add(&self, client: &Arc<Client>, lane: Lane, priority: Priority, call: WaitingCall) {
         let mut lists = self.lists.lock();
         let lists = lists.of_mut(lane);
         let waiting = &self.lanes.of(lane).waiting;
@@ -302,8 +317,10 @@ impl Permits {
         });
         if let Some(list) = lists.get_mut(at) {
             waiting.fetch_sub(list.skip_gone(lane), Relaxed);
-            let calls = if is_urgent { &mut list.urgent } else { &mut list.others };
-            calls.push_back(call);
+            match priority {
+                Priority::Urgent => list.urgent.push_back(call),
+                Priority::Normal => list.others.push_back(call),
+            }
         }
     }
 
@@ -345,14 +362,17 @@ impl Permits {
             }
             let Some(mut list) = lists.pop_front() else { break };
             waiting.fetch_sub(list.skip_gone(lane), Relaxed);
-            let Some(count) = list.first().front().map(|(count, _)| *count) else { continue };
+            let Some(count) = list.first().front().map(|call| call.count) else { continue };
             if let Some(permit) = self.try_take(&list.client, lane, count) {
-                if let Some((_, call)) = list.first().pop_front() {
+                if let Some(call) = list.first().pop_front() {
                     waiting.fetch_sub(1, Relaxed);
                     // The call may have given up a moment ago.
-                    unwanted.extend(call.send(permit).err());
+                    if let Err(permit) = call.sender.send(permit) {
+                        unwanted.push(permit);
+                    }
                 }
             } else if list.client.permits.load(Relaxed) == 0 || self.taken(lane) < LANE_MIN {
+                // The call is owed its permits, and smaller commands must not take them first.
                 lists.push_front(list);
                 return true;
             } else if lists.is_empty() {
@@ -367,7 +387,7 @@ impl Permits {
     }
 }
 
-fn count(bytes: usize) -> usize {
+fn permits_for(bytes: usize) -> usize {
     1 + bytes / PERMIT_BYTES
 }
 

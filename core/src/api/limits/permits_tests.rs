@@ -108,7 +108,7 @@ async fn urgent_calls_keep_to_the_permits_of_their_client() {
     let [greedy, modest] = [1, 2].map(|last| client(&clients, last));
     let held: Vec<_> = std::iter::from_fn(|| permits.take_urgent(&greedy, 0)).collect();
     assert_eq!(held.len(), CLIENT_MAX);
-    assert!(permits.acquire(&greedy, 0, true, SECOND).await.is_none());
+    assert!(permits.acquire(&greedy, 0, Priority::Urgent, SECOND).await.is_none());
     assert_eq!(greedy.refused.load(Relaxed), 0);
     assert!(permits.take(&modest, 0).is_some());
 }
@@ -119,17 +119,17 @@ async fn an_urgent_call_goes_before_the_waiting_writes_of_its_client() {
     let permits = Arc::new(Permits::default());
     let client = client(&clients, 1);
     let mut held: Vec<_> = std::iter::from_fn(|| permits.take(&client, 0)).collect();
-    let wait = |is_urgent| {
+    let wait = |priority| {
         let permits = Arc::clone(&permits);
         let client = Arc::clone(&client);
         tokio::spawn(async move {
-            permits.acquire(&client, 0, is_urgent, 10 * SECOND).await.expect("a permit")
+            permits.acquire(&client, 0, priority, 10 * SECOND).await.expect("a permit")
         })
     };
-    let writes: Vec<_> = (0..100).map(|_| wait(false)).collect();
+    let writes: Vec<_> = (0..100).map(|_| wait(Priority::Normal)).collect();
     // The clock is paused, so all of them are queued before it advances.
     tokio::time::sleep(SECOND).await;
-    let urgent = wait(true);
+    let urgent = wait(Priority::Urgent);
     tokio::time::sleep(SECOND).await;
     held.pop();
     let _permit = urgent.await.unwrap();
@@ -144,12 +144,12 @@ async fn calls_that_give_up_behind_a_waiting_one_are_removed() {
     let _full = permits.hold(&client, Lane::Small, PERMITS);
     let hasty = async {
         for _ in 0..100 {
-            assert!(permits.acquire(&client, 0, false, SECOND).await.is_none());
+            assert!(permits.acquire(&client, 0, Priority::Normal, SECOND).await.is_none());
         }
     };
     tokio::select! {
         biased;
-        _ = permits.acquire(&client, 0, false, 1000 * SECOND) => panic!("it is full"),
+        _ = permits.acquire(&client, 0, Priority::Normal, 1000 * SECOND) => panic!("it is full"),
         () = hasty => {}
     }
     assert!(permits.waiting(Lane::Small) < 10);

@@ -135,7 +135,8 @@ impl Rates {
     pub fn watcher(&self, connection: &Connection, call_type: usize) -> Option<Reservation> {
         let rules = self.rules.load();
         let decided = rules.decide(connection, || call_type, 0, limiter::now(), |_wait| true);
-        decided.ok().and_then(|(_admission, reservation)| reservation)
+        let (_admission, reservation) = decided.ok()?;
+        reservation
     }
 
     /// Whether a call or a watcher still has to wait for this reservation. Otherwise it needs a new

@@ -23,9 +23,16 @@ pub(super) struct Rules {
     limits: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
     wait: Duration,
-    /// For each call type the enforced rules, and the trial rules, which only count. Without any
-    /// rule this is empty.
-    groups: Vec<[Group; 2]>,
+    /// The index is the call type. Without any rule this is empty.
+    groups: Vec<Groups>,
+}
+
+/// All rules that apply to a call type.
+#[derive(Debug)]
+struct Groups {
+    limits: Group,
+    /// Trial rules only count.
+    trial: Group,
 }
 
 /// What a rule has counted, for metrics and the status page.
@@ -38,7 +45,7 @@ pub struct RuleUse {
     pub used: u64,
 }
 
-/// The rules that apply to a call type.
+/// The enforced rules or the trial rules that apply to a call type.
 #[derive(Debug)]
 struct Group {
     /// Per-client rules come first, so that a call they refuse takes nothing from shared rules.
@@ -66,7 +73,7 @@ impl Group {
         rates.extend(of_all);
         let is_of_bytes = |rate: &&Arc<Rate>| rate.is_about_bytes();
         let of_bytes: Arc<[_]> = rates.iter().filter(is_of_bytes).cloned().collect();
-        let of_bytes = (!of_bytes.is_empty()).then_some(of_bytes);
+        let of_bytes = if of_bytes.is_empty() { None } else { Some(of_bytes) };
         Self { rates: rates.into(), of_bytes }
     }
 
@@ -105,17 +112,19 @@ impl Rules {
     /// A rule that is also in `before` keeps its state.
     pub(super) fn new(settings: &RateSettings, before: &Self) -> Self {
         let keep = |rules: &[RateRule], before: &[Arc<Rate>]| -> Vec<Arc<Rate>> {
-            let rate = |rule: &RateRule| {
-                let same = before.iter().find(|rate| rate.rule == *rule);
-                same.map_or_else(|| Arc::new(Rate::new(rule.clone())), Arc::clone)
+            let rate = |rule: &RateRule| match before.iter().find(|rate| rate.rule == *rule) {
+                Some(same) => Arc::clone(same),
+                None => Arc::new(Rate::new(rule.clone())),
             };
             rules.iter().map(rate).collect()
         };
         let limits = keep(&settings.limits, &before.limits);
         let trial = keep(&settings.trial, &before.trial);
-        let count = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
-        let groups =
-            (0..count).map(|call_type| [&limits, &trial].map(|rates| Group::new(rates, call_type)));
+        let call_types = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
+        let groups = (0..call_types).map(|call_type| Groups {
+            limits: Group::new(&limits, call_type),
+            trial: Group::new(&trial, call_type),
+        });
         Self { groups: groups.collect(), limits, trial, wait: settings.wait }
     }
 
@@ -127,28 +136,29 @@ impl Rules {
     pub(super) fn still_apply(&self, call_type: usize, reservation: &Reservation) -> bool {
         self.groups
             .get(call_type)
-            .is_some_and(|[limits, _trial]| Arc::ptr_eq(&limits.rates, &reservation.rates))
+            .is_some_and(|groups| Arc::ptr_eq(&groups.limits.rates, &reservation.rates))
     }
 
     /// All rules, those of the trial last.
     pub(super) fn uses(&self) -> Vec<RuleUse> {
-        let of = |is_trial: bool| {
-            move |rate: &Arc<Rate>| RuleUse {
-                name: rate.name.clone(),
-                is_trial,
-                counts: rate.counts(),
-                used: rate.used(),
-            }
+        let use_of = |rate: &Arc<Rate>| RuleUse {
+            name: rate.name.clone(),
+            is_trial: false,
+            counts: rate.counts(),
+            used: rate.used(),
         };
-        self.limits.iter().map(of(false)).chain(self.trial.iter().map(of(true))).collect()
+        let trial = self.trial.iter().map(|rate| RuleUse { is_trial: true, ..use_of(rate) });
+        self.limits.iter().map(use_of).chain(trial).collect()
     }
 
     /// How much longer a call may wait: the configured wait minus `has_waited`, and not beyond the
     /// call's deadline.
     pub(super) fn max_wait(&self, has_waited: Duration, deadline: Option<Instant>) -> Duration {
         let max_wait = self.wait.saturating_sub(has_waited);
-        let left = |deadline: Instant| deadline.duration_since(Instant::now());
-        deadline.map_or(max_wait, |deadline| max_wait.min(left(deadline)))
+        match deadline {
+            Some(deadline) => max_wait.min(deadline.duration_since(Instant::now())),
+            None => max_wait,
+        }
     }
 
     /// Admits, delays or refuses a call at the time `now`. Calls `call_type` only if there are
@@ -163,10 +173,10 @@ impl Rules {
         mut may_wait: impl FnMut(Duration) -> bool,
     ) -> Result<(Admission, Option<Reservation>), TooMany> {
         if self.groups.is_empty() || connection.is_exempt() {
-            return Ok(Default::default());
+            return Ok((Admission::default(), None));
         }
-        let Some([limits, trial]) = self.groups.get(call_type()) else {
-            return Ok(Default::default());
+        let Some(Groups { limits, trial }) = self.groups.get(call_type()) else {
+            return Ok((Admission::default(), None));
         };
         let client = &connection.client;
         let trial_verdict = trial.take(client.number, now, &mut may_wait);
@@ -184,12 +194,11 @@ impl Rules {
             Verdict::Accepted { .. } => trial.of_bytes.clone(),
             Verdict::Refused { .. } => None,
         };
-        let admission = Admission([limits.of_bytes.clone(), of_trial]);
-        for rate in admission.0.iter().flatten().flat_map(|rates| rates.iter()) {
-            rate.charge_request(client.number, bytes);
+        let admission = Admission { enforced: limits.of_bytes.clone(), trial: of_trial };
+        admission.charge_request(client, bytes);
+        if wait.is_zero() {
+            return Ok((admission, None));
         }
-        let reservation =
-            (!wait.is_zero()).then(|| Reservation::new(client, &limits.rates, bytes, wait));
-        Ok((admission, reservation))
+        Ok((admission, Some(Reservation::new(client, &limits.rates, bytes, wait))))
     }
 }

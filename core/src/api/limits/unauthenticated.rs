@@ -159,6 +159,7 @@ impl ConnectionMemory {
         }
     }
 
+    /// Raises the charge of this connection to `held`, and evicts until all limits hold again.
     fn record(&self, held: usize) {
         let mut ledger = self.budget.ledger.lock();
         if self.is_evicted() || self.has_user.load(Ordering::Relaxed) {
@@ -174,7 +175,7 @@ impl ConnectionMemory {
     }
 
     fn rank(&self) -> Rank {
-        (self.peak.load(Ordering::Relaxed).max(SMALL_BYTES), Reverse(self.number))
+        Rank { size: self.peak.load(Ordering::Relaxed).max(SMALL_BYTES), age: Reverse(self.number) }
     }
 }
 
@@ -215,8 +216,13 @@ impl Drop for Charge {
     }
 }
 
-/// The size and the age of a connection. The highest rank is evicted first.
-type Rank = (usize, Reverse<u64>);
+/// The highest rank is evicted first: the largest connection, and among equals the oldest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    size: usize,
+    /// An older connection has a lower number.
+    age: Reverse<u64>,
+}
 
 struct Ledger {
     memory: Share,
@@ -224,11 +230,11 @@ struct Ledger {
     bytes_max: usize,
     connections: usize,
     connections_max: usize,
-    clients: HashMap<Address, OfClient>,
+    clients: HashMap<Address, ClientAccount>,
 }
 
 #[derive(Default)]
-struct OfClient {
+struct ClientAccount {
     bytes: usize,
     connections: BTreeMap<Rank, Entry>,
 }
@@ -250,7 +256,9 @@ impl Ledger {
 
     /// The listener has already charged the connections themselves to the member's budget.
     fn charge(&mut self) {
-        self.memory.resize(self.bytes.saturating_sub(self.connections * connection_bytes(false)));
+        let has_tls = false;
+        let already_charged = self.connections * connection_bytes(has_tls);
+        self.memory.resize(self.bytes.saturating_sub(already_charged));
     }
 
     fn remove(&mut self, address: Address, rank: Rank) -> Option<Entry> {
@@ -272,7 +280,8 @@ impl Ledger {
         let address = if self.clients.get(&grown).is_some_and(|it| it.bytes > CLIENT_BYTES_MAX) {
             grown
         } else if self.bytes > self.bytes_max || self.connections > self.connections_max {
-            *self.clients.iter().max_by_key(|(_, client)| client.rank())?.0
+            let (largest, _) = self.clients.iter().max_by_key(|(_, client)| client.rank())?;
+            *largest
         } else {
             return None;
         };
@@ -281,7 +290,7 @@ impl Ledger {
     }
 }
 
-impl OfClient {
+impl ClientAccount {
     /// Clients with one small connection rank by its age, so a login is not the first to go.
     fn rank(&self) -> (usize, Option<Rank>) {
         let highest = self.connections.last_key_value().map(|(rank, _)| *rank);

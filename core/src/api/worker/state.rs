@@ -22,7 +22,7 @@ use super::request_timeout;
 use super::waiting::Waiting;
 use super::watchers::watching::Watching;
 use crate::api::error::RequestError;
-use crate::api::limits::Permit;
+use crate::api::limits::{Permit, Priority};
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::{CallRecord, Stage};
@@ -43,7 +43,9 @@ pub struct Worker {
     pub watching: Watching,
     mailbox: Arc<Mailbox>,
     thread: usize,
+    /// A task is about to wake the consensus thread for the proposals of this worker.
     is_waking: Arc<AtomicBool>,
+    /// Each proposal keeps its permit and its space in the prefixes until its outcome comes.
     proposals: Arc<Waiting<Outcome, (Option<Permit>, Reservation)>>,
     reads: WaitingReads,
     dispatched: Notify,
@@ -269,8 +271,10 @@ impl Worker {
         } else {
             quota.bytes_to_delete(command)
         };
-        let needed = needed.map_err(|fault| status::fault(&fault))?;
-        needed.map(|history| history + command.entry_bytes()).ok_or_else(|| self.no_space())
+        match needed.map_err(|fault| status::fault(&fault))? {
+            Some(history_bytes) => Ok(history_bytes + command.entry_bytes()),
+            None => Err(self.no_space()),
+        }
     }
 
     /// Refuses a delete for which the disk has no space, and asks the sidecar for a compaction.
@@ -303,7 +307,8 @@ impl Worker {
             self.proposals.withdraw(ticket.counter);
             return Err(self.no_space());
         }
-        let leaders = replica.status.state().leader_changes;
+
+        let leader_changes = replica.status.state().leader_changes;
         let timer = metrics.durations.start(Request::from(&command));
         let mut proposal = replica.proposer.proposal(ticket.counter, command);
         proposal.caller = caller;
@@ -312,6 +317,7 @@ impl Worker {
             call.pass(Stage::Proposed);
         }
         let mut pending = self.submit(proposal, deadline)?;
+
         let outcome =
             request_timeout::wait(&replica.status, context.request_timeout(), ticket.outcome());
         let outcome = outcome.await;
@@ -326,7 +332,7 @@ impl Worker {
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
             Ok(None) => Unavailable::Stopping,
-            Err(_elapsed) if replica.status.state().leader_changes != leaders => {
+            Err(_elapsed) if replica.status.state().leader_changes != leader_changes => {
                 Unavailable::LeaderFailed
             }
             Err(_elapsed) if context.has_lost_leader() => Unavailable::ConnectionLost,
@@ -348,10 +354,14 @@ impl Worker {
         let replica = &self.context.replica;
         let counter = proposal.id.counter;
         let input = Input::Propose(proposal, request_timeout::call_times(deadline));
-        let is_idle = replica.inbox.add(input).inspect_err(|_unavailable| {
-            self.proposals.withdraw(counter);
-            replica.status.space.release([counter].into_iter());
-        })?;
+        let is_idle = match replica.inbox.add(input) {
+            Ok(is_idle) => is_idle,
+            Err(unavailable) => {
+                self.proposals.withdraw(counter);
+                replica.status.space.release([counter].into_iter());
+                return Err(unavailable);
+            }
+        };
         if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
             let is_waking = Arc::clone(&self.is_waking);
             self.after_batching(move |context| {
@@ -390,9 +400,10 @@ impl Worker {
             return Ok(permit);
         }
         // Subtracts the time for which a rate limit has delayed the call.
-        let max_wait = rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.waited());
-        let left = call.deadline.map(|deadline| deadline.duration_since(Instant::now()));
-        let max_wait = left.map_or(max_wait, |left| left.min(max_wait));
+        let mut max_wait = rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.waited());
+        if let Some(deadline) = call.deadline {
+            max_wait = max_wait.min(deadline.duration_since(Instant::now()));
+        }
         let permit = Box::pin(permits.wait(client, bytes, max_wait)).await;
         call.pass(Stage::Admitted);
         permit.map_err(status::too_many)
@@ -407,7 +418,7 @@ impl Worker {
             return Ok(permit);
         }
         let max_wait = self.context.request_timeout();
-        let permit = Box::pin(permits.acquire(client, bytes, true, max_wait)).await;
+        let permit = Box::pin(permits.acquire(client, bytes, Priority::Urgent, max_wait)).await;
         call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });
         permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
     }

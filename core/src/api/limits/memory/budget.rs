@@ -56,12 +56,15 @@ struct Waiter {
 }
 
 /// Leaves the queue when it is dropped.
-struct Ticket<'w>(&'w Waiting, u64);
+struct Ticket<'w> {
+    waiting: &'w Waiting,
+    number: u64,
+}
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        self.0.queue.lock().remove(self.1);
-        self.0.count.fetch_sub(1, SeqCst);
+        self.waiting.queue.lock().remove(self.number);
+        self.waiting.count.fetch_sub(1, SeqCst);
     }
 }
 
@@ -108,7 +111,8 @@ impl Budget {
 
     /// The connections that fit if each has one stream.
     pub fn connections_max(&self) -> usize {
-        self.usage().long_lived_max() / (connection_bytes(false) + CALL_BYTES)
+        let has_tls = false;
+        self.usage().long_lived_max() / (connection_bytes(has_tls) + CALL_BYTES)
     }
 
     /// `free` measures how far the process is below its memory limit.
@@ -130,9 +134,9 @@ impl Budget {
                 && usage.supply(kind, client.held[kind].load(Relaxed)) <= Supply::Scarce
         };
         usage.supply(Held::Buffers, 0) == Supply::Exhausted
-            || has_watch && self.is_contended(Held::Events)
+            || (has_watch && self.is_contended(Held::Events))
             || [Held::Buffers, Held::Responses].into_iter().any(is_needed)
-            || is_needed(Held::Requests) && client.held[Held::Requests].load(Relaxed) > 0
+            || (is_needed(Held::Requests) && client.held[Held::Requests].load(Relaxed) > 0)
     }
 
     /// Serves the calls whose limit has grown because other kinds have freed memory. To be called
@@ -150,6 +154,7 @@ impl Budget {
         Usage { total: self.total, used: ByKind(Held::ALL.map(|kind| self.used(kind))) }
     }
 
+    /// Gives memory to the waiting calls of a kind, for as long as one of them fits.
     fn grant(&self, kind: Held) {
         if self.waiting(kind) == 0 {
             return;
@@ -161,7 +166,7 @@ impl Budget {
             let has_reserve = usage.admits_small(kind, self.small[kind].load(SeqCst));
             // This is `Usage::admits`, without computing the limit for each waiter.
             let fits = |Waiter { share, .. }: &Waiter| {
-                share.is_small && has_reserve || free > 0 && share.own(kind) < free
+                (share.is_small && has_reserve) || (free > 0 && share.held_by_client(kind) < free)
             };
             let Some(Waiter { mut share, bytes, granted }) = queue.pop(fits) else { return };
             share.add(bytes);
@@ -223,7 +228,7 @@ impl Share {
 
     /// The supply of another kind for the same client.
     pub fn supply_of(&self, kind: Held) -> Supply {
-        self.budget.usage().supply(kind, self.own(kind))
+        self.budget.usage().supply(kind, self.held_by_client(kind))
     }
 
     pub fn is_ample(&self) -> bool {
@@ -238,9 +243,10 @@ impl Share {
     /// Whether [`Self::grow`] would succeed.
     pub fn can_grow(&self, bytes: usize) -> bool {
         let usage = self.budget.usage();
-        usage.admits(self.kind, self.own(self.kind), bytes)
-            || self.is_small
-                && usage.admits_small(self.kind, self.budget.small[self.kind].load(SeqCst))
+        if usage.admits(self.kind, self.held_by_client(self.kind), bytes) {
+            return true;
+        }
+        self.is_small && usage.admits_small(self.kind, self.budget.small[self.kind].load(SeqCst))
     }
 
     /// Takes more bytes. Returns `false`, and takes nothing, if they do not fit.
@@ -270,8 +276,8 @@ impl Share {
             return true;
         }
         let supply = self.supply();
-        (supply >= Supply::Ample || self.bytes < supply.part_bytes())
-            && self.grow(missing.next_multiple_of(STEP))
+        let may_grow = supply >= Supply::Ample || self.bytes < supply.part_bytes();
+        may_grow && self.grow(missing.next_multiple_of(STEP))
     }
 
     /// Gives this share exactly `bytes`, even beyond the limit: the memory is in use already.
@@ -296,7 +302,7 @@ impl Share {
         *waiting.last_arrival.lock() = Some(Instant::now());
         waiting.count.fetch_add(1, SeqCst);
         let waiter = Waiter { share: self.another(), bytes, granted };
-        let _ticket = Ticket(waiting, waiting.queue.lock().push(turn, waiter));
+        let _ticket = Ticket { waiting, number: waiting.queue.lock().push(turn, waiter) };
         // Memory may have become free before the call was queued.
         if self.can_grow(bytes) {
             self.budget.grant(self.kind);
@@ -313,14 +319,19 @@ impl Share {
     }
 
     /// The bytes of a kind that the client holds.
-    fn own(&self, kind: Held) -> usize {
+    fn held_by_client(&self, kind: Held) -> usize {
         self.client.as_ref().map_or(0, |client| client.held[kind].load(SeqCst))
     }
 
-    fn counters(&self) -> impl Iterator<Item = &AtomicUsize> {
-        let own = self.client.as_ref().map(|client| &client.held[self.kind]);
-        let small = self.is_small.then(|| &self.budget.small[self.kind]);
-        own.into_iter().chain(small).chain([&self.budget.used[self.kind]])
+    /// Calls `update` with each counter that includes the bytes of this share.
+    fn update_counters(&self, update: impl Fn(&AtomicUsize) -> usize) {
+        if let Some(client) = &self.client {
+            update(&client.held[self.kind]);
+        }
+        if self.is_small {
+            update(&self.budget.small[self.kind]);
+        }
+        update(&self.budget.used[self.kind]);
     }
 
     /// Threads that check at the same time can each exceed a limit by one share.
@@ -333,12 +344,12 @@ impl Share {
 
     fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
-        self.counters().for_each(|counter| _ = counter.fetch_add(bytes, SeqCst));
+        self.update_counters(|counter| counter.fetch_add(bytes, SeqCst));
     }
 
     fn subtract(&mut self, bytes: usize) {
         self.bytes -= bytes;
-        self.counters().for_each(|counter| _ = counter.fetch_sub(bytes, SeqCst));
+        self.update_counters(|counter| counter.fetch_sub(bytes, SeqCst));
     }
 }
 

@@ -54,9 +54,10 @@ impl<W> Queue<W> {
         if let Some(ticket) = self.continuing.iter().find_map(&mut fitting) {
             return self.remove(ticket);
         }
-        let ticket = match self.is_newest_next {
-            true => self.beginning.iter().rev().find_map(fitting)?,
-            false => self.beginning.iter().find_map(fitting)?,
+        let ticket = if self.is_newest_next {
+            self.beginning.iter().rev().find_map(fitting)?
+        } else {
+            self.beginning.iter().find_map(fitting)?
         };
         self.is_newest_next = !self.is_newest_next;
         self.remove(ticket)

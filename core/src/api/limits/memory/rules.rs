@@ -156,13 +156,14 @@ impl Usage {
             return Overcommit::None;
         }
         let free = free();
-        match (self.total / 8 * 3).saturating_sub(free) {
-            0 if free > self.total / 5 * 2 => Overcommit::Fits,
-            0 => Overcommit::Full,
-            missing => {
-                let most = beyond.div_ceil(connection_bytes(true));
-                Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES).min(most))
-            }
+        let missing = (self.total / 8 * 3).saturating_sub(free);
+        if missing > 0 {
+            let most = beyond.div_ceil(connection_bytes(true));
+            Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES).min(most))
+        } else if free > self.total / 5 * 2 {
+            Overcommit::Fits
+        } else {
+            Overcommit::Full
         }
     }
 
@@ -184,9 +185,9 @@ impl Usage {
         let left = self.total.saturating_sub(self.besides_messages());
         let below_cap = left.saturating_sub(least_for_messages);
         // A connection that carries long messages takes twice as much as an idle one.
-        let left = left.saturating_sub(self.used[Held::Connections]);
+        let for_messages = left.saturating_sub(self.used[Held::Connections]);
         // Buffers can exceed their limit, because a socket is charged when it is already full.
-        let rest = left.saturating_sub(self.used[Held::Buffers]).max(least_for_messages);
+        let rest = for_messages.saturating_sub(self.used[Held::Buffers]).max(least_for_messages);
         let enough = ENOUGH_BYTES.max(self.total / ENOUGH_DIVISOR);
         match kind {
             Held::Connections | Held::Streams | Held::Unauthenticated => {
@@ -194,7 +195,7 @@ impl Usage {
                 self.used[kind] + free.min(below_cap)
             }
             Held::Calls => self.used[kind] + below_cap,
-            Held::Buffers => left.max(least_for_messages) / 5,
+            Held::Buffers => for_messages.max(least_for_messages) / 5,
             Held::Incoming => (rest / 3).min(2 * enough),
             Held::Sockets => (rest / 8).min(2 * enough),
             // The Raft log and the store each make a copy of a write.
@@ -208,7 +209,8 @@ impl Usage {
     /// The supply for a client that holds `own` bytes of the kind. These count twice: a client gets
     /// more only while it holds less than is free, so memory is always left for the next client.
     pub(super) fn supply(&self, kind: Held, own: usize) -> Supply {
-        match 8 * (self.used[kind] + own) / self.limit(kind).max(1) {
+        let used_eighths = 8 * (self.used[kind] + own) / self.limit(kind).max(1);
+        match used_eighths {
             0..=1 => Supply::Abundant,
             2..=3 => Supply::Ample,
             4 => Supply::Moderate,

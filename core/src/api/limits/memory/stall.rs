@@ -13,14 +13,23 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs from its first poll. Its owner replaces it after each progress.
 #[derive(Debug, Default)]
-pub struct StallTimer(Option<(Duration, Pin<Box<Sleep>>)>);
+pub struct StallTimer(Option<Running>);
+
+#[derive(Debug)]
+struct Running {
+    /// The time without progress when `timer` fires.
+    stalled: Duration,
+    timer: Pin<Box<Sleep>>,
+}
 
 impl StallTimer {
     /// Calls `is_over` each second with the time without progress, until it returns `true`. A late
     /// check counts as one second, because core's own delay is not the client's fault.
     pub fn poll(&mut self, cx: &mut Context<'_>, is_over: impl Fn(Duration) -> bool) -> Poll<()> {
-        let (stalled, timer) =
-            self.0.get_or_insert_with(|| (CHECK_INTERVAL, Box::pin(sleep(CHECK_INTERVAL))));
+        let Running { stalled, timer } = self.0.get_or_insert_with(|| Running {
+            stalled: CHECK_INTERVAL,
+            timer: Box::pin(sleep(CHECK_INTERVAL)),
+        });
         loop {
             ready!(timer.as_mut().poll(cx));
             if is_over(*stalled) {

@@ -42,7 +42,7 @@ impl Actor {
 
     /// Begins the line of a change.
     pub fn changes(self, subject: String) -> Change {
-        Change { actor: self, subject, outcome: Some("unknown: the call was cancelled".to_owned()) }
+        Change { actor: self, subject, failure: Some("unknown: the call was cancelled".to_owned()) }
     }
 
     pub fn user(&self) -> &str {
@@ -68,7 +68,8 @@ pub fn user(caller: Option<&Caller>) -> &str {
 pub struct Change {
     actor: Actor,
     subject: String,
-    outcome: Option<String>,
+    /// Why the change is not confirmed. `None`: it has succeeded.
+    failure: Option<String>,
 }
 
 impl Change {
@@ -78,19 +79,19 @@ impl Change {
     }
 
     pub fn ended<T, E: Clone + Into<Status>>(mut self, result: Result<T, E>) -> Result<T, E> {
-        self.outcome = result.as_ref().err().map(|error| error.clone().into().message().to_owned());
+        self.failure = result.as_ref().err().map(|error| error.clone().into().message().to_owned());
         result
     }
 }
 
 impl Drop for Change {
     fn drop(&mut self) {
-        let Self { actor, subject, outcome } = self;
+        let Self { actor, subject, failure } = self;
         let user = actor.user.as_str();
         let address = actor.address();
         let request = actor.request;
         let subject = subject.as_str();
-        match outcome.as_deref() {
+        match failure.as_deref() {
             None => {
                 tracing::info!(target: "audit", user, address, request, subject, "audit: changed");
             }
@@ -125,9 +126,9 @@ pub fn subject(change: &AuthChange) -> String {
 }
 
 fn shortened(text: &[u8]) -> String {
-    match text.get(..TEXT_MAX).filter(|_| text.len() > TEXT_MAX) {
-        Some(start) => format!("{}…", String::from_utf8_lossy(start)),
-        None => String::from_utf8_lossy(text).into_owned(),
+    match text.get(..TEXT_MAX) {
+        Some(start) if text.len() > TEXT_MAX => format!("{}…", String::from_utf8_lossy(start)),
+        _ => String::from_utf8_lossy(text).into_owned(),
     }
 }
 
@@ -137,24 +138,43 @@ pub struct Refusals(Mutex<Counts>);
 
 #[derive(Debug, Default)]
 struct Counts {
-    /// For each kind its first refusal, and the number of those that followed.
-    repeated: HashMap<Kind, (Actor, u64)>,
+    repeated: HashMap<Kind, Repeated>,
+    /// The refusals of kinds beyond [`KINDS_MAX`].
     others: u64,
 }
 
-/// User, address without its port, request and reason.
-type Kind = (String, Option<IpAddr>, &'static str, &'static str);
+/// Refusals are equal if all of this is equal.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Kind {
+    user: String,
+    address: Option<IpAddr>,
+    request: &'static str,
+    reason: &'static str,
+}
+
+#[derive(Debug)]
+struct Repeated {
+    /// The actor of the first refusal, which has had its line.
+    actor: Actor,
+    /// The number of refusals that followed it.
+    count: u64,
+}
 
 impl Refusals {
     pub fn note(&self, actor: Actor, reason: &'static str) {
-        let kind = (actor.user.clone(), actor.address.map(|it| it.ip()), actor.request, reason);
+        let kind = Kind {
+            user: actor.user.clone(),
+            address: actor.address.map(|address| address.ip()),
+            request: actor.request,
+            reason,
+        };
         let mut counts = self.0.lock();
-        if let Some((_, repeats)) = counts.repeated.get_mut(&kind) {
-            *repeats += 1;
+        if let Some(repeated) = counts.repeated.get_mut(&kind) {
+            repeated.count += 1;
         } else if counts.repeated.len() == KINDS_MAX {
             counts.others += 1;
         } else {
-            counts.repeated.insert(kind, (actor.clone(), 0));
+            counts.repeated.insert(kind, Repeated { actor: actor.clone(), count: 0 });
             drop(counts);
             refused(&actor, reason, 1);
         }
@@ -163,8 +183,10 @@ impl Refusals {
     /// Logs the refusals that have had no line.
     pub fn summarize(&self) {
         let Counts { repeated, others } = std::mem::take(&mut *self.0.lock());
-        for ((.., reason), (actor, count)) in repeated.iter().filter(|(_, (_, count))| *count > 0) {
-            refused(actor, reason, *count);
+        for (kind, Repeated { actor, count }) in &repeated {
+            if *count > 0 {
+                refused(actor, kind.reason, *count);
+            }
         }
         if others > 0 {
             tracing::warn!(target: "audit", count = others, "audit: refused, too many kinds to name");
@@ -191,8 +213,8 @@ mod tests {
             refusals.note(Actor::client(&name, ([127, 0, 0, 1], number).into(), "Put"), "no");
         }
         let counts = refusals.0.lock();
-        assert!(counts.repeated.keys().all(|(user, ..)| user.len() < 2 * TEXT_MAX));
-        let repeats: u64 = counts.repeated.values().map(|(_, count)| count).sum();
+        assert!(counts.repeated.keys().all(|kind| kind.user.len() < 2 * TEXT_MAX));
+        let repeats: u64 = counts.repeated.values().map(|repeated| repeated.count).sum();
         assert_eq!((counts.repeated.len(), repeats, counts.others), (256, 256, 2000 - 512));
     }
 }

@@ -28,9 +28,9 @@ pub struct Authenticator {
 #[derive(Debug, Clone)]
 pub(super) struct Verified {
     pub caller: Caller,
-    /// Of a simple token.
+    /// Only a simple token has a hash.
     pub hash: Option<TokenHash>,
-    /// Of a JWT, in seconds since the epoch.
+    /// When a JWT expires, in seconds since the epoch.
     pub expires_s: Option<i64>,
     period: u64,
 }
@@ -57,10 +57,12 @@ impl Authenticator {
             }));
         }
         let Some(hash) = simple::hash(token) else { return Ok(None) };
-        Ok(reader.token(&hash)?.filter(|token| !token.is_ended()).map(|token| {
-            self.in_use.note(hash);
-            Verified { caller: token.caller(), hash: Some(hash), expires_s: None, period }
-        }))
+        let Some(stored) = reader.token(&hash)? else { return Ok(None) };
+        if stored.is_ended() {
+            return Ok(None);
+        }
+        self.in_use.note(hash);
+        Ok(Some(Verified { caller: stored.caller(), hash: Some(hash), expires_s: None, period }))
     }
 
     /// Whether the token need not be verified again. A new password ends it regardless: that is

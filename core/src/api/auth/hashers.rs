@@ -48,7 +48,7 @@ struct Job {
 }
 
 struct Lane {
-    source: HashPurpose,
+    purpose: HashPurpose,
     jobs: VecDeque<Job>,
     paused_until: Option<Instant>,
 }
@@ -63,29 +63,32 @@ struct Queue {
 
 impl Queue {
     /// Takes the lane out of the order, or makes one.
-    fn remove(&mut self, source: HashPurpose) -> Lane {
-        let at = self.lanes.iter().position(|lane| lane.source == source);
+    fn remove(&mut self, purpose: HashPurpose) -> Lane {
+        let at = self.lanes.iter().position(|lane| lane.purpose == purpose);
         let known = at.and_then(|at| self.lanes.remove(at));
-        known.unwrap_or(Lane { source, jobs: VecDeque::new(), paused_until: None })
+        known.unwrap_or(Lane { purpose, jobs: VecDeque::new(), paused_until: None })
     }
 
     /// If the whole queue is full, the longest lane loses its newest job.
-    fn push(&mut self, source: HashPurpose, job: Job) -> Result<(), TooMany> {
-        let own = self.lanes.iter_mut().find(|lane| lane.source == source);
-        let waiting = own.map_or(0, |lane| {
+    fn push(&mut self, purpose: HashPurpose, job: Job) -> Result<(), TooMany> {
+        let mut waiting = 0;
+        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.purpose == purpose) {
             lane.jobs.retain(|job| !job.reply.is_closed());
-            lane.jobs.len()
-        });
+            waiting = lane.jobs.len();
+        }
         if waiting >= LANE_JOBS_MAX {
             return Err(BUSY);
         }
         if self.lanes.iter().map(|lane| lane.jobs.len()).sum::<usize>() >= JOBS_MAX {
-            let longest = self.lanes.iter_mut().max_by_key(|lane| lane.jobs.len());
-            longest.filter(|lane| lane.jobs.len() > waiting + 1).ok_or(BUSY)?.jobs.pop_back();
+            let longest = self.lanes.iter_mut().max_by_key(|lane| lane.jobs.len()).ok_or(BUSY)?;
+            if longest.jobs.len() <= waiting + 1 {
+                return Err(BUSY);
+            }
+            longest.jobs.pop_back();
         }
-        match self.lanes.iter_mut().find(|lane| lane.source == source) {
+        match self.lanes.iter_mut().find(|lane| lane.purpose == purpose) {
             Some(lane) => lane.jobs.push_back(job),
-            None => self.lanes.push_back(Lane { source, jobs: [job].into(), paused_until: None }),
+            None => self.lanes.push_back(Lane { purpose, jobs: [job].into(), paused_until: None }),
         }
         Ok(())
     }
@@ -97,15 +100,15 @@ impl Queue {
             lane.paused_until = lane.paused_until.filter(|until| *until > now);
             !lane.jobs.is_empty() || lane.paused_until.is_some()
         });
-        let source = self.lanes.iter().find(|lane| lane.paused_until.is_none())?.source;
-        let mut lane = self.remove(source);
+        let purpose = self.lanes.iter().find(|lane| lane.paused_until.is_none())?.purpose;
+        let mut lane = self.remove(purpose);
         let job = lane.jobs.pop_front();
         self.lanes.push_back(lane);
-        job.map(|job| (source, job))
+        job.map(|job| (purpose, job))
     }
 
-    fn pause(&mut self, source: HashPurpose, until: Instant) {
-        let lane = self.remove(source);
+    fn pause(&mut self, purpose: HashPurpose, until: Instant) {
+        let lane = self.remove(purpose);
         self.lanes.push_back(Lane { paused_until: Some(until), ..lane });
     }
 }
@@ -120,12 +123,12 @@ impl Shared {
     fn serve(&self) {
         // On Linux this affects only the calling thread. On failure the priority stays as it is.
         let _same_priority = setpriority_process(None, NICE);
-        while let Some((source, Job { work, reply })) = self.next() {
+        while let Some((purpose, Job { work, reply })) = self.next() {
             let began = Instant::now();
             let hash = work();
             if hash.is_none() {
                 let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-                self.queue.lock().pause(source, Instant::now() + pause);
+                self.queue.lock().pause(purpose, Instant::now() + pause);
             }
             let _caller_is_gone = reply.send(hash);
         }
@@ -156,15 +159,15 @@ impl Hashers {
     /// Runs `work` on one of the threads, unless the future is dropped before its turn.
     pub(super) async fn run(
         &self,
-        source: HashPurpose,
+        purpose: HashPurpose,
         work: impl FnOnce() -> Option<Bytes> + Send + 'static,
     ) -> Result<Option<Bytes>, TooMany> {
         let (reply, replied) = oneshot::channel();
-        self.submit(source, Job { work: Box::new(work), reply })?;
+        self.submit(purpose, Job { work: Box::new(work), reply })?;
         tokio::time::timeout(WAIT_MAX, replied).await.ok().and_then(Result::ok).ok_or(BUSY)
     }
 
-    fn submit(&self, source: HashPurpose, job: Job) -> Result<(), TooMany> {
+    fn submit(&self, purpose: HashPurpose, job: Job) -> Result<(), TooMany> {
         let mut queue = self.0.queue.lock();
         if queue.threads == 0 {
             queue.threads = self.start_threads();
@@ -172,7 +175,7 @@ impl Hashers {
         if queue.threads == 0 {
             return Err(BUSY);
         }
-        queue.push(source, job)?;
+        queue.push(purpose, job)?;
         self.0.changed.notify_one();
         Ok(())
     }
@@ -211,17 +214,17 @@ mod tests {
         HashPurpose::Login(Origin::Network(IpAddr::V4(Ipv4Addr::from_bits(address)).into()))
     }
 
-    fn push(queue: &mut Queue, source: HashPurpose) -> Option<Replied> {
+    fn push(queue: &mut Queue, purpose: HashPurpose) -> Option<Replied> {
         let (reply, replied) = oneshot::channel();
-        queue.push(source, Job { work: Box::new(|| None), reply }).ok().map(|()| replied)
+        queue.push(purpose, Job { work: Box::new(|| None), reply }).ok().map(|()| replied)
     }
 
-    fn flood(queue: &mut Queue, source: HashPurpose) -> Vec<Replied> {
-        std::iter::from_fn(|| push(queue, source)).collect()
+    fn flood(queue: &mut Queue, purpose: HashPurpose) -> Vec<Replied> {
+        std::iter::from_fn(|| push(queue, purpose)).collect()
     }
 
     fn next(queue: &mut Queue, now: Instant) -> Option<HashPurpose> {
-        queue.pop(now).map(|(source, _)| source)
+        queue.pop(now).map(|(purpose, _)| purpose)
     }
 
     #[test]

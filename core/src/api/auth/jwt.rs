@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use metastore_settings::{ConfigError, JwtSettings, SignMethod};
 use serde_json::{Map, Value, json};
 
-use super::jwt_keys::Keys;
+use super::jwt_keys::{KeyError, Keys};
 
 /// Leaves room for the further claims of tokens that another program signs.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -41,11 +41,8 @@ impl fmt::Debug for Jwt {
 impl Jwt {
     /// Reads the keys.
     pub fn load(settings: &JwtSettings) -> Result<Self, ConfigError> {
-        let keys = Keys::load(settings).map_err(|error| {
-            let (reason, remedy) = error.rsplit_once("; ").unwrap_or((&error, "correct the keys"));
-            let [variable, reason, remedy] =
-                ["METASTORE_AUTH_TOKEN", reason, remedy].map(str::to_owned);
-            ConfigError::of_name(variable, reason, remedy)
+        let keys = Keys::load(settings).map_err(|KeyError { reason, remedy }| {
+            ConfigError::of_name("METASTORE_AUTH_TOKEN", reason, remedy)
         })?;
         let ttl_s = i64::try_from(settings.ttl.as_secs()).unwrap_or(i64::MAX);
         Ok(Self { method: settings.sign_method, ttl_s, keys })
@@ -94,13 +91,15 @@ fn object(part: &str) -> Option<Map<String, Value>> {
 }
 
 fn valid_claims(claims: &Map<String, Value>, now_s: i64) -> Option<Claims> {
-    // The outer `None`: the claim is not a number. A time may have a fraction.
-    let time = |name: &str| match claims.get(name) {
-        Some(time) => time.as_f64().map(|time| Some(time as i64)),
-        None => Some(None),
+    // A time may be missing or have a fraction, but it must be a number.
+    let begins_s = match claims.get("nbf") {
+        Some(time) => Some(time.as_f64()? as i64),
+        None => None,
     };
-    let begins_s = time("nbf")?;
-    let expires_s = time("exp")?;
+    let expires_s = match claims.get("exp") {
+        Some(time) => Some(time.as_f64()? as i64),
+        None => None,
+    };
     if begins_s.is_some_and(|it| now_s < it) || expires_s.is_some_and(|it| now_s >= it) {
         return None;
     }

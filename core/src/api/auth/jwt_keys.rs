@@ -72,14 +72,27 @@ fn algorithm(method: SignMethod) -> Algorithm {
     }
 }
 
+/// What is wrong with the keys, and what to do.
+#[derive(Debug)]
+pub(super) struct KeyError {
+    pub reason: String,
+    pub remedy: String,
+}
+
+impl KeyError {
+    fn new(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { reason: reason.into(), remedy: remedy.into() }
+    }
+}
+
 impl Keys {
-    /// The error says what is wrong, and what to do.
-    pub(super) fn load(settings: &JwtSettings) -> Result<Self, String> {
+    pub(super) fn load(settings: &JwtSettings) -> Result<Self, KeyError> {
         let private = settings.priv_key.as_deref().map(|path| KeyFile::read("priv-key", path));
         let private = private.transpose()?;
         match algorithm(settings.sign_method) {
             Algorithm::Hmac(algorithm) => {
-                let secret = private.ok_or("there is no secret; add priv-key=FILE")?;
+                let secret = private
+                    .ok_or_else(|| KeyError::new("there is no secret", "add priv-key=FILE"))?;
                 Ok(Self::Hmac(Box::new(hmac::Key::new(algorithm, &secret.content))))
             }
             Algorithm::Pair(signing, verifying) => {
@@ -89,18 +102,20 @@ impl Keys {
                     None => private
                         .as_ref()
                         .and_then(|key| ParsedPublicKey::new(verifying, key.public_key()).ok())
-                        .ok_or("there is no public key; add pub-key=FILE")?,
+                        .ok_or_else(|| {
+                            KeyError::new("there is no public key", "add pub-key=FILE")
+                        })?,
                 };
                 Self::Pair { public, private }.checked()
             }
         }
     }
 
-    fn checked(self) -> Result<Self, String> {
+    fn checked(self) -> Result<Self, KeyError> {
         let message = b"a test of the keys";
         if self.can_sign() && !self.sign(message).is_some_and(|it| self.verify(message, &it)) {
-            let error = "pub-key and priv-key do not belong together; name the files of one pair";
-            return Err(error.to_owned());
+            let reason = "pub-key and priv-key do not belong together";
+            return Err(KeyError::new(reason, "name the files of one pair"));
         }
         Ok(self)
     }
@@ -180,14 +195,15 @@ struct KeyFile {
 }
 
 impl KeyFile {
-    fn read(option: &str, path: &Path) -> Result<Self, String> {
+    fn read(option: &str, path: &Path) -> Result<Self, KeyError> {
         let content = read_small(path).map_err(|error| {
             // The path is left out: with HMAC, an operator may have written the secret there.
-            format!("the file of {option} cannot be read: {error}; write the path of a key file")
+            let reason = format!("the file of {option} cannot be read: {error}");
+            KeyError::new(reason, "write the path of a key file")
         })?;
         let name = format!("{option} {path:?}");
         if content.trim_ascii().is_empty() {
-            return Err(format!("{name} is empty; write the key into it"));
+            return Err(KeyError::new(format!("{name} is empty"), "write the key into it"));
         }
         Ok(Self { name, content })
     }
@@ -197,10 +213,11 @@ impl KeyFile {
         Pem::iter_from_buffer(&self.content).map_while(Result::ok)
     }
 
-    fn private_key(&self, signing: Signing) -> Result<PrivateKey, String> {
+    fn private_key(&self, signing: Signing) -> Result<PrivateKey, KeyError> {
         self.blocks().find_map(|pem| PrivateKey::parse(signing, &pem.contents)).ok_or_else(|| {
             if String::from_utf8_lossy(&self.content).contains("ENCRYPTED") {
-                format!("{} is encrypted; decrypt it, for example with openssl pkey", self.name)
+                let reason = format!("{} is encrypted", self.name);
+                KeyError::new(reason, "decrypt it, for example with openssl pkey")
             } else {
                 self.lacks("private key", signing)
             }
@@ -212,7 +229,7 @@ impl KeyFile {
         &self,
         signing: Signing,
         verifying: Verifying,
-    ) -> Result<ParsedPublicKey, String> {
+    ) -> Result<ParsedPublicKey, KeyError> {
         let parse = |pem: Pem| {
             let certified = pem.parse_x509().ok().map(|it| it.public_key().raw.to_vec());
             ParsedPublicKey::new(verifying, certified.unwrap_or(pem.contents)).ok()
@@ -222,10 +239,11 @@ impl KeyFile {
             .ok_or_else(|| self.lacks("public key or certificate", signing))
     }
 
-    fn lacks(&self, what: &str, signing: Signing) -> String {
+    fn lacks(&self, what: &str, signing: Signing) -> KeyError {
         let name = &self.name;
         let needed = signing.needed_key();
-        format!("{name} has no {what} for this sign-method; name a PEM file with {needed}")
+        let reason = format!("{name} has no {what} for this sign-method");
+        KeyError::new(reason, format!("name a PEM file with {needed}"))
     }
 }
 
@@ -241,8 +259,8 @@ fn read_small(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("not a regular file"));
     }
     let mut content = Vec::new();
-    if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)? as u64 > FILE_BYTES_MAX
-    {
+    let len = File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)?;
+    if len as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other("larger than 1 MiB"));
     }
     Ok(content)

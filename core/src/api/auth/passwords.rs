@@ -134,6 +134,7 @@ impl Passwords {
         };
         let digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
         let attempt = self.attempt(digest, address);
+
         let place = self.turns.enter(caller)?;
         let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
         let origin = loop {
@@ -148,6 +149,7 @@ impl Passwords {
                 LoginStep::Hash(origin) => break origin,
             }
         };
+
         let cost = self.cost;
         let right_logins = Arc::clone(&self.right_logins);
         let wrong_logins = Arc::clone(&self.wrong_logins);
@@ -208,15 +210,16 @@ pub fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
 /// A refusal takes at least the time of one hash of `cost`, whatever is stored.
 fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
     let spend = |cost| _ = std::hint::black_box(new_hash(password, cost));
-    let usable = parsed(stored).filter(|(_, own)| *own <= cost.max(FOREIGN_COST_MAX));
-    let Some((hash, own_cost)) = usable else {
+    let usable =
+        parsed(stored).filter(|(_, stored_cost)| *stored_cost <= cost.max(FOREIGN_COST_MAX));
+    let Some((hash, stored_cost)) = usable else {
         spend(cost);
         return false;
     };
     let is_right = bcrypt::verify(password, hash).unwrap_or(false);
     if !is_right {
         // Each cost takes twice the time of the one before, so these add up to what is missing.
-        (own_cost..cost).for_each(spend);
+        (stored_cost..cost).for_each(spend);
     }
     is_right
 }
@@ -248,9 +251,15 @@ impl RecentLogins {
 
 type Turn = Arc<tokio::sync::Mutex<()>>;
 
-/// The turn of each caller that has logins in flight, and their number.
+/// The callers that have logins in flight.
 #[derive(Default)]
-struct Turns(Mutex<HashMap<Caller, (Turn, usize)>>);
+struct Turns(Mutex<HashMap<Caller, InFlight>>);
+
+#[derive(Default)]
+struct InFlight {
+    turn: Turn,
+    logins: usize,
+}
 
 /// One login's place among those of its caller.
 struct Place<'t> {
@@ -262,7 +271,7 @@ struct Place<'t> {
 impl Turns {
     fn enter(&self, caller: Caller) -> Result<Place<'_>, TooMany> {
         let mut turns = self.0.lock();
-        let (turn, logins) = turns.entry(caller).or_default();
+        let InFlight { turn, logins } = turns.entry(caller).or_default();
         if *logins >= WAITING_MAX {
             return Err(BUSY);
         }
@@ -274,9 +283,12 @@ impl Turns {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         let mut turns = self.turns.0.lock();
-        match turns.get_mut(&self.caller) {
-            Some((_, logins)) if *logins > 1 => *logins -= 1,
-            _ => _ = turns.remove(&self.caller),
+        if let Some(in_flight) = turns.get_mut(&self.caller)
+            && in_flight.logins > 1
+        {
+            in_flight.logins -= 1;
+        } else {
+            turns.remove(&self.caller);
         }
     }
 }

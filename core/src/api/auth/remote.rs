@@ -126,9 +126,10 @@ impl Remote {
     pub fn must_yield(&self, budget: &Budget, stalled: Duration) -> bool {
         let session = self.session.lock();
         let connection = session.as_ref().map_or(&self.connection, |session| &session.connection);
-        (stalled >= FRAGILE_STALL_TIMEOUT || !self.has_fragile_watch.load(Ordering::Relaxed))
-            && budget
-                .needs_memory_of(&connection.client.memory, self.has_watch.load(Ordering::Relaxed))
+        if stalled < FRAGILE_STALL_TIMEOUT && self.has_fragile_watch.load(Ordering::Relaxed) {
+            return false;
+        }
+        budget.needs_memory_of(&connection.client.memory, self.has_watch.load(Ordering::Relaxed))
     }
 
     pub fn served_only(self, serves: Serves) -> Self {
@@ -158,30 +159,40 @@ impl Remote {
     pub fn identify(
         &self,
         metadata: &HeaderMap,
-        (authenticator, reader, rates): (&Authenticator, &Reader, &Rates),
+        authenticator: &Authenticator,
+        reader: &Reader,
+        rates: &Rates,
     ) -> Result<(Credentials, Arc<Connection>), Fault> {
-        let without_token = |caller, has_unread_token| {
-            let credentials =
-                Credentials { caller, token: None, has_unread_token, expires_s: None };
-            (credentials, Arc::clone(&self.connection))
+        let token = match token(metadata) {
+            Some(token) if reader.status.auth().is_enabled() => token,
+            unread => {
+                let uses_certificate =
+                    self.caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);
+                let caller = if uses_certificate { self.caller.clone() } else { Caller::Anonymous };
+                let credentials = Credentials {
+                    caller: Some(caller),
+                    token: None,
+                    has_unread_token: unread.is_some(),
+                    expires_s: None,
+                };
+                return Ok((credentials, Arc::clone(&self.connection)));
+            }
         };
-        let token = token(metadata);
-        let Some(token) = token.filter(|_| reader.status.auth().is_enabled()) else {
-            let is_own = self.caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);
-            let caller = if is_own { self.caller.clone() } else { Caller::Anonymous };
-            return Ok(without_token(Some(caller), token.is_some()));
-        };
+
         let mut session = self.session.lock();
-        // In constant time: a proxy sends the tokens of several clients on one connection.
-        let is_known = |it: &&Session| {
-            verify_slices_are_equal(&it.token, token).is_ok()
-                && authenticator.is_fresh(&it.verified)
-        };
-        if let Some(known) = session.as_ref().filter(is_known) {
+        // The comparison takes constant time, because a proxy sends the tokens of several clients
+        // on one connection.
+        if let Some(known) = &*session
+            && verify_slices_are_equal(&known.token, token).is_ok()
+            && authenticator.is_fresh(&known.verified)
+        {
             return Ok(known.identity());
         }
+
         let Some(verified) = authenticator.verify(token, reader)? else {
-            return Ok(without_token(None, false));
+            let invalid =
+                Credentials { caller: None, token: None, has_unread_token: false, expires_s: None };
+            return Ok((invalid, Arc::clone(&self.connection)));
         };
         let connection = match &verified.caller {
             Caller::User { name, .. } => Arc::new(

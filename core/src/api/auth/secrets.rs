@@ -20,17 +20,20 @@ pub struct Secrets {
 impl Secrets {
     pub fn load(settings: &Settings) -> Result<Self, Vec<ConfigError>> {
         let mut warnings = Vec::new();
-        let mut read = |password: Option<&Password>, variable: &str, then: &str| {
+        let mut read = |password: Option<&Password>, variable: &str, further_remedy: &str| {
             let Some(password) = password else { return Ok(None) };
             let suffix = if matches!(password, Password::File(_)) { "_FILE" } else { "" };
             let finding =
                 |why, remedy| settings.finding(&format!("{variable}{suffix}"), why, remedy);
-            let remove = format!("unless that is intended, remove the character{then}");
+            let remove = format!("unless that is intended, remove the character{further_remedy}");
             let text = password_text(password)
                 .map_err(|why| finding(why, "name a file that has only the password"))?;
-            warnings.extend(invisible_in_password(&text).map(|why| finding(why, &remove)));
+            if let Some(why) = invisible_in_password(&text) {
+                warnings.push(finding(why, &remove));
+            }
             Ok::<_, ConfigError>(Some(text))
         };
+
         let reset = ", and if root already exists, run `metastore-core root-password`";
         let root = read(settings.auth.root_password.as_ref(), "METASTORE_ROOT_PASSWORD", reset);
         let follow = &settings.follow;
@@ -38,15 +41,24 @@ impl Secrets {
         // Each connection to the source reads these files again.
         if !follow.urls.is_empty() {
             let password = follow.login.as_ref().map(|login| &login.password);
-            errors.extend(read(password, "METASTORE_FOLLOW_PASSWORD", "").err());
-            errors.extend(Outgoing::load(&follow.tls, &settings.tls).err().map(|it| *it));
+            if let Err(error) = read(password, "METASTORE_FOLLOW_PASSWORD", "") {
+                errors.push(error);
+            }
+            if let Err(error) = Outgoing::load(&follow.tls, &settings.tls) {
+                errors.push(*error);
+            }
         }
         match (Authenticator::new(&settings.auth), root) {
             (Ok(authenticator), Ok(root_password)) if errors.is_empty() => {
                 Ok(Self { authenticator: Arc::new(authenticator), root_password, warnings })
             }
-            (first, second) => {
-                errors.extend(first.err().into_iter().chain(second.err()));
+            (authenticator, root) => {
+                if let Err(error) = authenticator {
+                    errors.push(error);
+                }
+                if let Err(error) = root {
+                    errors.push(error);
+                }
                 Err(errors)
             }
         }

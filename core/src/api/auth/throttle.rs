@@ -94,10 +94,11 @@ impl Throttle {
         self.sweep(now);
         let record = match self.origin(address) {
             Origin::Host(host) => self.hosts.get(&host).map(|known| known.get(user)),
-            Origin::Network(network) => {
-                let shared = (self.networks.len() >= ADDRESSES_MAX).then_some(self.other_networks);
-                self.networks.get(&network).map(|known| known.get(user)).or(shared)
-            }
+            Origin::Network(network) => match self.networks.get(&network) {
+                Some(known) => Some(known.get(user)),
+                None if self.networks.len() >= ADDRESSES_MAX => Some(self.other_networks),
+                None => None,
+            },
         };
         record.unwrap_or_default().remaining(now).saturating_sub(INTERVAL * (FREE_FAILURES - 1))
     }
@@ -121,8 +122,9 @@ impl Throttle {
 
     fn origin(&self, address: IpAddr) -> Origin {
         let IpAddr::V6(host) = address else { return Origin::Network(address.into()) };
-        let ends = [host.to_bits() >> 64 << 64, host.to_bits() | u128::from(u64::MAX)];
-        let [first, last] = ends.map(Ipv6Addr::from_bits);
+        // These are the first and the last address of the host's /64.
+        let first = Ipv6Addr::from_bits(host.to_bits() >> 64 << 64);
+        let last = Ipv6Addr::from_bits(host.to_bits() | u128::from(u64::MAX));
         let has_space =
             self.hosts.len() < ADDRESSES_MAX && self.hosts.range(first..=last).count() < HOSTS_MAX;
         if has_space || self.hosts.contains_key(&host) {

@@ -205,7 +205,7 @@ impl Call {
     pub async fn outcome_of<T>(&self, task: JoinHandle<Result<T, Status>>) -> Result<T, Status> {
         let mut withdrawal = Withdrawal(Some(self));
         let outcome = task.await;
-        withdrawal.0 = None;
+        withdrawal.disarm();
         outcome.map_err(|_stopping| Status::from(status::STOPPED))?
     }
 
@@ -225,6 +225,12 @@ impl Call {
 /// When dropped, withdraws the proposal of the call.
 struct Withdrawal<'c>(Option<&'c Call>);
 
+impl Withdrawal<'_> {
+    fn disarm(&mut self) {
+        self.0 = None;
+    }
+}
+
 impl Drop for Withdrawal<'_> {
     fn drop(&mut self) {
         if let Some(call) = self.0
@@ -240,8 +246,9 @@ fn identify(
     remote: &Remote,
     metadata: &HeaderMap,
 ) -> Result<(Credentials, Arc<Connection>), Status> {
-    let parts = (&*context.auth, &context.replica.reader, &context.admission.rates);
-    remote.identify(metadata, parts).map_err(|fault| status::fault(&fault))
+    remote
+        .identify(metadata, &context.auth, &context.replica.reader, &context.admission.rates)
+        .map_err(|fault| status::fault(&fault))
 }
 
 /// When the client stops waiting for the response.
@@ -254,7 +261,10 @@ pub(crate) fn deadline(metadata: &HeaderMap) -> Option<Instant> {
 fn timeout(value: &HeaderValue) -> Option<Duration> {
     let (digits, unit) = value.to_str().ok()?.split_at_checked(value.len().checked_sub(1)?)?;
     let is_number = digits.len() <= 8 && digits.bytes().all(|digit| digit.is_ascii_digit());
-    let count: u64 = digits.parse().ok().filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+    let count: u64 = digits.parse().ok()?;
     Some(match unit {
         "H" => Duration::from_secs(count * 3600),
         "M" => Duration::from_secs(count * 60),

@@ -163,8 +163,13 @@ impl Context {
             permits: Arc::default(),
             busiest: Busiest::default(),
         };
-        let (abuse, refusals, slow) = Default::default();
-        let telemetry = Telemetry { metrics, abuse, refusals, slow, traces };
+        let telemetry = Telemetry {
+            metrics,
+            abuse: Abuse::default(),
+            refusals: Refusals::default(),
+            slow: SlowCalls::default(),
+            traces,
+        };
         Self {
             identity,
             replica,
@@ -227,7 +232,7 @@ impl Context {
     /// Whether another member leads, as far as this one knows, and cannot be reached.
     pub fn has_lost_leader(&self) -> bool {
         let leader = self.replica.status.leader();
-        ![0, self.identity.member_id].contains(&leader) && !self.is_connected(leader)
+        leader != 0 && leader != self.identity.member_id && !self.is_connected(leader)
     }
 
     /// Whether this member leads, or knows a leader to which it is connected.
@@ -288,15 +293,17 @@ impl Context {
                  reaches it can read and change all keys; use only https:// in \
                  METASTORE_LISTEN_PEER_URLS, with METASTORE_PEER_TRUSTED_CA_FILE",
             )
-        } else {
-            (takes_any_name && ca(client) == ca(peer)).then_some(
+        } else if takes_any_name && ca(client) == ca(peer) {
+            Some(
                 "auth is on, but both ports trust the same CA, so a client's certificate is good as \
                  a member's; set METASTORE_PEER_CERT_ALLOWED_CN, or give the members their own CA",
             )
+        } else {
+            None
         }
     }
 
-    /// This member's id too, if it votes.
+    /// The ids of all voters, including this member if it votes.
     pub(crate) fn voter_ids(&self) -> Vec<u64> {
         let members = self.replica.status.members();
         members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect()
@@ -316,8 +323,8 @@ impl Context {
     /// The time in which a majority of the voters has completed its newest sync.
     fn quorum_sync(&self) -> Duration {
         let status = &self.replica.status;
-        let of = |id| self.peers.get(id).map_or(status.last_sync_us(), |peer| peer.sync_us());
-        let mut syncs: Vec<_> = self.voter_ids().into_iter().map(of).collect();
+        let sync_us = |id| self.peers.get(id).map_or(status.last_sync_us(), |peer| peer.sync_us());
+        let mut syncs: Vec<_> = self.voter_ids().into_iter().map(sync_us).collect();
         syncs.sort_unstable();
         Duration::from_micros(syncs.get(syncs.len() / 2).copied().unwrap_or_default())
     }
@@ -332,7 +339,7 @@ impl Context {
                 self.telemetry.refusals.summarize();
             }
             let warning = self.open_peer_port();
-            if let (false, Some(warning)) = (was_open, warning) {
+            if !was_open && let Some(warning) = warning {
                 tracing::warn!("{warning}");
             }
             was_open = warning.is_some();
@@ -380,10 +387,10 @@ impl Context {
     /// replaces a member with lost data does not count: it is unfit until it is promoted
     /// automatically.
     pub fn serves_as_learner(&self) -> bool {
-        let own = |member: &Member| member.id == self.identity.member_id;
+        let is_this = |member: &Member| member.id == self.identity.member_id;
         let status = &self.replica.status;
         status.role() == Role::Learner
-            && status.members().iter().any(|member| own(member) && !member.is_joining)
+            && status.members().iter().any(|member| is_this(member) && !member.is_joining)
     }
 
     /// All metrics in the Prometheus text format.
@@ -395,9 +402,13 @@ impl Context {
         let mut text =
             self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);
         // Only a wrong constant could cause an error.
-        text.extend(self.public_usage().and_then(|it| usage::metrics_text(&it).ok()));
-        text.extend(usage::quotas::metrics_text(&usage::quotas::report(status)).ok());
-        text.extend(self.standby_report().and_then(|it| standby::metrics_text(&it).ok()));
+        if let Some(report) = self.public_usage() {
+            text += &usage::metrics_text(&report).unwrap_or_default();
+        }
+        text += &usage::quotas::metrics_text(&usage::quotas::report(status)).unwrap_or_default();
+        if let Some(report) = self.standby_report() {
+            text += &standby::metrics_text(&report).unwrap_or_default();
+        }
         text
     }
 

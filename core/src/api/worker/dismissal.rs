@@ -22,21 +22,22 @@ impl Context {
     /// Why linearizable reads do not complete, if they do not.
     pub fn read_failure(&self) -> Option<String> {
         let status = &self.replica.status;
-        self.readiness.is_stalled().then(|| {
-            let cause = if status.leader() == 0 {
-                "there is no leader"
-            } else if !status.local_read().0 {
-                "the store cannot be read"
-            } else if status.commit_index() > status.applied_index() {
-                "committed entries are not applied yet"
-            } else if status.reads_are_linear() {
-                "a serving thread is blocked"
-            } else {
-                "ReadIndex requests get no response"
-            };
-            let seconds = self.readiness.timeout.as_secs();
-            format!("no linearizable read has completed for {seconds}s: {cause}")
-        })
+        if !self.readiness.is_stalled() {
+            return None;
+        }
+        let cause = if status.leader() == 0 {
+            "there is no leader"
+        } else if !status.local_read().0 {
+            "the store cannot be read"
+        } else if status.commit_index() > status.applied_index() {
+            "committed entries are not applied yet"
+        } else if status.reads_are_linear() {
+            "a serving thread is blocked"
+        } else {
+            "ReadIndex requests get no response"
+        };
+        let seconds = self.readiness.timeout.as_secs();
+        Some(format!("no linearizable read has completed for {seconds}s: {cause}"))
     }
 
     /// Why this member cannot catch up with a leader now, if it cannot.
@@ -52,9 +53,12 @@ impl Context {
     /// Why all streams end. A client of a Service cannot choose another member by itself, so a pod
     /// also ends those that require no leader.
     fn reason_to_shed(&self) -> Option<String> {
-        let unfit = self.replica.status.unfit().map(|why| why.to_string());
-        let may_shed = || self.settings().pod.is_some() && !self.readiness.are_disks_stalled();
-        unfit.or_else(|| self.read_failure().filter(|_| may_shed()))
+        if let Some(why) = self.replica.status.unfit() {
+            return Some(why.to_string());
+        }
+        let failure = self.read_failure()?;
+        let may_shed = self.settings().pod.is_some() && !self.readiness.are_disks_stalled();
+        may_shed.then_some(failure)
     }
 
     /// Whether calls that require a leader are refused.
@@ -65,7 +69,7 @@ impl Context {
             u128::from(clock::monotonic_ms().abs_diff(since_ms))
                 < self.leaderless_timeout().as_millis()
         });
-        let lacks_leader = state.leader == 0 && !expects_leader || self.readiness.is_stalled();
+        let lacks_leader = (state.leader == 0 && !expects_leader) || self.readiness.is_stalled();
         lacks_leader && !self.readiness.are_disks_stalled()
     }
 
@@ -125,9 +129,13 @@ impl Context {
             for _ in 0..TICKS_PER_DISMISSAL {
                 sleep(TICK).await;
                 self.readiness.tick();
-                leaderless_since = (self.replica.status.leader() == 0)
-                    .then(|| leaderless_since.unwrap_or_else(Instant::now));
+                if self.replica.status.leader() == 0 {
+                    leaderless_since.get_or_insert_with(Instant::now);
+                } else {
+                    leaderless_since = None;
+                }
             }
+
             let sheds = self.reason_to_shed().is_some();
             if sheds {
                 self.is_shedding.notify_waiters();
@@ -135,16 +143,21 @@ impl Context {
             let limit = self.leaderless_timeout();
             let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= limit);
             let refuses =
-                sheds || (is_leaderless || self.readiness.is_stalled()) && self.lacks_leader();
+                sheds || ((is_leaderless || self.readiness.is_stalled()) && self.lacks_leader());
             if refuses {
                 self.is_leaderless.notify_waiters();
             }
             self.readiness.set_refuses_keep_alives(refuses);
+
             let status = &self.replica.status;
             let has_advanced = status.visible_revision() > revision;
             let misses =
                 self.following.misses_revisions(status, &self.settings().follow, has_advanced);
-            missing_since = misses.then(|| missing_since.unwrap_or_else(Instant::now));
+            if misses {
+                missing_since.get_or_insert_with(Instant::now);
+            } else {
+                missing_since = None;
+            }
             let is_stale = missing_since.is_some_and(|since| since.elapsed() >= limit);
             self.is_stale.send_if_modified(|was| replace(was, is_stale) != is_stale);
             logged.update(&self);
@@ -167,7 +180,8 @@ impl Logged {
         let status = &context.replica.status;
         // The consensus thread logs the other reasons to be unfit, and cannot log this one.
         let hangs = status.disk_hangs();
-        match (replace(&mut self.disk, hangs), hangs) {
+        let has_hung = replace(&mut self.disk, hangs);
+        match (has_hung, hangs) {
             (false, true) => tracing::error!(
                 operation = status.operation().0.name(),
                 "the disk of this member hangs; check the disk"
@@ -175,13 +189,18 @@ impl Logged {
             (true, false) => tracing::info!("the disk answers again"),
             _ => {}
         }
+
         let refuses = status.unfit() == Some(Unfit::DiskHangs);
-        if !replace(&mut self.refuses, refuses) && refuses {
+        let has_refused = replace(&mut self.refuses, refuses);
+        if refuses && !has_refused {
             tracing::warn!(
                 "other members can serve, so this one refuses clients until its disk responds"
             );
         }
-        match (replace(&mut self.is_stale, context.is_stale()), self.is_stale) {
+
+        let is_stale = context.is_stale();
+        let was_stale = replace(&mut self.is_stale, is_stale);
+        match (was_stale, is_stale) {
             (false, true) => tracing::warn!(
                 "this member does not receive the source's revisions, so it ends the watches that \
                  require a leader"
@@ -189,6 +208,7 @@ impl Logged {
             (true, false) => tracing::info!("this member serves all watches again"),
             _ => {}
         }
+
         let failures = [
             (&mut self.reads, context.read_failure(), "linearizable reads complete again"),
             (
@@ -198,7 +218,8 @@ impl Logged {
             ),
         ];
         for (is_logged, failure, recovery) in failures {
-            match (replace(is_logged, failure.is_some()), failure) {
+            let was_logged = replace(is_logged, failure.is_some());
+            match (was_logged, failure) {
                 (false, Some(reason)) => tracing::warn!(reason, "this member is not ready"),
                 (true, None) => tracing::info!("{recovery}"),
                 _ => {}

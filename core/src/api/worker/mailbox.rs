@@ -79,9 +79,13 @@ impl Mailbox {
     ) -> bool {
         let Inner { mail, revision, awaited } = &mut *self.inner.lock();
         let is_awaited = *revision < *awaited;
-        *revision = events.batches.last().map_or(*revision, |batch| batch.revision);
+        if let Some(newest) = events.batches.last() {
+            *revision = newest.revision;
+        }
         mail.outcomes.extend(outcomes);
-        mail.rounds.extend(round);
+        if let Some(round) = round {
+            mail.rounds.push(round);
+        }
         mail.batches.extend_from_slice(events.batches);
         mail.event_bytes += events.bytes;
         let bytes_max = event_bytes_max();

@@ -135,9 +135,10 @@ impl Queues {
             inner.gap(gap);
         }
         for batch in batches {
-            match batch.is_spilled {
-                true => inner.gap(batch.revision),
-                false => inner.follow(&batch.events),
+            if batch.is_spilled {
+                inner.gap(batch.revision);
+            } else {
+                inner.follow(&batch.events);
             }
         }
         if rights_have_changed {
@@ -173,9 +174,10 @@ impl Queues {
         let Some(bytes_max) = begun else { return Ok(true) };
         let read = reader.queue(range, bytes_max);
         let mut inner = self.inner.lock();
-        let (queue, revision) = read.inspect_err(|_fault| {
+        if read.is_err() {
             inner.change(id, |name, _| name.mirror.invalidate());
-        })?;
+        }
+        let (queue, revision) = read?;
         let fits = !queue.is_exhausted();
         inner.change(id, |name, bytes_max| name.mirror.finish_load(queue, revision, bytes_max));
         Ok(fits)
@@ -190,15 +192,15 @@ impl Inner {
         change: impl FnOnce(&mut Name, usize) -> T,
     ) -> Option<T> {
         let name = self.names.get_mut(&id)?;
-        let own = name.mirror.queue().bytes();
+        let bytes_before = name.mirror.queue().bytes();
         let was_current = name.mirror.is_current();
-        self.bytes -= own;
+        self.bytes -= bytes_before;
         let always = MIRROR_BYTES_ALWAYS + name.range.start().len();
         let free = MIRRORS_BYTES.saturating_sub(self.bytes).min(MIRROR_BYTES);
-        let changed = change(name, free.max(always).max(own));
+        let changed = change(name, free.max(always).max(bytes_before));
         self.bytes += name.mirror.queue().bytes();
         if was_current && !name.mirror.is_current() {
-            // Any of them reads the store again.
+            // One of the woken calls reads the store again.
             name.wake_all();
         }
         Some(changed)
@@ -342,13 +344,13 @@ impl Registration {
 
     /// Whether a cancelled call of this member is deleting the key.
     pub fn is_being_deleted(&self) -> bool {
-        self.group(|group| group.leaving > 0)
+        self.with_group(|group| group.leaving > 0)
     }
 
     /// Notes that the client is told that `place` holds the lock, so that no other call with its
     /// lease deletes it. Returns `false` if one is deleting it already.
     pub fn grant(&self, place: &Place) -> bool {
-        self.group(|group| {
+        self.with_group(|group| {
             if group.leaving == 0 {
                 group.granted = place.create;
             }
@@ -359,15 +361,18 @@ impl Registration {
     /// Notes that this call deletes `place`. Returns `false` if it must not, because another call
     /// was granted it.
     pub fn leave(&mut self, place: &Place) -> bool {
-        self.is_leaving = self.group(|group| {
+        self.is_leaving = self.with_group(|group| {
             let may_leave = group.granted != place.create;
-            group.leaving += usize::from(may_leave);
+            if may_leave {
+                group.leaving += 1;
+            }
             may_leave
         });
         self.is_leaving
     }
 
-    fn group(&self, change: impl FnOnce(&mut Group) -> bool) -> bool {
+    /// Calls `change` with this call's group while the lock is held, and returns its result.
+    fn with_group(&self, change: impl FnOnce(&mut Group) -> bool) -> bool {
         let names = &mut self.queues.inner.lock().names;
         names.get_mut(&self.id).and_then(|name| name.groups.get_mut(&self.key)).is_some_and(change)
     }
@@ -379,7 +384,9 @@ impl Drop for Registration {
         let Some(name) = inner.names.get_mut(&self.id) else { return };
         let Some(group) = name.groups.get_mut(&self.key) else { return };
         group.registrations -= 1;
-        group.leaving -= usize::from(self.is_leaving);
+        if self.is_leaving {
+            group.leaving -= 1;
+        }
         if group.registrations == 0 {
             name.groups.remove(&self.key);
         } else if self.is_leaving && group.leaving == 0 {

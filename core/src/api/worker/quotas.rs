@@ -38,7 +38,7 @@ impl Worker {
         let lists = Arc::clone(&member.quotas.lists());
         if is_near_trial(&lists, command) {
             let lists = Arc::clone(&lists);
-            let count = move |it: &_, command: &_| count_for_trial(it, &lists, command);
+            let count = move |reader: &_, command: &_| count_for_trial(reader, &lists, command);
             // A trial never fails a write.
             drop(self.read_for(call, command, count).await);
         }
@@ -50,7 +50,8 @@ impl Worker {
                 return Ok(reservation);
             }
             let for_read = Arc::clone(&lists);
-            let exact = move |it: &_, command: &_| Reservation::exact(it, &for_read, command);
+            let exact =
+                move |reader: &_, command: &_| Reservation::exact(reader, &for_read, command);
             let refusal = match self.read_for(call, command, exact).await? {
                 Ok(reservation) => return Ok(reservation),
                 Err(refusal) => refusal,

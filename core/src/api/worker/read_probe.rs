@@ -19,18 +19,18 @@ impl Worker {
     pub async fn probe_reads(self: Arc<Self>) {
         let Context { replica, readiness, .. } = &*self.context;
         self.context.until(|state| state.phase == Phase::Serving).await;
-        let pass = readiness.register();
+        let note_read = readiness.register();
         loop {
             if !replica.status.reads_are_linear() {
                 let mut read_index = pin!(self.join_read_round());
                 while timeout(INTERVAL, &mut read_index).await.is_err() {
                     if is_overload(&self.context) {
-                        pass();
+                        note_read();
                     }
                 }
             }
             if replica.reader.get(b"\0").is_ok() {
-                pass();
+                note_read();
             }
             sleep(INTERVAL).await;
         }
@@ -50,6 +50,6 @@ fn is_overload(context: &Context) -> bool {
         readiness.note_overload();
     }
     // No request times out behind a large change (`request_timeout.rs`).
-    is_applying && readiness.is_leader_overloaded()
+    (is_applying && readiness.is_leader_overloaded())
         || status.large_change_at().is_some_and(is_recent)
 }

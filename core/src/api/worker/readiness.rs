@@ -129,8 +129,11 @@ impl Readiness {
     pub fn note_not_accepting(&self, reason: String) {
         let mut noted = self.not_accepting.lock();
         let until = Instant::now();
-        let ongoing = noted.take().filter(|it| it.until.elapsed() < NOT_ACCEPTING_GAP);
-        *noted = Some(NotAccepting { reason, since: ongoing.map_or(until, |it| it.since), until });
+        let since = match noted.take() {
+            Some(earlier) if earlier.until.elapsed() < NOT_ACCEPTING_GAP => earlier.since,
+            _ => until,
+        };
+        *noted = Some(NotAccepting { reason, since, until });
     }
 
     /// Records that a connection was refused at the limit. That does not make the member unready.
@@ -140,10 +143,9 @@ impl Readiness {
 
     /// A warning if a connection was recently refused.
     pub fn refusal_warning(&self) -> Option<&'static str> {
-        self.last_refusal
-            .lock()
-            .filter(|(at, _)| at.elapsed() < REFUSAL_SHOWN)
-            .map(|(_, reason)| reason)
+        let last_refusal = self.last_refusal.lock();
+        let (refused_at, reason) = (*last_refusal)?;
+        (refused_at.elapsed() < REFUSAL_SHOWN).then_some(reason)
     }
 
     /// Why new clients cannot connect.

@@ -24,7 +24,8 @@ impl Context {
     ) -> Result<(Change, Vec<Warning>), Vec<ConfigError>> {
         let mut last_sent = self.sidecar_variables.lock();
         let has_file = self.settings().env_file.is_some();
-        let variables = variables.or_else(|| last_sent.clone().filter(|_| !has_file));
+        let variables =
+            if variables.is_none() && !has_file { last_sent.clone() } else { variables };
         let (fresh, warnings) = (self.hooks.read)(variables.clone())?;
         *last_sent = variables;
         let mut change = self.settings().change_to(&fresh);
@@ -51,11 +52,15 @@ impl Worker {
         &self,
         variables: Option<Variables>,
     ) -> Result<(Change, Vec<Warning>), Vec<ConfigError>> {
-        let reloaded = self.context.change_settings(variables).inspect_err(|errors| {
-            tracing::error!("the new settings have errors: the old ones stay in effect");
-            errors.iter().for_each(|error| tracing::warn!("{error}"));
-        })?;
-        let Change { now, later, lost, .. } = &reloaded.0;
+        let (change, warnings) = match self.context.change_settings(variables) {
+            Ok(reloaded) => reloaded,
+            Err(errors) => {
+                tracing::error!("the new settings have errors: the old ones stay in effect");
+                errors.iter().for_each(|error| tracing::warn!("{error}"));
+                return Err(errors);
+            }
+        };
+        let Change { now, later, lost, .. } = &change;
         lost.iter().for_each(|warning| tracing::warn!("{warning}"));
         if !(now.is_empty() && later.is_empty()) {
             tracing::info!(?now, at_next_start = ?later, "settings were reloaded");
@@ -63,16 +68,17 @@ impl Worker {
         if now.iter().any(|name| QUOTA.contains(name)) {
             self.clear_quota_alarm().await;
         }
-        Ok(reloaded)
+        Ok((change, warnings))
     }
 
     /// Clears the alarm NOSPACE if this member's quota has raised it, and the data fits now.
     /// Returns `false` if that has failed.
     pub async fn clear_quota_alarm(&self) -> bool {
         let Some(command) = self.context.replica.quota.alarm_to_clear() else { return true };
-        let cleared = self.propose(command, AS_MEMBER).await.inspect_err(|error| {
+        let cleared = self.propose(command, AS_MEMBER).await;
+        if let Err(error) = &cleared {
             tracing::warn!(error = error.to_string(), "cannot clear the alarm NOSPACE now");
-        });
+        }
         cleared.is_ok()
     }
 }

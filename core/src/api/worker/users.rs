@@ -78,8 +78,8 @@ impl Worker {
         let members = status.members();
         let mut unknown = None;
         for member in members.iter().filter(|member| member.id != context.identity.member_id) {
-            match context.peers.get(member.id).filter(|it| it.is_linked()).and_then(|it| it.level())
-            {
+            let peer = context.peers.get(member.id).filter(|peer| peer.is_linked());
+            match peer.and_then(|peer| peer.level()) {
                 Some(level) if level < required => {
                     return Some(Unready::Older(member.name.clone()));
                 }
@@ -108,6 +108,7 @@ impl Worker {
                 let renewal = Command::Tokens(TokenChange::Renew(hashes.to_vec()));
                 has_failed = has_failed || self.propose(renewal, AS_MEMBER).await.is_err();
                 if has_failed {
+                    // These tokens are reported again in the next period.
                     hashes.iter().for_each(|hash| drop(auth.in_use.note(*hash)));
                 }
             }

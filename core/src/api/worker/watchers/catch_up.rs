@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout_at};
 
-use super::long::{self, Fragments, Measured, Measuring};
+use super::long::{self, Fragments, Lengths, Measured, Measuring};
 use super::pacing::in_turn;
 use super::round::Origin;
-use super::watching::{Inner, Watching};
+use super::watching::{InFragments, Inner, Watching};
 use super::{encode, outbox};
 use crate::api::limits::{Share, Supply, Turn};
 use crate::api::status;
@@ -39,7 +39,8 @@ impl Watching {
                 if self.read_pools().misses.are_recent() {
                     self.preload_pass().await;
                 }
-                if !in_turn(|| self.pass()).await && !measures_more {
+                let reads_more = in_turn(|| self.pass()).await;
+                if !reads_more && !measures_more {
                     break;
                 }
             }
@@ -98,9 +99,8 @@ impl Inner {
             }
         }
         let mut lagging = self.hub.lagging_streams().filter_map(|id| self.streams.get(&id));
-        lagging
-            .any(|stream| stream.outbox.has_space(Supply::Exhausted))
-            .then(|| self.memory.another())
+        let has_space = lagging.any(|stream| stream.outbox.has_space(Supply::Exhausted));
+        has_space.then(|| self.memory.another())
     }
 
     fn end_all(&self, fault: &Fault) {
@@ -168,10 +168,11 @@ impl Inner {
                 let Some((owner, now)) = self.owner(id) else { continue };
                 owner.got_events = true;
                 now.context.telemetry.metrics.events.inc_by(count);
-                if let Some(chunk) =
-                    kept.as_ref().filter(|_| owner.outbox.has_space(now.memory.supply()))
+                if let Some(chunk) = &kept
+                    && owner.outbox.has_space(now.memory.supply())
                 {
-                    owner.send_joined(now, chunk.clone(), revision, false);
+                    let is_alone = false;
+                    owner.send_joined(now, chunk.clone(), revision, is_alone);
                     self.gathering.insert(id);
                     continue;
                 }
@@ -196,10 +197,10 @@ impl Inner {
                         completed,
                     };
                     owner.outbox.push_fragments(fragments.into_stream(), count);
-                    self.in_fragments.insert(id, (revision, outcome));
+                    self.in_fragments.insert(id, InFragments { revision, outcome });
                 } else {
-                    let response =
-                        long::whole(header, watch_id, &events, &spec, (len, longest), memory);
+                    let lengths = Lengths { total: len, longest };
+                    let response = long::whole(header, watch_id, &events, &spec, lengths, memory);
                     owner.outbox.push_events(response, count);
                 }
             }
@@ -216,13 +217,15 @@ impl Inner {
     /// Lets the watchers continue that have all their fragments, and removes those whose revision
     /// was compacted meanwhile.
     fn continue_after_fragments(&mut self) {
-        for (id, (revision, mut outcome)) in std::mem::take(&mut self.in_fragments) {
-            match outcome.try_recv() {
+        for (id, mut sending) in std::mem::take(&mut self.in_fragments) {
+            match sending.outcome.try_recv() {
                 Ok(()) => {
-                    self.hub.passed(id, revision);
+                    self.hub.passed(id, sending.revision);
                     self.notify_caught_up(id);
                 }
-                Err(TryRecvError::Empty) => _ = self.in_fragments.insert(id, (revision, outcome)),
+                Err(TryRecvError::Empty) => {
+                    self.in_fragments.insert(id, sending);
+                }
                 Err(TryRecvError::Closed) => {
                     self.hub.cancel(id);
                     self.remove(id);

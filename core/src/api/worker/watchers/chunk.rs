@@ -53,8 +53,8 @@ impl ChunkBuilder {
 
     /// The events are charged to `memory` until the last stream has sent them.
     pub(super) fn finish(self, mut memory: Share) -> Chunk {
-        memory
-            .resize(CHUNK_BYTES + self.bytes.capacity() + size_of_val(self.boundaries.as_slice()));
+        let boundaries_bytes = size_of_val(self.boundaries.as_slice());
+        memory.resize(CHUNK_BYTES + self.bytes.capacity() + boundaries_bytes);
         Chunk::new(memory.attach(self.bytes), self.boundaries)
     }
 }
@@ -124,7 +124,8 @@ impl Chunk {
 
     /// Removes the events that fit into `bytes`, but at least `least`.
     pub(super) fn take_events(&mut self, bytes: usize, least: usize) -> Option<Self> {
-        Some(self.take(self.fitting(bytes).max(least))).filter(|taken| taken.count() > 0)
+        let taken = self.take(self.fitting(bytes).max(least));
+        if taken.count() > 0 { Some(taken) } else { None }
     }
 
     fn take(&mut self, count: usize) -> Self {
@@ -133,6 +134,7 @@ impl Chunk {
         taken
     }
 
+    /// The number of events, from the first on, that fit into `bytes`.
     fn fitting(&self, bytes: usize) -> usize {
         let start = self.offset(self.events.start);
         self.boundaries().partition_point(|it| it.end - start <= bytes)

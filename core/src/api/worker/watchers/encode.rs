@@ -17,6 +17,8 @@ const EVENT_KV_TAG: u8 = (2 << 3) | 2;
 const EVENT_PREV_TAG: u8 = (3 << 3) | 2;
 const KEY_TAG: u8 = (1 << 3) | 2;
 const MODIFIED_TAG: u8 = 3 << 3;
+/// The type of a delete event. That of a put is 0, which is not encoded.
+const DELETE_TYPE: u8 = 1;
 
 /// Encodes events, so that responses can take any part of them.
 pub(super) fn chunk(events: &[&Event], with_previous: bool, memory: Share) -> Chunk {
@@ -48,7 +50,7 @@ pub(crate) fn len(event: &Event, with_previous: bool) -> usize {
 }
 
 fn event_len(event: &Event, with_previous: bool) -> usize {
-    let previous = event.previous.as_ref().filter(|_| with_previous);
+    let previous = if with_previous { event.previous.as_ref() } else { None };
     let kind_len = if event.is_delete() { 2 } else { 0 };
     let previous_len = previous.map_or(0, |it| message_len(message_kv_len(&event.key, it)));
     kind_len + message_len(kv_len(event)) + previous_len
@@ -64,7 +66,7 @@ fn kv_len(event: &Event) -> usize {
 fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
     let len = event_len(event, with_previous);
     let kv_len = kv_len(event);
-    let previous = event.previous.as_ref().filter(|_| with_previous);
+    let previous = if with_previous { event.previous.as_ref() } else { None };
     put_head(out, EVENTS_TAG, len);
     match &event.version {
         Some(version) => {
@@ -72,7 +74,7 @@ fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
             put_kv(out, &event.key, version);
         }
         None => {
-            out.put_slice(&[EVENT_TYPE_TAG, 1]);
+            out.put_slice(&[EVENT_TYPE_TAG, DELETE_TYPE]);
             put_head(out, EVENT_KV_TAG, kv_len);
             put_key(out, &event.key);
             out.put_u8(MODIFIED_TAG);

@@ -50,19 +50,28 @@ struct Found {
     longest: usize,
     count: u64,
     /// The positions of the first and the last event.
-    span: (Revision, Revision),
+    first: Revision,
+    last: Revision,
     /// The events, unless there was no space for one of them.
     kept: Option<ChunkBuilder>,
 }
 
 impl Found {
     fn new(at: Revision) -> Self {
-        Self { len: 0, longest: 0, count: 0, span: (at, at), kept: Some(ChunkBuilder::default()) }
+        Self {
+            len: 0,
+            longest: 0,
+            count: 0,
+            first: at,
+            last: at,
+            kept: Some(ChunkBuilder::default()),
+        }
     }
 
     fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
         let len = encode::len(event, prev_kv);
-        if len > *space && self.kept.take().is_some() {
+        if len > *space && self.kept.is_some() {
+            self.kept = None;
             *space += self.len;
         }
         if let Some(kept) = &mut self.kept {
@@ -72,7 +81,7 @@ impl Found {
         self.len += len;
         self.longest = self.longest.max(len);
         self.count += 1;
-        self.span.1 = event.at;
+        self.last = event.at;
     }
 }
 
@@ -94,7 +103,9 @@ pub(super) struct Measured {
 impl Measuring {
     pub(crate) fn new(LongRevision { events, watchers }: LongRevision) -> Self {
         let mut registry = Registry::default();
-        watchers.iter().for_each(|(spec, id)| _ = registry.add(spec, *id));
+        for (spec, id) in &watchers {
+            registry.add(spec, *id);
+        }
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
         Self { watchers, registry, found: HashMap::new(), space: BATCH_BYTES_MAX, events }
     }
@@ -114,8 +125,9 @@ impl Measuring {
         for event in &slice {
             registry.find(&event.key, &mut groups);
             for id in &groups {
-                let spec = registry.spec(*id).filter(|spec| spec.wants(event.is_delete()));
-                if let Some(spec) = spec {
+                if let Some(spec) = registry.spec(*id)
+                    && spec.wants(event.is_delete())
+                {
                     let found = found.entry(*id).or_insert_with(|| Found::new(event.at));
                     found.add(event, spec.prev_kv, space);
                 }
@@ -126,33 +138,34 @@ impl Measuring {
 
     /// The messages to send, after the last slice.
     pub(super) fn finish(&mut self, memory: &Share) -> Vec<Measured> {
-        let measured =
-            self.found.drain().filter_map(|(id, Found { len, longest, count, span, kept })| {
-                let spec = self.registry.spec(id)?.clone();
-                let watchers = self.registry.watchers(id).collect();
-                let kept =
-                    kept.filter(|_| memory.can_grow(len)).map(|kept| kept.finish(memory.another()));
-                Some(Measured {
-                    watchers,
-                    spec,
-                    len,
-                    longest,
-                    count,
-                    events: self.events.between(span),
-                    kept,
-                })
-            });
-        measured.collect()
+        let mut measured = Vec::new();
+        for (id, Found { len, longest, count, first, last, kept }) in self.found.drain() {
+            let Some(spec) = self.registry.spec(id).cloned() else { continue };
+            let watchers = self.registry.watchers(id).collect();
+            let kept = match kept {
+                Some(kept) if memory.can_grow(len) => Some(kept.finish(memory.another())),
+                _ => None,
+            };
+            let events = self.events.between((first, last));
+            measured.push(Measured { watchers, spec, len, longest, count, events, kept });
+        }
+        measured
     }
 }
 
-/// A response with `len` bytes of events. They are read while it is sent.
+/// The lengths of encoded events.
+pub(super) struct Lengths {
+    pub total: usize,
+    pub longest: usize,
+}
+
+/// A response whose events are read while it is sent.
 pub(super) fn whole(
     header: pb::ResponseHeader,
     watch_id: i64,
     events: &LongEvents,
     spec: &Spec,
-    (len, longest): (usize, usize),
+    lengths: Lengths,
     memory: Share,
 ) -> EncodedResponse {
     let mut events = events.clone();
@@ -163,9 +176,10 @@ pub(super) fn whole(
         }
         read(&mut events, &spec, bytes).map(Some).map_err(|error| status::unreadable(&error))
     };
-    let response = encode::response(header, watch_id, false, Bytes::new());
+    let is_part = false;
+    let response = encode::response(header, watch_id, is_part, Bytes::new());
     EncodedResponse {
-        later: Some(Later { len, longest, next: Box::new(next) }),
+        later: Some(Later { len: lengths.total, longest: lengths.longest, next: Box::new(next) }),
         memory: Some(memory),
         ..response
     }
@@ -217,9 +231,10 @@ impl Fragments {
             };
             self.left = self.left.saturating_sub(slice.len());
             memory.resize(slice.len());
+            let is_part = self.left > 0;
             let response =
-                encode::response(self.header, self.watch_id, self.left > 0, memory.attach(slice));
-            if self.left > 0 {
+                encode::response(self.header, self.watch_id, is_part, memory.attach(slice));
+            if is_part {
                 return Ok((response, Some(self)));
             }
             let _watcher_is_gone = self.completed.send(());

@@ -67,7 +67,10 @@ struct Inner {
     own_bytes: usize,
     memory: Share,
     waker: Option<Waker>,
-    end: Option<Option<Status>>,
+    /// The stream ends after the queued responses.
+    is_ended: bool,
+    /// The error with which it ends, until that is sent.
+    error: Option<Status>,
 }
 
 enum Queued {
@@ -148,7 +151,8 @@ impl Inner {
                     self.queue.push_front(rest);
                 }
                 let header = pb::ResponseHeader { revision, ..header };
-                let response = encode::response(header, watch_id, false, taken.bytes());
+                let is_part = false;
+                let response = encode::response(header, watch_id, is_part, taken.bytes());
                 (Next::Response(response), taken.count())
             }
         };
@@ -170,10 +174,17 @@ impl Outbox {
             own_bytes: 0,
             memory,
             waker: None,
-            end: None,
+            is_ended: false,
+            error: None,
         });
-        let (drained, caught_up, revision) = Default::default();
-        Self { id, inner, drained, caught_up, revision, pending_events }
+        Self {
+            id,
+            inner,
+            drained: Notify::new(),
+            caught_up: Notify::new(),
+            revision: AtomicI64::new(0),
+            pending_events,
+        }
     }
 
     /// The highest revision in a header so far.
@@ -234,7 +245,7 @@ impl Outbox {
     fn enqueue(&self, queued: Queued) {
         let mut inner = self.inner.lock();
         // Other watchers would keep a stream from ever reaching its end.
-        if inner.end.is_some() {
+        if inner.is_ended {
             return;
         }
         inner.bytes += queued.bytes();
@@ -250,7 +261,10 @@ impl Outbox {
     /// Ends the stream after the responses that wait, with an error if there is one.
     pub(crate) fn end(&self, error: Option<Status>) {
         let mut inner = self.inner.lock();
-        inner.end.get_or_insert(error);
+        if !inner.is_ended {
+            inner.is_ended = true;
+            inner.error = error;
+        }
         if let Some(waker) = inner.waker.take() {
             waker.wake();
         }
@@ -296,13 +310,11 @@ impl Drain {
             self.outbox.pending_events.fetch_sub(signed(events), Ordering::Relaxed);
             return Poll::Ready(Some(Ok(next)));
         }
-        match &mut inner.end {
-            Some(error) => Poll::Ready(error.take().map(Err)),
-            None => {
-                inner.waker = Some(cx.waker().clone());
-                Poll::Pending
-            }
+        if inner.is_ended {
+            return Poll::Ready(inner.error.take().map(Err));
         }
+        inner.waker = Some(cx.waker().clone());
+        Poll::Pending
     }
 }
 

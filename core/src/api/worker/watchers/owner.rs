@@ -109,7 +109,8 @@ impl Gathered {
     /// Whether there is memory to wait for more events.
     fn may_grow(&self, is_alone: bool) -> bool {
         let fits_outbox = is_alone && self.bytes < outbox::bytes_max();
-        self.memory.supply() >= if fits_outbox { Supply::Moderate } else { Supply::Ample }
+        let required = if fits_outbox { Supply::Moderate } else { Supply::Ample };
+        self.memory.supply() >= required
     }
 }
 
@@ -149,6 +150,7 @@ impl Owner {
     ) {
         while let Some(next) = chunk.first_revision() {
             let Some(part) = chunk.take_revisions(BATCH_BYTES_MAX - self.gathered_bytes()) else {
+                // The next revision does not fit beside the gathered events, or not even alone.
                 if self.gathered.is_some() {
                     self.send_gathered(now, next - 1);
                 } else if let Some((revision, too_long)) = chunk.take_revision() {
@@ -176,12 +178,13 @@ impl Owner {
         if reached >= self.lowest_header(now).min(now.newest) {
             return true;
         }
-        let gathered = self.gathered.as_mut().filter(|it| it.sampled.at.elapsed() >= OUTRUN_AFTER);
-        gathered.is_some_and(|gathered| {
-            let sample = Sample::of(&self.outbox, reached);
-            let before = std::mem::replace(&mut gathered.sampled, sample);
-            sample.header > before.header && sample.behind >= before.behind
-        })
+        let Some(gathered) = &mut self.gathered else { return false };
+        if gathered.sampled.at.elapsed() < OUTRUN_AFTER {
+            return false;
+        }
+        let sample = Sample::of(&self.outbox, reached);
+        let before = std::mem::replace(&mut gathered.sampled, sample);
+        sample.header > before.header && sample.behind >= before.behind
     }
 
     /// Sends the gathered events, if there are any.
@@ -199,10 +202,10 @@ impl Owner {
             let mut space = self.fragment_bytes(now);
             let mut parts = Vec::new();
             let mut count = 0;
-            while let Some(events) = chunks
-                .peek_mut()
-                .and_then(|chunk| chunk.take_events(space, usize::from(count == 0)))
-            {
+            while let Some(chunk) = chunks.peek_mut() {
+                // A fragment contains at least one event, however long that is.
+                let least = if count == 0 { 1 } else { 0 };
+                let Some(events) = chunk.take_events(space, least) else { break };
                 space = space.saturating_sub(events.len());
                 count += events.count();
                 parts.push(events.bytes());
@@ -210,17 +213,18 @@ impl Owner {
             }
             let mut parts = parts.into_iter();
             let Some(first) = parts.next() else { return };
-            let mut response =
-                encode::response(header, self.watch_id, chunks.peek().is_some(), first);
+            let is_part = chunks.peek().is_some();
+            let mut response = encode::response(header, self.watch_id, is_part, first);
             response.rest.extend(parts);
             self.outbox.push_events(response, count);
         }
     }
 
     fn fragment_bytes(&self, now: Moment<'_>) -> usize {
-        match self.fragments {
-            true => now.context.max_message_bytes().min(BATCH_BYTES_MAX),
-            false => usize::MAX,
+        if self.fragments {
+            now.context.max_message_bytes().min(BATCH_BYTES_MAX)
+        } else {
+            usize::MAX
         }
     }
 

@@ -78,10 +78,8 @@ impl Watching {
     pub(super) async fn preload_pass(&self) -> Option<()> {
         let plan = self.inner.lock().plan_pass()?;
         let reader = self.context.replica.reader.clone();
-        let (plan, keys) = self
-            .read_pools()
-            .read_events(move || reader.keys_of(&plan).map(|keys| (plan, keys)))
-            .await??;
+        let read_keys = move || reader.keys_of(&plan).map(|keys| (plan, keys));
+        let (plan, keys) = self.read_pools().read_events(read_keys).await??;
         let wanted = self.inner.lock().hub.wanted(&plan, &keys);
         if !wanted.is_empty() {
             let reader = self.context.replica.reader.clone();

@@ -6,7 +6,7 @@ use metastore_messages::etcdserverpb as pb;
 
 use super::outbox::Outbox;
 use super::owner::Owner;
-use super::watching::{Inner, Watching};
+use super::watching::{Inner, ProgressRequest, Watching};
 use crate::api::limits::Supply;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
@@ -14,6 +14,8 @@ use crate::api::worker::header;
 
 /// Progress requests of one stream that wait for events. Further ones share the last response.
 const PROGRESS_REQUESTS_MAX: usize = 64;
+/// The watch id of a response that concerns all watchers of its stream.
+const ALL_WATCHERS: i64 = -1;
 
 impl Watching {
     /// Answers a progress request as soon as the stream's watchers have every event that a client
@@ -22,10 +24,11 @@ impl Watching {
         let mut inner = self.inner.lock();
         let target = inner.context.replica.status.writing_revision();
         let requests = &mut inner.progress_requests;
-        let mut own = requests.iter_mut().filter(|(other, _)| other.id() == outbox.id());
-        match own.nth(PROGRESS_REQUESTS_MAX - 1) {
-            Some((_, last_target)) => *last_target = target,
-            None => requests.push((Arc::clone(outbox), target)),
+        let mut of_stream =
+            requests.iter_mut().filter(|request| request.outbox.id() == outbox.id());
+        match of_stream.nth(PROGRESS_REQUESTS_MAX - 1) {
+            Some(last) => last.target = target,
+            None => requests.push(ProgressRequest { outbox: Arc::clone(outbox), target }),
         }
         self.mailbox.expect(target);
         inner.answer_progress();
@@ -35,10 +38,14 @@ impl Watching {
     /// the last call.
     pub fn notify_progress(&self) {
         let mut inner = self.inner.lock();
-        let wanting = inner.owners.iter_mut().filter(|(_, owner)| owner.progress_notify);
-        let due =
-            wanting.filter_map(|(id, it)| (!std::mem::take(&mut it.got_events)).then_some(*id));
-        inner.notifications = due.collect();
+        let mut due = Vec::new();
+        for (id, owner) in inner.owners.iter_mut().filter(|(_, owner)| owner.progress_notify) {
+            if !owner.got_events {
+                due.push(*id);
+            }
+            owner.got_events = false;
+        }
+        inner.notifications = due;
         inner.answer_progress();
     }
 }
@@ -49,14 +56,14 @@ impl Inner {
     pub(super) fn answer_progress(&mut self) {
         let Self { context, hub, owners, streams, progress_requests, notifications, .. } = self;
         let revision = hub.revision();
-        progress_requests.retain(|(outbox, target)| {
+        progress_requests.retain(|ProgressRequest { outbox, target }| {
             let waits = revision < outbox.revision().max(*target);
             let count = streams.get(&outbox.id()).map(|stream| stream.watchers);
             if !waits
                 && outbox.has_space(Supply::Ample)
                 && count == Some(hub.live_count(outbox.id()))
             {
-                send_progress(context, outbox, -1, revision);
+                send_progress(context, outbox, ALL_WATCHERS, revision);
             }
             waits
         });

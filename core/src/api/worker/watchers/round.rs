@@ -79,11 +79,12 @@ impl Round<'_> {
         let offers: Vec<_> = deliveries
             .map(|delivery| Offer {
                 delivery,
-                encoded: None.into(),
-                shared_space: 0.into(),
-                taken: 0.into(),
+                encoded: RefCell::new(None),
+                shared_space: Cell::new(0),
+                taken: Cell::new(0),
             })
             .collect();
+
         let mut recipients = Vec::new();
         for offer in &offers {
             let Some(first) = offer.revision_at(0) else { continue };
@@ -97,19 +98,22 @@ impl Round<'_> {
         }
         // The sort is stable, so of the joined watchers the one with the oldest event stays first.
         recipients.sort_by_key(|it| (it.stream, it.is_joined));
-        let Self { now: Moment { memory, .. }, reserve, .. } = self;
+
+        let memory = self.now.memory;
         for of_stream in recipients.chunk_by(|one, next| one.stream == next.stream) {
             let Some(stream) = of_stream.first().map(|it| it.stream) else { continue };
-            let (each, joined) = of_stream.split_at(of_stream.partition_point(|it| !it.is_joined));
+            let first_joined = of_stream.partition_point(|recipient| !recipient.is_joined);
+            let (separate, joined) = of_stream.split_at(first_joined);
             let supply = memory.supply();
             let uses_reserve = supply == Supply::Exhausted && self.origin == Origin::Live;
-            self.now.memory = if uses_reserve { reserve } else { memory };
+            self.now.memory = if uses_reserve { self.reserve } else { memory };
             let mut space =
                 if self.takes_events(stream, supply) { self.space(of_stream, supply) } else { 0 };
             // Joined revisions come last, because their header is the newest of the round.
-            self.send_each(each, &mut space);
+            self.send_each(separate, &mut space);
             joined.iter().for_each(|recipient| self.send_joined(recipient, &mut space));
         }
+
         // All threads share the counter, so it is updated once for a round.
         let taken: usize = offers.iter().map(|offer| offer.taken.get()).sum();
         if taken > 0 {
@@ -135,7 +139,7 @@ impl Round<'_> {
     fn fit_reserve(&self, recipients: &[Recipient<'_>]) -> bool {
         let mut left = SMALL_MESSAGE_BYTES;
         for recipient in recipients {
-            recipient.offer.pending().take(0, i64::MAX, &mut left);
+            recipient.offer.take_fitting(&mut left);
         }
         left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
     }
@@ -159,7 +163,7 @@ impl Round<'_> {
     fn send_each(&mut self, recipients: &[Recipient<'_>], space: &mut usize) {
         // The usual case requires no allocation.
         if let [only] = recipients {
-            let count = only.offer.pending().take(0, i64::MAX, space);
+            let count = only.offer.take_fitting(space);
             self.send_run(only, 0..count, count);
             return self.finish_each(only, count);
         }
@@ -167,10 +171,14 @@ impl Round<'_> {
         let runs = interleave(&pending, space);
         let mut taken = vec![0; recipients.len()];
         for run in &runs {
-            taken.get_mut(run.watcher).into_iter().for_each(|it| *it = run.events.end);
+            if let Some(count) = taken.get_mut(run.watcher) {
+                *count = run.events.end;
+            }
         }
         for Run { watcher, events } in runs {
-            if let Some((recipient, count)) = recipients.get(watcher).zip(taken.get(watcher)) {
+            if let Some(recipient) = recipients.get(watcher)
+                && let Some(count) = taken.get(watcher)
+            {
                 self.send_run(recipient, events, *count);
             }
         }
@@ -181,7 +189,9 @@ impl Round<'_> {
 
     /// Sends some of the `count` events that the watcher takes in this round.
     fn send_run(&mut self, recipient: &Recipient<'_>, events: Range<usize>, count: usize) {
-        if let Some(owner) = self.owners.get_mut(&recipient.id).filter(|_| count > 0) {
+        if count > 0
+            && let Some(owner) = self.owners.get_mut(&recipient.id)
+        {
             owner.got_events = true;
             owner.send_each(self.now, recipient.offer.first(self.now, count).slice(events));
         }
@@ -197,10 +207,16 @@ impl Round<'_> {
 
     fn send_joined(&mut self, recipient: &Recipient<'_>, space: &mut usize) {
         let Recipient { stream, id, offer, .. } = *recipient;
-        let count = offer.pending().take(0, i64::MAX, space);
-        let reached = self.finish(recipient, count).map_or(offer.delivery.revision, |it| it - 1);
+        let count = offer.take_fitting(space);
+        let reached = match self.finish(recipient, count) {
+            Some(next_needed) => next_needed - 1,
+            None => offer.delivery.revision,
+        };
+        if count == 0 {
+            return;
+        }
         let now = self.now;
-        let Some(owner) = self.owners.get_mut(&id).filter(|_| count > 0) else { return };
+        let Some(owner) = self.owners.get_mut(&id) else { return };
         let is_alone = self.streams.get(&stream).is_some_and(|it| it.watchers == 1);
         owner.got_events = true;
         owner.send_joined(now, offer.first(now, count), reached, is_alone);
@@ -224,6 +240,11 @@ impl Round<'_> {
 impl Offer<'_> {
     fn pending(&self) -> Pending<'_> {
         Pending { events: &self.delivery.events, prev_kv: self.delivery.spec.prev_kv }
+    }
+
+    /// Takes whole revisions while `space` is not used up. Returns the number of their events.
+    fn take_fitting(&self, space: &mut usize) -> usize {
+        self.pending().take(0, i64::MAX, space)
     }
 
     fn revision_at(&self, index: usize) -> Option<i64> {

@@ -59,17 +59,31 @@ pub(super) struct Inner {
     last_stream: StreamId,
     /// Revisions with too many events for memory, whose lengths are being added up.
     pub(super) measuring: VecDeque<Measuring>,
-    /// Watchers whose streams are sending them such a revision in fragments, with that revision.
-    pub(super) in_fragments: BTreeMap<WatcherId, (i64, oneshot::Receiver<()>)>,
-    /// Streams whose client has requested the progress, with the revision that their watchers must
-    /// have reached before the response.
-    pub(super) progress_requests: Vec<(Arc<Outbox>, i64)>,
+    /// Watchers whose streams are sending them such a revision in fragments.
+    pub(super) in_fragments: BTreeMap<WatcherId, InFragments>,
+    pub(super) progress_requests: Vec<ProgressRequest>,
     /// Watchers whose periodic progress notification is due.
     pub(super) notifications: Vec<WatcherId>,
     /// Watchers that may have gathered events (`owner.rs`), and when they were last checked.
     pub(super) gathering: BTreeSet<WatcherId>,
     pub(super) gathering_checked: Instant,
     pending_events: Arc<AtomicI64>,
+}
+
+/// A long revision that a stream is sending to a watcher in fragments.
+#[derive(Debug)]
+pub(super) struct InFragments {
+    pub revision: i64,
+    /// It gets a message after the last fragment, and is closed if the watcher has ended instead.
+    pub outcome: oneshot::Receiver<()>,
+}
+
+/// A client's request for the progress of a stream.
+#[derive(Debug)]
+pub(super) struct ProgressRequest {
+    pub outbox: Arc<Outbox>,
+    /// The revision that the stream's watchers must have reached before the response.
+    pub target: i64,
 }
 
 /// A client's request for a watcher.
@@ -126,6 +140,7 @@ impl Watching {
         last_stream.0 += 1;
         let outbox =
             Arc::new(Outbox::new(*last_stream, Arc::clone(pending_events), memory.another()));
+        // Ended streams are removed only when the list would have to grow.
         if outboxes.len() == outboxes.capacity() {
             outboxes.retain(|outbox| outbox.strong_count() > 0);
         }
@@ -310,12 +325,14 @@ impl Inner {
         owner.holder.client.watchers.fetch_sub(1, Ordering::Relaxed);
         self.gathering.remove(&id);
         owner.outbox.caught_up.notify_one();
-        let stream = owner.outbox.id();
-        if let Some(Stream { watchers: watchers @ 2.., .. }) = self.streams.get_mut(&stream) {
-            *watchers -= 1;
+        let stream_id = owner.outbox.id();
+        if let Some(stream) = self.streams.get_mut(&stream_id)
+            && stream.watchers > 1
+        {
+            stream.watchers -= 1;
         } else {
-            self.streams.remove(&stream);
-            self.pacing.forget(stream);
+            self.streams.remove(&stream_id);
+            self.pacing.forget(stream_id);
         }
         Some(owner)
     }

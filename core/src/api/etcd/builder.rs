@@ -135,9 +135,9 @@ impl ResponseBuilder {
             if count > 0 && self.fields.len - before + len > bytes_max {
                 return Taken::Refused;
             }
-            if !self.has_space(len) {
+            if !self.reserve_row(len) {
                 self.is_full = true;
-                self.refused_first_row = (self.held == 0).then_some(len);
+                self.refused_first_row = if self.held == 0 { Some(len) } else { None };
                 return Taken::Refused;
             }
             count += 1;
@@ -159,6 +159,8 @@ impl ResponseBuilder {
         self.is_full = true;
         rows.prepare()?;
         let cursor = self.cursor_memory(size_of_val(rows) + rows.held_bytes())?;
+
+        // This read only adds up the lengths. The clone reads the rows again when they are sent.
         let sent = rows.clone();
         let mut len = 0;
         let mut longest = 0;
@@ -174,7 +176,7 @@ impl ResponseBuilder {
         }
         self.fields.close();
         self.fields.len += len;
-        self.fields.parts.push(Part::Later(in_slices(tag, sent, (len, longest), cursor)));
+        self.fields.parts.push(Part::Later(in_slices(tag, sent, len, longest, cursor)));
         Ok(())
     }
 
@@ -182,11 +184,11 @@ impl ResponseBuilder {
         self.cursor_bytes += bytes;
         let mut memory = self.memory.of_kind(Held::Buffers);
         let fits = self.cursor_bytes <= 2 * UNCOUNTED_BYTES || memory.grow(bytes);
-        fits.then_some(memory).ok_or(Unreadable::NoMemory)
+        if fits { Ok(memory) } else { Err(Unreadable::NoMemory) }
     }
 
-    /// Takes memory for a row.
-    fn has_space(&mut self, len: usize) -> bool {
+    /// Takes memory for a row. Returns `false` if there is none.
+    fn reserve_row(&mut self, len: usize) -> bool {
         let has_space = self.memory.reach((self.held + len).saturating_sub(UNCOUNTED_BYTES));
         if has_space {
             self.held += len;
@@ -219,7 +221,7 @@ impl ResponseBuilder {
         EncodedResponse {
             body: held.next().unwrap_or_default(),
             rest: held.collect(),
-            later: (!later.is_empty()).then(|| joined(later)),
+            later: if later.is_empty() { None } else { Some(joined(later)) },
             memory: Some(self.memory),
             ..EncodedResponse::default()
         }
@@ -257,14 +259,10 @@ impl Fields {
 
 /// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
 /// length of the longest row.
-fn in_slices(
-    tag: u8,
-    mut rows: impl Slices,
-    (len, longest): (usize, usize),
-    cursor: Share,
-) -> Later {
+fn in_slices(tag: u8, mut rows: impl Slices, len: usize, longest: usize, cursor: Share) -> Later {
     let mut left = len;
     let next = move |bytes: usize| {
+        // The closure owns the share, so the cursor stays charged for as long as it exists.
         let _charged = &cursor;
         if !rows.has_more() {
             return Ok(None);

@@ -59,19 +59,26 @@ pub fn encoded_txn(bytes: &[u8], max_txn_ops: usize) -> Result<(), StaticStatus>
     }
 }
 
+/// Subtracts the operations of `txn` from `left`. Returns `false` if there are more than that, or
+/// if transactions are nested more than `depth` deep.
 fn has_at_most(left: &mut usize, txn: &[u8], depth: usize) -> bool {
     /// `compare`, `success` and `failure` of a `TxnRequest`.
     const OPERATIONS: std::ops::RangeInclusive<u32> = 1..=3;
     /// `request_txn` of a `RequestOp`.
     const NESTED: u32 = 4;
     let Some(depth) = depth.checked_sub(1) else { return false };
-    fields(txn).filter(|(tag, _)| OPERATIONS.contains(tag)).all(|(_, operation)| {
-        let has_space = left.checked_sub(1).map(|rest| *left = rest).is_some();
-        has_space
-            && fields(operation)
-                .filter(|(tag, _)| *tag == NESTED)
-                .all(|(_, nested)| has_at_most(left, nested, depth))
-    })
+    for (_, operation) in fields(txn).filter(|(tag, _)| OPERATIONS.contains(tag)) {
+        if *left == 0 {
+            return false;
+        }
+        *left -= 1;
+        for (_, nested) in fields(operation).filter(|(tag, _)| *tag == NESTED) {
+            if !has_at_most(left, nested, depth) {
+                return false;
+            }
+        }
+    }
+    true
 }
 
 pub fn txn(request: &pb::TxnRequest, max_txn_ops: usize) -> Result<(), StaticStatus> {

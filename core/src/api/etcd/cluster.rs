@@ -35,7 +35,7 @@ fn listed(call: &Call) -> Vec<pb::Member> {
     let members = context.replica.status.members();
     let members = members.iter().map(|member| {
         let is_this = member.id == context.identity.member_id;
-        let used = call.metadata.uri.authority().filter(|_| is_this);
+        let used = if is_this { call.metadata.uri.authority() } else { None };
         pb::Member {
             id: member.id,
             name: member.name.clone(),
@@ -58,7 +58,8 @@ pub async fn member_add(
 ) -> Result<EncodedResponse, Status> {
     let peer_urls = checked(request.peer_ur_ls)?;
     let is_learner = request.is_learner;
-    let id = change(&call, members_request(Kind::Add, 0, peer_urls, is_learner)).await?;
+    let add = MembersRequest { peer_urls, is_learner, ..members_request(Kind::Add) };
+    let id = change(&call, add).await?;
     let members = listed(&call);
     // Clients read the new member from the response, and this member may not have applied it in
     // time.
@@ -71,7 +72,7 @@ pub async fn member_remove(
     call: Call,
     request: pb::MemberRemoveRequest,
 ) -> Result<EncodedResponse, Status> {
-    change(&call, members_request(Kind::Remove, request.id, Vec::new(), false)).await?;
+    change(&call, MembersRequest { id: request.id, ..members_request(Kind::Remove) }).await?;
     let members = listed(&call);
     Ok(EncodedResponse::of(&pb::MemberRemoveResponse { header: Some(header(&call)), members }))
 }
@@ -81,7 +82,8 @@ pub async fn member_update(
     request: pb::MemberUpdateRequest,
 ) -> Result<EncodedResponse, Status> {
     let peer_urls = checked(request.peer_ur_ls)?;
-    change(&call, members_request(Kind::Update, request.id, peer_urls, false)).await?;
+    let update = MembersRequest { id: request.id, peer_urls, ..members_request(Kind::Update) };
+    change(&call, update).await?;
     let members = listed(&call);
     Ok(EncodedResponse::of(&pb::MemberUpdateResponse { header: Some(header(&call)), members }))
 }
@@ -90,18 +92,13 @@ pub async fn member_promote(
     call: Call,
     request: pb::MemberPromoteRequest,
 ) -> Result<EncodedResponse, Status> {
-    change(&call, members_request(Kind::Promote, request.id, Vec::new(), false)).await?;
+    change(&call, MembersRequest { id: request.id, ..members_request(Kind::Promote) }).await?;
     let members = listed(&call);
     Ok(EncodedResponse::of(&pb::MemberPromoteResponse { header: Some(header(&call)), members }))
 }
 
-fn members_request(
-    kind: Kind,
-    id: u64,
-    peer_urls: Vec<String>,
-    is_learner: bool,
-) -> MembersRequest {
-    MembersRequest { kind: kind.into(), id, peer_urls, is_learner, ..MembersRequest::default() }
+fn members_request(kind: Kind) -> MembersRequest {
+    MembersRequest { kind: kind.into(), ..MembersRequest::default() }
 }
 
 /// Has the leader make the change, and waits until this member has applied it. Returns the id of
@@ -111,7 +108,9 @@ async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status>
     let line = call.actor().changes(members::subject(&request));
     let kind = request.kind();
     let requested_id = request.id;
-    let id = line.ended(members::change(&call.worker, request, call.record.deadline).await)?.id;
+    let changed = members::change(&call.worker, request, call.record.deadline).await;
+    let id = line.ended(changed)?.id;
+
     let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
     let is_there = |id| status.members().iter().any(|member| member.id == id);

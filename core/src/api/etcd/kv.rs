@@ -52,8 +52,8 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedRespo
     call.authorize(&need).await?;
     context.replica.status.counters.ranges.fetch_add(1, Ordering::Relaxed);
     call.record.connection.client.note_list(&range);
-    let one = if is_get(&query) { get(&call, &query).await? } else { None };
-    let response = match one {
+    let single = if is_get(&query) { get(&call, &query).await? } else { None };
+    let response = match single {
         Some(response) => response,
         // Boxed, so that it does not make the future of every get larger.
         None => Box::pin(list(&call, query)).await?,
@@ -219,7 +219,8 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
     check::encoded_txn(&encoded.0, max_txn_ops)?;
     let request = pb::TxnRequest::from_wire(encoded.0)?;
     check::txn(&request, max_txn_ops)?;
-    let (is_read, is_serializable) = reads_only(&request);
+    let is_read = all_are_ranges(&request, |_range| true);
+    let is_serializable = all_are_ranges(&request, |range| range.serializable);
     if !is_read {
         check_size(&call, &request)?;
     }
@@ -262,22 +263,19 @@ async fn read_txn(
     let rows = StoredRows::few_if(txn.compares_few_keys());
     let read = move || reader.txn(txn);
     let (response, revision) = pools.read_rows(rows, &pools.txns, Some(&call.record), read).await?;
-    // As in `range`.
+    // The read may have seen keys that were written after a revocation.
     call.authorize(&checked).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
     Ok((response, header(revision)))
 }
 
-/// Whether the transaction has only ranges, and whether all of them are serializable.
-fn reads_only(request: &pb::TxnRequest) -> (bool, bool) {
-    let operations = || request.success.iter().chain(&request.failure);
-    let range = |operation: &pb::RequestOp| match &operation.request {
-        Some(pb::request_op::Request::RequestRange(range)) => Some(range.serializable),
-        _ => None,
-    };
-    let is_read = operations().all(|it| range(it).is_some());
-    (is_read, operations().all(|it| range(it) == Some(true)))
+/// Whether each operation of the transaction is a range for which `holds` is true.
+fn all_are_ranges(request: &pb::TxnRequest, holds: impl Fn(&pb::RangeRequest) -> bool) -> bool {
+    request.success.iter().chain(&request.failure).all(|operation| match &operation.request {
+        Some(pb::request_op::Request::RequestRange(range)) => holds(range),
+        _ => false,
+    })
 }
 
 pub async fn compact(

@@ -30,12 +30,19 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedRe
     let leader = if is_stale { 0 } else { status.leader() };
     if leader == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
-    } else if status.unfit().is_none() {
-        errors.extend(context.read_failure().map(|why| format!("metastore: {why}")));
+    } else if status.unfit().is_none()
+        && let Some(why) = context.read_failure()
+    {
+        errors.push(format!("metastore: {why}"));
     }
-    let hangs = || status.disk_hangs().then_some(Unfit::DiskHangs);
-    errors.extend(status.unfit().or_else(hangs).map(|why| format!("metastore: {why}")));
-    errors.extend(status.withholds_data().map(|why| format!("metastore: {why}")));
+    if let Some(why) = status.unfit() {
+        errors.push(format!("metastore: {why}"));
+    } else if status.disk_hangs() {
+        errors.push(format!("metastore: {}", Unfit::DiskHangs));
+    }
+    if let Some(why) = status.withholds_data() {
+        errors.push(format!("metastore: {why}"));
+    }
     for alarm in status.alarms() {
         let kind = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",
@@ -79,7 +86,10 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedRespo
             propose(&call, Command::ClearAlarm { member, kind, cause }).await?
         }
         // As in etcd, an unknown action or alarm does nothing.
-        _ => call.authorize(&Need::Root).await.map(|_caller| Vec::new())?,
+        _ => {
+            call.authorize(&Need::Root).await?;
+            Vec::new()
+        }
     };
     Ok(EncodedResponse::of(&pb::AlarmResponse {
         header: Some(header::now(&worker.context)),

@@ -71,8 +71,10 @@ async fn stream(
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
     let context = &call.worker.context;
+    // This is the length of the last row that did not fit into its message's memory.
     let mut longest = 0;
-    let mut sorted = call.memory(Held::Buffers);
+    // The listing is charged once for the rows that it holds between messages.
+    let mut listing_memory = call.memory(Held::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
         let mut left = rows;
@@ -84,29 +86,32 @@ async fn stream(
             () = sender.closed() => return,
         };
         let Some(memory) = memory else { return slot.send(Err(status::overloaded())) };
-        let read = context.admission.read_pools.messages.read(None, move || {
-            let response = message(header, memory, &mut left)?;
-            Ok((response, left))
+
+        let reading = context.admission.read_pools.messages.read(None, move || {
+            let next = message(header, memory, &mut left)?;
+            Ok((next, left))
         });
         let checked = async {
-            let read = read.await?;
-            let uncharged =
-                if sorted.bytes() == 0 && read.1.has_more() { read.1.held_bytes() } else { 0 };
-            if uncharged > UNCOUNTED_BYTES && !sorted.grow(uncharged) {
-                return Err(status::overloaded());
+            let (next, left) = reading.await?;
+            if listing_memory.bytes() == 0 && left.has_more() {
+                let held = left.held_bytes();
+                if held > UNCOUNTED_BYTES && !listing_memory.grow(held) {
+                    return Err(status::overloaded());
+                }
             }
-            call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| read)
+            call.authorize(&Need::Range(Access::Read, &range)).await?;
+            Ok((next, left))
         };
         let checked = tokio::select! {
             checked = checked => checked,
             () = sender.closed() => return,
         };
         match checked {
-            Ok((Err(row_len), left)) => {
+            Ok((Next::NeedsMemory { row_len }, left)) => {
                 longest = row_len;
                 rows = left;
             }
-            Ok((Ok(response), left)) => {
+            Ok((Next::Message(response), left)) => {
                 let is_last = !left.has_more();
                 rows = left;
                 slot.send(Ok(response));
@@ -119,12 +124,20 @@ async fn stream(
     }
 }
 
-/// The next message, or the length of its first row if `memory` is too little for that.
+/// The result of reading one message.
+enum Next {
+    Message(EncodedResponse),
+    /// The memory was too little for the first row.
+    NeedsMemory {
+        row_len: usize,
+    },
+}
+
 fn message(
     header: impl Fn(i64) -> pb::ResponseHeader,
     memory: Share,
     rows: &mut Listing,
-) -> Result<Result<EncodedResponse, usize>, Unreadable> {
+) -> Result<Next, Unreadable> {
     let target = memory.bytes();
     let mut builder = ResponseBuilder::new(memory);
     builder.message(RANGE_RESPONSE_TAG, |builder| {
@@ -134,5 +147,8 @@ fn message(
         }
         responses::range(builder, rows, header)
     })?;
-    Ok(builder.refused_first_row.map_or_else(|| Ok(builder.into_response()), Err))
+    Ok(match builder.refused_first_row {
+        Some(row_len) => Next::NeedsMemory { row_len },
+        None => Next::Message(builder.into_response()),
+    })
 }

@@ -98,8 +98,8 @@ fn operation(
         OperationResponse::Put { previous } => {
             builder.message(PUT_TAG, |builder| put(builder, rows, previous, header))
         }
-        OperationResponse::DeleteRange(it) => {
-            builder.message(DELETE_TAG, |builder| deleted(builder, rows, it, header))
+        OperationResponse::DeleteRange(outcome) => {
+            builder.message(DELETE_TAG, |builder| deleted(builder, rows, outcome, header))
         }
         OperationResponse::Txn(nested) => {
             // As in etcd, the header of a nested transaction has no revision either.

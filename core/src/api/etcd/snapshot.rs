@@ -54,7 +54,7 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
     check_trust(&call)?;
     let token = call.hold_token();
     let permit = wait_for_stream(&call).await?;
-    // Both may have changed during the wait.
+    // The caller's rights and the trust in the data may have changed during the wait.
     call.authorize_rpc().await?;
     check_trust(&call)?;
     let (blobs, queue) = mpsc::channel(QUEUE);
@@ -67,7 +67,8 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
         let sent = send(&context, &blobs, &runtime);
         // Before the stream ends: the client may begin its next one at once.
         drop(permit);
-        drop(report.send(conclude(&context, &actor, sent, clock::monotonic_ms() - since_ms)));
+        let took_ms = clock::monotonic_ms() - since_ms;
+        drop(report.send(conclude(&context, &actor, sent, took_ms)));
     });
     thread.map_err(|error| {
         Status::internal(format!("metastore: cannot start a thread for the snapshot: {error}"))
@@ -75,7 +76,11 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
     let stream = try_unfold((call, token, queue, outcome), |mut state| async move {
         let (call, _token, queue, outcome) = &mut state;
         let Some(response) = queue.recv().await else {
-            return outcome.await.unwrap_or_else(|_| Err(status::STOPPED.into())).map(|()| None);
+            return match outcome.await {
+                Ok(Ok(())) => Ok(None),
+                Ok(Err(error)) => Err(error),
+                Err(_thread_is_gone) => Err(status::STOPPED.into()),
+            };
         };
         call.authorize_rpc().await?;
         check_trust(call)?;
@@ -106,8 +111,8 @@ async fn wait_for_stream(call: &Call) -> Result<SemaphorePermit<'static>, Status
 
 /// Wrong rows would get a valid hash, and no restore would notice them.
 fn check_trust(call: &Call) -> Result<(), Status> {
-    let refuse = |why| Status::failed_precondition(format!("metastore: {why}; ask another member"));
-    call.worker.context.replica.status.distrust().map(refuse).map_or(Ok(()), Err)
+    let Some(why) = call.worker.context.replica.status.distrust() else { return Ok(()) };
+    Err(Status::failed_precondition(format!("metastore: {why}; ask another member")))
 }
 
 /// Runs on the thread. Its files are gone on return.
@@ -227,8 +232,12 @@ impl Supervisor for Client<'_> {
     }
 
     fn check(&mut self) -> Result<(), WriteError> {
-        let cancelled = self.blobs.is_closed().then_some(CANCELLED);
-        let reason = cancelled.or_else(|| self.scratch.excess());
-        reason.map_or(Ok(()), |reason| Err(WriteError::Aborted(reason)))
+        if self.blobs.is_closed() {
+            return Err(WriteError::Aborted(CANCELLED));
+        }
+        match self.scratch.excess() {
+            Some(reason) => Err(WriteError::Aborted(reason)),
+            None => Ok(()),
+        }
     }
 }

@@ -39,7 +39,8 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
     }
     // Older releases cannot replay such an entry, so a cluster without users gets none in vain.
     if !status.auth().is_used() {
-        if Auth::default().change(change.clone()).map_err(status::auth)?.is_empty() {
+        let effects = Auth::default().change(change.clone()).map_err(status::auth)?;
+        if effects.is_empty() {
             return Ok(status.visible_revision());
         }
         call.worker.check_level(LEVEL_AUTH).await?;
@@ -49,7 +50,8 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
         Err(RequestError::Rejected(Rejection::Standby)) if forwards => {
             Err(status::USERS_AT_SOURCE.into())
         }
-        outcome => Ok(outcome?.1),
+        Err(error) => Err(error.into()),
+        Ok((_response, revision)) => Ok(revision),
     }
 }
 
@@ -83,8 +85,8 @@ pub async fn add_user(call: Call, request: pb::AuthUserAddRequest) -> Answer {
     if name.len() > NAME_BYTES_MAX {
         return Err(status::NAME_TOO_LONG.into());
     }
-    let needs_none = name.is_empty() || options.is_some_and(|it| it.no_password);
-    let password = if needs_none { None } else { Some(hash(&call, password).await?) };
+    let has_no_password = name.is_empty() || options.is_some_and(|it| it.no_password);
+    let password = if has_no_password { None } else { Some(hash(&call, password).await?) };
     change(&call, AuthChange::AddUser { name, password }).await
 }
 
@@ -95,8 +97,10 @@ pub async fn delete_user(call: Call, request: pb::AuthUserDeleteRequest) -> Answ
 pub async fn set_password(call: Call, request: pb::AuthUserChangePasswordRequest) -> Answer {
     let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request;
     let password = if password.is_empty() && !hashed_password.is_empty() {
-        let given = BASE64_STANDARD.decode(hashed_password).ok();
-        PasswordHash(given.filter(|it| passwords::is_hash(it)).ok_or(status::NOT_A_HASH)?.into())
+        match BASE64_STANDARD.decode(hashed_password) {
+            Ok(given) if passwords::is_hash(&given) => PasswordHash(given.into()),
+            _ => return Err(status::NOT_A_HASH.into()),
+        }
     } else {
         hash(&call, password).await?
     };

@@ -50,8 +50,10 @@ pub async fn authenticate(
 /// A login may wait for seconds, and any client can start many. So it keeps only as much of a name
 /// or a password as shows that it is too long to be right.
 fn bounded(request: pb::AuthenticateRequest) -> (String, String) {
-    let cut =
-        |text: String, most: usize| text.split_at(text.ceil_char_boundary(most + 1)).0.to_owned();
+    let cut = |text: String, bytes_max: usize| {
+        let (start, _rest) = text.split_at(text.ceil_char_boundary(bytes_max + 1));
+        start.to_owned()
+    };
     (cut(request.name, NAME_BYTES_MAX), cut(request.password, PASSWORD_BYTES_MAX))
 }
 
@@ -67,11 +69,13 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
     if !switch.is_enabled {
         return Err(status::auth(AuthError::NotEnabled).into());
     }
-    if stored == Some(None) {
-        return Err(refuse(AuthError::NoPassword));
-    }
-    // An empty password never matches, even if a stored hash is of one.
-    let hash = stored.flatten().filter(|_| !password.is_empty()).map(|hash| hash.0);
+    let hash = match stored {
+        // The user exists, and was created without a password.
+        Some(None) => return Err(refuse(AuthError::NoPassword)),
+        // An empty password never matches, even if a stored hash is of one.
+        Some(Some(hash)) if !password.is_empty() => Some(hash.0),
+        _ => None,
+    };
     let address = call.record.connection.address.ip().to_canonical();
     let login = Login { user: name.to_owned(), address, password, hash };
     let verified = context.auth.passwords.verify(login).await;
@@ -98,8 +102,8 @@ const ATTEMPTS: usize = 3;
 /// Makes a simple token, and waits until the cluster has its hash.
 async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String, Status> {
     let queue = IN_FLIGHT.get(crc32c::crc32c(user.as_bytes()) as usize % QUEUES);
-    let permit = queue.ok_or_else(status::unexpected)?.acquire();
-    let permit = timeout(call.worker.context.request_timeout(), permit).await;
+    let queue = queue.ok_or_else(status::unexpected)?;
+    let permit = timeout(call.worker.context.request_timeout(), queue.acquire()).await;
     let permit = permit.map_err(|_elapsed| Status::from(status::TIMED_OUT))?;
     let worker = Arc::clone(&call.worker);
     let record = Arc::clone(&call.record);
@@ -132,7 +136,8 @@ async fn attempt(
     };
     evict(worker, user, evictions).await;
     let stored = worker.context.replica.reader.token(&hash).map_err(|it| status::fault(&it))?;
-    Ok(stored.filter(|it| !it.is_ended()).map(|_stored| token))
+    let is_valid = stored.is_some_and(|stored| !stored.is_ended());
+    Ok(is_valid.then_some(token))
 }
 
 /// If a proposal fails, a later login chooses its token again.

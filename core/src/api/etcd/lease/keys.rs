@@ -122,7 +122,8 @@ impl Parts {
         let checked =
             self.reader.check_rights(&self.caller, &Need::Lease(Access::Read, self.lease));
         checked.map_err(|error| status::unreadable(&error))?;
-        if part.is_empty() || self.sent.len >= self.all.len && self.sent != self.all {
+        let is_complete = self.sent.len >= self.all.len;
+        if part.is_empty() || (is_complete && self.sent != self.all) {
             return Err(status::LEASE_KEYS_CHANGED.into());
         }
         self.from = successor(&last);

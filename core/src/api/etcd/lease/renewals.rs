@@ -66,14 +66,23 @@ impl Renewal {
     }
 }
 
-impl Future for Renewal {
-    /// With the id, and the time at which the renewal began.
-    type Output = (i64, Instant, Renewed);
+/// The result of a [`Renewal`].
+struct Finished {
+    id: i64,
+    /// When the renewal began.
+    since: Instant,
+    renewed: Renewed,
+}
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let done = ready!(self.task.poll_unpin(context));
-        let renewed = done.map_or(Err(status::STOPPED.into()), |(renewed, _memory)| renewed);
-        Poll::Ready((self.id, self.since, renewed))
+impl Future for Renewal {
+    type Output = Finished;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Finished> {
+        let renewed = match ready!(self.task.poll_unpin(context)) {
+            Ok((renewed, _memory)) => renewed,
+            Err(_stopping) => Err(status::STOPPED.into()),
+        };
+        Poll::Ready(Finished { id: self.id, since: self.since, renewed })
     }
 }
 
@@ -132,7 +141,8 @@ impl Renewals {
         // Renewals that wait for a lost leader must leave memory for new streams.
         let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
         let may_overlap = has_user && self.under_way() < limit;
-        (self.under_way() == 0 || may_overlap && memory.grow(RENEWAL_BYTES)).then_some(memory)
+        let is_admitted = self.under_way() == 0 || (may_overlap && memory.grow(RENEWAL_BYTES));
+        is_admitted.then_some(memory)
     }
 
     /// Marks the pending renewals that are blocked, at each [`CHECK_INTERVAL`].
@@ -143,12 +153,14 @@ impl Renewals {
                 return;
             }
             self.next_check = None;
+            // The newest comes first, so that a finished renewal lowers the limit for older ones.
             let mut limit = ALWAYS_BLOCKED_AFTER;
             for renewal in self.pending.iter_mut().rev() {
                 renewal.is_blocked = renewal.since.elapsed() >= limit;
-                if std::mem::replace(&mut renewal.was_finished, renewal.task.is_finished()) {
+                if renewal.was_finished {
                     limit = BLOCKED_AFTER;
                 }
+                renewal.was_finished = renewal.task.is_finished();
             }
         }
     }
@@ -160,8 +172,9 @@ impl Renewals {
             let mut first = self.pending.pop_front()?;
             if let Some(count) = self.repetitions.get_mut(&first.id) {
                 *count += 1;
-            } else if let Poll::Ready((.., renewed)) = first.poll_unpin(context) {
-                self.overtaken_at = (!self.blocked.is_empty()).then(Instant::now);
+            } else if let Poll::Ready(Finished { renewed, .. }) = first.poll_unpin(context) {
+                self.overtaken_at =
+                    if self.blocked.is_empty() { None } else { Some(Instant::now()) };
                 return Some(renewed);
             } else if first.is_blocked {
                 self.repetitions.insert(first.id, 0);
@@ -174,13 +187,16 @@ impl Renewals {
     }
 
     fn next_blocked(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
-        while let Poll::Ready(Some((id, since, renewed))) = self.blocked.poll_next_unpin(context) {
+        while let Poll::Ready(Some(finished)) = self.blocked.poll_next_unpin(context) {
+            let Finished { id, since, renewed } = finished;
             if renewed.as_ref().is_err_and(|error| self.should_retry(since, error)) {
                 self.repeat(id);
                 continue;
             }
-            if let Some(left) = self.repetitions.remove(&id).and_then(|all| all.checked_sub(1)) {
-                self.repetitions.insert(id, left);
+            if let Some(repetitions) = self.repetitions.remove(&id)
+                && repetitions > 0
+            {
+                self.repetitions.insert(id, repetitions - 1);
                 self.repeat(id);
             }
             return Some(renewed);

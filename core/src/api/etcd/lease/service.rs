@@ -80,7 +80,7 @@ pub async fn keep_alive(
     let dismissal = dismissal(Arc::clone(&call.worker.context), call.needs_leader());
     let dismissal = stream::once(dismissal).map(|error| Some(Err(error)));
     let responses = Renewals::new(call, requests, |call, id| Box::pin(renew(call, id)));
-    // `None` is the end of the requests.
+    // A merged stream would wait for both of its parts, so `None` marks the end of the responses.
     let responses = responses.map(Some).chain(tokio_stream::once(None));
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
 }
@@ -131,10 +131,10 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     let worker = &call.worker;
     // Made first, so that its revision is not newer than the renewal.
     let header = Some(header::now(&worker.context));
-    let mut found = ask(worker, &caller, id, true).await;
+    let mut found = ask(worker, &caller, id, Question::Renew).await;
     // The leader may have enabled auth, and this member has then not read the call's token.
     if found.as_ref().is_err_and(leases::is_refusal) {
-        found = ask(worker, &call.authorize_write(&need).await?, id, true).await;
+        found = ask(worker, &call.authorize_write(&need).await?, id, Question::Renew).await;
     }
     let renewed = found?.map(|(ttl, _left)| ttl);
     if renewed.is_some() {
@@ -145,17 +145,25 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     Ok(EncodedResponse::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
-/// As [`leases::ask`], wherever the leases are kept now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Question {
+    Renew,
+    TimeToLive,
+}
+
+/// Returns the granted and the remaining seconds as [`leases::ask`] does, wherever the leases are
+/// kept now.
 async fn ask(
     worker: &Worker,
     caller: &Caller,
     id: i64,
-    renew: bool,
+    question: Question,
 ) -> Result<Option<(i64, i64)>, Status> {
     let link = &worker.context.following.link;
-    let at_source = async |source: SourceConnection| match renew {
-        true => link.renew(source, id).await.map(|ttl| ttl.zip(ttl)),
-        false => source.time_to_live(id).await,
+    let renew = question == Question::Renew;
+    let at_source = async |source: SourceConnection| match question {
+        Question::Renew => Ok(link.renew(source, id).await?.map(|ttl| (ttl, ttl))),
+        Question::TimeToLive => source.time_to_live(id).await,
     };
     let kind = if renew { Kind::Renewal } else { Kind::Read };
     loop {
@@ -180,12 +188,15 @@ pub async fn time_to_live(
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    let is_read_only = forward::is_read_only(context);
-    if is_read_only { call.linearize().await } else { forward::linearize(&call).await }?;
+    if forward::is_read_only(context) {
+        call.linearize().await?;
+    } else {
+        forward::linearize(&call).await?;
+    }
     let id = request.id;
     let need = if request.keys { Need::Lease(Access::Read, id) } else { Need::User };
     let caller = call.authorize(&need).await?;
-    let found = ask(&call.worker, &caller, id, false).await?;
+    let found = ask(&call.worker, &caller, id, Question::TimeToLive).await?;
     let header = Some(header::now(context));
     let Some((granted_ttl, ttl)) = found else {
         let gone = pb::LeaseTimeToLiveResponse {
@@ -211,7 +222,8 @@ pub async fn time_to_live(
     let read = move || Ok(lease_keys::append(response, reader, id, caller, memory)?);
     let response = pools.read_rows(rows, &pools.lists, Some(&call.record), read).await?;
     // A key may have been attached since the first check.
-    call.authorize(&need).await.map(|_caller| response)
+    call.authorize(&need).await?;
+    Ok(response)
 }
 
 /// The list of all leases. As in etcd it is not filtered, so it needs read on all their keys.
@@ -233,10 +245,13 @@ pub async fn leases(
     let memory = call.memory(Held::Responses).for_message(expected);
     let memory = memory.wait_for(expected.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;
     let mut memory = memory.ok_or_else(status::overloaded)?;
+
     let header = Some(header::now(context));
     let list = async |source: SourceConnection| source.leases().await;
     let at_source = forward::ask(&call.worker, Kind::Read, list).await?;
     let all = AllLeases(at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
+
+    // A refusal is the inner error, so that `call.refuse` can log it.
     let reader = context.replica.reader.clone();
     let check = move || match reader.check_rights(&caller, &all) {
         Err(Unreadable::Rejected(Rejection::Auth(error))) => Ok(Err(error)),
@@ -247,6 +262,7 @@ pub async fn leases(
     let rows = if has_auth { StoredRows::Many } else { StoredRows::None };
     let ids = pools.read_rows(rows, &pools.lists, Some(&call.record), check).await?;
     let ids = ids.map_err(|error| call.refuse(error))?;
+
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     let response = EncodedResponse::of(&pb::LeaseLeasesResponse { header, leases });
     memory.resize(response.len());

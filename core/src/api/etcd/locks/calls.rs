@@ -62,17 +62,25 @@ pub(super) async fn lease_or_new(call: &Call, lease: i64) -> Result<i64, Status>
     }
     let id = lease::random_id();
     let ttl = DEFAULT_TTL.max(call.worker.context.min_lease_ttl());
-    write(call, Command::LeaseGrant { id, ttl }).await.map(|_granted| id)
+    write(call, Command::LeaseGrant { id, ttl }).await?;
+    Ok(id)
 }
 
-/// Returns whether the compares have succeeded, and the revision.
-pub(super) async fn propose(call: &Call, txn: Txn) -> Result<(bool, i64), Status> {
+/// The outcome of a transaction.
+pub(super) struct Decided {
+    /// Whether its compares have succeeded.
+    pub has_succeeded: bool,
+    pub revision: i64,
+}
+
+pub(super) async fn propose(call: &Call, txn: Txn) -> Result<Decided, Status> {
     let written = write(call, Command::Txn(txn)).await?;
     let revision = written.revision();
-    match written {
-        Written::Here(Response::Txn(response), _) => Ok((response.succeeded, revision)),
-        other => Ok((other.decode::<pb::TxnResponse>()?.succeeded, revision)),
-    }
+    let has_succeeded = match written {
+        Written::Here(Response::Txn(response), _) => response.succeeded,
+        other => other.decode::<pb::TxnResponse>()?.succeeded,
+    };
+    Ok(Decided { has_succeeded, revision })
 }
 
 /// Registers the call with the name of `range`. It is charged `more_bytes` beyond the usual.

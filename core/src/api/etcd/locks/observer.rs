@@ -40,10 +40,11 @@ pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedRes
             None => first_in_store(call, range.clone()).await?,
         };
         let Some(first) = first else {
-            return call.authorize(&Need::Range(Access::Read, &range)).await.map(|_caller| None);
+            call.authorize(&Need::Range(Access::Read, &range)).await?;
+            return Ok(None);
         };
         if let Some((kv, revision, memory)) = read_version(call, &first).await? {
-            return respond(call, &range, (&kv, revision), memory).await.map(Some);
+            return respond(call, &range, &kv, revision, memory).await.map(Some);
         }
     }
 }
@@ -112,8 +113,9 @@ impl Observer {
             };
             if let Some((kv, revision, memory)) = found {
                 *seen = revision;
-                if sent.replace(kv.version.modified) != Some(kv.version.modified) {
-                    return Box::pin(respond(call, &registration.range, (&kv, revision), memory))
+                if *sent != Some(kv.version.modified) {
+                    *sent = Some(kv.version.modified);
+                    return Box::pin(respond(call, &registration.range, &kv, revision, memory))
                         .await;
                 }
             }
@@ -156,7 +158,8 @@ async fn wait_for_memory(call: &Call, bytes: usize) -> Result<Share, Status> {
 async fn respond(
     call: &Call,
     range: &KeyRange,
-    (kv, revision): (&KeyValue, i64),
+    kv: &KeyValue,
+    revision: i64,
     memory: Share,
 ) -> Result<EncodedResponse, Status> {
     call.authorize(&Need::Range(Access::Read, range)).await?;

@@ -79,8 +79,8 @@ pub async fn proclaim(
         }
         let lease = calls::lease_or_new(&call, lease).await?;
         let txn = commands::proclaim(&place, request.value, lease);
-        let (has_succeeded, revision) = calls::propose(&call, txn).await?;
-        if has_succeeded { Ok(revision) } else { Err(status::NOT_ELECTED.into()) }
+        let decided = calls::propose(&call, txn).await?;
+        if decided.has_succeeded { Ok(decided.revision) } else { Err(status::NOT_ELECTED.into()) }
     };
     let revision = proclaiming.await.map_err(uncoded)?;
     let header = Some(header::at(&call.worker.context, revision));
@@ -93,9 +93,8 @@ pub async fn resign(
     request: v3electionpb::ResignRequest,
 ) -> Result<EncodedResponse, Status> {
     let (place, _lease) = named_place(&call, request.leader, 0).map_err(uncoded)?;
-    let (_has_succeeded, revision) =
-        calls::propose(&call, commands::resign(&place)).await.map_err(uncoded)?;
-    let header = Some(header::at(&call.worker.context, revision));
+    let decided = calls::propose(&call, commands::resign(&place)).await.map_err(uncoded)?;
+    let header = Some(header::at(&call.worker.context, decided.revision));
     Ok(EncodedResponse::of(&v3electionpb::ResignResponse { header }))
 }
 

@@ -46,11 +46,14 @@ pub(super) struct Granted {
 }
 
 /// A waiter reads the whole queue, and writes its own key.
-struct Rights<'r>(&'r KeyRange, &'r [u8]);
+struct Rights<'r> {
+    queue: &'r KeyRange,
+    key: &'r [u8],
+}
 
 impl Needs for Rights<'_> {
     fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
-        all.extend([Need::Range(Access::Read, self.0), Need::Key(Access::Write, self.1)]);
+        all.extend([Need::Range(Access::Read, self.queue), Need::Key(Access::Write, self.key)]);
     }
 }
 
@@ -59,22 +62,33 @@ impl Needs for Rights<'_> {
 pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Granted, Status> {
     let gone = request.gone;
     // Boxed, so that it does not make every waiting call larger.
-    let (mut queued, lease, entered_at) = Box::pin(enter(call, request)).await?;
+    let Entered { mut queued, lease, entered_at } = Box::pin(enter(call, request)).await?;
     let _token = call.hold_token();
     let ended = tokio::select! {
         biased;
         ended = wait(call, &mut queued, entered_at) => ended,
         error = calls::interruption(Arc::clone(call)) => Err(error),
     };
-    if ended.as_ref().err().is_none_or(|error| error.code() == Code::Unavailable) {
+    let keeps_key = match &ended {
+        Ok(_) => true,
+        Err(error) => error.code() == Code::Unavailable,
+    };
+    if keeps_key {
         queued.keep();
     }
     let granted_at = ended?.ok_or(gone)?;
     Ok(Granted { place: queued.place.clone(), lease, entered_at, granted_at })
 }
 
-/// Returns the call's place, its lease, and the revision at which it has entered.
-async fn enter(call: &Arc<Call>, request: Request) -> Result<(Queued, i64, i64), Status> {
+/// A call whose key is in the queue.
+struct Entered {
+    queued: Queued,
+    lease: i64,
+    /// The revision at which the call entered the queue.
+    entered_at: i64,
+}
+
+async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     let Request { name, lease, value, gone } = request;
     // The transaction has the key three times.
     calls::check_size(call, 3 * name.len() + value.as_ref().map_or(0, Bytes::len))?;
@@ -96,18 +110,23 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<(Queued, i64, i64),
             error = calls::interruption(Arc::clone(call)) => return Err(error),
         }
     }
-    // In a task of its own: if the call is cancelled meanwhile, its key is still cleaned up.
-    let putting = tokio::spawn(put(Arc::clone(call), registration, (key, value.clone()), lease));
+
+    // The put has its own task, so that the key is cleaned up if the call is cancelled meanwhile.
+    let putting = tokio::spawn(put(Arc::clone(call), registration, key, value.clone(), lease));
     let (mut queued, found, revision) = call.outcome_of(putting).await?;
-    queued.is_own = found == Found::Nothing;
+    queued.has_made_key = found == Found::Nothing;
     if let (Found::OtherValue, Some(value)) = (found, value) {
         let txn = commands::proclaim(&queued.place, value, lease);
-        let proclaimed = calls::propose(call, txn).await.inspect_err(|_error| queued.keep())?;
-        if !proclaimed.0 {
-            return Err(gone.into());
+        match calls::propose(call, txn).await {
+            Ok(decided) if decided.has_succeeded => {}
+            Ok(_failed) => return Err(gone.into()),
+            Err(error) => {
+                queued.keep();
+                return Err(error);
+            }
         }
     }
-    Ok((queued, lease, revision))
+    Ok(Entered { queued, lease, entered_at: revision })
 }
 
 /// What the queue had under a call's key.
@@ -124,10 +143,12 @@ impl Found {
     }
 }
 
+/// Puts the key unless it exists. Returns its place, what the queue had under it, and the revision.
 async fn put(
     call: Arc<Call>,
     registration: Registration,
-    (key, value): (Bytes, Option<Bytes>),
+    key: Bytes,
+    value: Option<Bytes>,
     lease: i64,
 ) -> Result<(Queued, Found, i64), Status> {
     let kept = call.worker.context.replica.reader.keep();
@@ -172,8 +193,10 @@ fn existing_at_source(
     mut response: pb::TxnResponse,
     value: &[u8],
 ) -> Result<Option<(i64, Found)>, Status> {
+    if response.succeeded {
+        return Ok(None);
+    }
     let row = match response.responses.pop().and_then(|it| it.response) {
-        _ if response.succeeded => return Ok(None),
         Some(pb::response_op::Response::ResponseRange(mut range)) => range.kvs.pop(),
         _ => None,
     };
@@ -189,9 +212,15 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
     let context = &call.worker.context;
     let (registration, place) = queued.registration().ok_or_else(status::unexpected)?;
     loop {
-        let first = |mirror: &Mirror| mirror.first().map(|(it, since)| (it.cmp(place), since));
-        let first = registration.ask(calls::store(context), Some(&call.record), first).await?;
-        let first_since = first.and_then(|(order, since)| order.is_eq().then_some(since));
+        let compare_first =
+            |mirror: &Mirror| mirror.first().map(|(first, since)| (first.cmp(place), since));
+        let store = calls::store(context);
+        let first = registration.ask(store, Some(&call.record), compare_first).await?;
+        // This is the revision since which the call's own place is the first, if it is.
+        let first_since = match first {
+            Some((order, since)) if order.is_eq() => Some(since),
+            _ => None,
+        };
         let was_free = first_since.is_some_and(|since| since <= entered_at);
         if context.queues.is_stopping() && !was_free {
             return Err(status::STOPPED.into());
@@ -208,7 +237,8 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
                 () = registration.woken() => continue,
             }
         }
-        Box::pin(call.authorize(&Rights(&registration.range, &place.key))).await?;
+        let rights = Rights { queue: &registration.range, key: &place.key };
+        Box::pin(call.authorize(&rights)).await?;
         let (Some(_), revision) = calls::read(context, place)? else { return Ok(None) };
         if first_since.is_some() && registration.grant(place) {
             return Ok(Some(if was_free { entered_at } else { revision }));
@@ -240,12 +270,17 @@ pub(super) struct Queued {
     registration: Option<Registration>,
     pub place: Place,
     /// This call has made the key, and was still there when it was made.
-    pub is_own: bool,
+    pub has_made_key: bool,
 }
 
 impl Queued {
     pub(super) fn new(worker: &Arc<Worker>, registration: Registration, place: Place) -> Self {
-        Self { worker: Arc::clone(worker), registration: Some(registration), place, is_own: false }
+        Self {
+            worker: Arc::clone(worker),
+            registration: Some(registration),
+            place,
+            has_made_key: false,
+        }
     }
 
     pub(super) fn registration(&mut self) -> Option<(&mut Registration, &Place)> {
@@ -266,7 +301,7 @@ impl Drop for Queued {
         }
         let worker = Arc::clone(&self.worker);
         let place = self.place.clone();
-        let deleting = delete(worker, registration, place, self.is_own);
+        let deleting = delete(worker, registration, place, self.has_made_key);
         tokio::spawn(async move {
             if !matches!(timeout(GIVE_UP_AFTER, deleting).await, Ok(Ok(()))) {
                 tracing::debug!("the key of a cancelled waiter stays until its lease ends");
@@ -286,24 +321,26 @@ async fn delete(
     worker: Arc<Worker>,
     mut registration: Registration,
     place: Place,
-    is_own: bool,
+    has_made_key: bool,
 ) -> Result<(), Status> {
     let context = &worker.context;
     let status = &context.replica.status;
-    let leaders = status.state().leader_changes;
+    let leader_changes = status.state().leader_changes;
     let _permit = context.queues.cleanups.acquire().await;
     let prompt_until = Instant::now() + context.settings().raft.election_timeout;
-    while !context.queues.is_stopping() && calls::read(context, &place)?.0.is_some() {
+    while !context.queues.is_stopping() {
+        let (Some(_), _revision) = calls::read(context, &place)? else { break };
         let store = calls::store(context);
         let ahead = registration.ask(store, None, |mirror| mirror.queue().ahead_of(&place)).await?;
-        let is_led = status.leader() != 0 && status.state().leader_changes == leaders;
-        let may_resign = is_own && is_led && !status.is_standby();
-        let (txn, deadline) = match ahead.is_empty() {
-            false => (commands::withdraw(&place, &ahead), None),
-            true if may_resign && Instant::now() < prompt_until => {
-                (commands::resign(&place), Some(prompt_until))
-            }
-            true => break,
+        let has_same_leader =
+            status.leader() != 0 && status.state().leader_changes == leader_changes;
+        let may_resign = has_made_key && has_same_leader && !status.is_standby();
+        let (txn, deadline) = if !ahead.is_empty() {
+            (commands::withdraw(&place, &ahead), None)
+        } else if may_resign && Instant::now() < prompt_until {
+            (commands::resign(&place), Some(prompt_until))
+        } else {
+            break;
         };
         let writing = forward::write_as_member(&worker, deadline, Command::Txn(txn));
         // Boxed, so that the clean-ups that wait for a permit stay small.

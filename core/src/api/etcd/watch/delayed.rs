@@ -32,7 +32,7 @@ impl DelayedCreates {
     }
 
     pub(crate) fn has_space(&self) -> bool {
-        self.is_empty() || self.memory.bytes() < BYTES_MAX && self.memory.is_ample()
+        self.is_empty() || (self.memory.bytes() < BYTES_MAX && self.memory.is_ample())
     }
 
     /// Copies the keys: a reference would keep everything in memory that has arrived with the
@@ -42,7 +42,9 @@ impl DelayedCreates {
         create.range_end = detached(&create.range_end);
         self.memory.resize(self.memory.bytes() + bytes(&create));
         self.arrivals += 1;
-        self.chosen.extend((create.watch_id != 0).then_some((create.watch_id, self.arrivals)));
+        if create.watch_id != 0 {
+            self.chosen.insert((create.watch_id, self.arrivals));
+        }
         self.creates.insert(self.arrivals, create);
     }
 

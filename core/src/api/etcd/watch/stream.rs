@@ -106,7 +106,7 @@ struct StreamReader {
     needs_leader: bool,
     /// The visible revision when the newest request to create or cancel a watcher had arrived.
     visible_at_arrival: i64,
-    /// A progress request that waits for the read index.
+    /// A progress request that waits for the read index. The task returns whether it got one.
     progress_request: Option<JoinHandle<bool>>,
     /// Another progress request came while the first one waits.
     has_next_progress_request: bool,
@@ -130,10 +130,10 @@ fn group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<Arriv
     let mut bytes = 0;
     while let Some(Some(Ok(request))) = group.last() {
         bytes += 1 + request.encoded_len();
-        let Some(next) = (bytes < GROUP_BYTES).then(|| requests.next().now_or_never()).flatten()
-        else {
+        if bytes >= GROUP_BYTES {
             break;
-        };
+        }
+        let Some(next) = requests.next().now_or_never() else { break };
         group.push(next);
     }
     group
@@ -173,7 +173,9 @@ impl StreamReader {
                     self.outbox.end(Some(error));
                     return;
                 }
-                is_linear = async { self.progress_request.as_mut()?.await.ok() }, if self.progress_request.is_some() => {
+                is_linear = async { self.progress_request.as_mut()?.await.ok() },
+                    if self.progress_request.is_some() =>
+                {
                     self.progress_request = None;
                     if is_linear == Some(true) {
                         self.worker.watching.request_progress(&self.outbox);
@@ -243,8 +245,12 @@ impl StreamReader {
         } else {
             let worker = Arc::clone(&self.worker);
             self.progress_request = Some(tokio::spawn(async move {
-                if forwards { forward::catch_up(&worker).await } else { worker.linearize().await }
-                    .is_ok()
+                let caught_up = if forwards {
+                    forward::catch_up(&worker).await
+                } else {
+                    worker.linearize().await
+                };
+                caught_up.is_ok()
             }));
         }
     }
@@ -265,6 +271,7 @@ impl StreamReader {
         let rates = &self.worker.context.admission.rates;
         if let Some(reservation) = self.reservation.as_ref().filter(|it| it.at > Instant::now()) {
             if !rates.still_apply(connection, rpc.call_type, reservation) {
+                // The old reservation is refunded before the new one is made.
                 self.reservation = None;
                 self.reservation = self.reserve();
             }
@@ -292,7 +299,9 @@ impl StreamReader {
         call.check_expiry();
         match call.check(&Need::Range(Access::Read, range)) {
             Ok(Ok(caller)) => {
-                self.token = self.token.take().or_else(|| call.hold_token());
+                if self.token.is_none() {
+                    self.token = call.hold_token();
+                }
                 let is_go_client = call.metadata.headers.contains_key("client-api-version");
                 let new = || {
                     let memory = call.memory(Held::Responses).for_watch();
@@ -321,12 +330,14 @@ impl StreamReader {
         if range.is_empty() {
             return self.refuse(revision, EMPTY_RANGE);
         }
+
         let mut ids = self.ids.lock();
         let mut memory = self.call.memory(Held::Streams);
         let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
         // A stream that was admitted would be useless without a watcher.
         let is_first = ids.known.is_empty() && bytes <= 2 * WATCHER_BYTES;
-        if !(memory.grow(bytes) || is_first && memory.grow_essential(bytes)) {
+        let fits = memory.grow(bytes) || (is_first && memory.grow_essential(bytes));
+        if !fits {
             return self.refuse(revision, &status::cancel_reason(status::TOO_MANY_WATCHERS));
         }
         let Some(watch_id) = ids.assign(request.watch_id, &self.worker) else {
@@ -341,6 +352,7 @@ impl StreamReader {
         }));
         let traces = &self.worker.context.telemetry.traces;
         traces.watcher_created(&self.call.record, request.start_revision);
+
         let filters = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
         self.call.remote().has_watch.store(true, Ordering::Relaxed);
@@ -391,7 +403,9 @@ impl StreamReader {
         // queue gets its reservation.
         if let Some(create) = self.delayed.take(watch_id) {
             self.create(create);
-            self.reservation = self.reservation.take().filter(|_| !self.delayed.is_empty());
+            if self.delayed.is_empty() {
+                self.reservation = None;
+            }
         }
         let watcher = self.ids.lock().known.remove(&watch_id);
         let Some(watcher) = watcher.filter(|it| !self.worker.watching.is_gone(*it)) else {
@@ -429,7 +443,8 @@ impl Ids {
         while self.known.contains_key(&self.next) {
             self.next += 1;
         }
+        let id = self.next;
         self.next += 1;
-        Some(self.next - 1)
+        Some(id)
     }
 }

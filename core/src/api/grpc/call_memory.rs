@@ -55,7 +55,9 @@ impl CallMemory {
             // With this error a client logs in again, and repeats the call.
             let has_token = match call.caller() {
                 Some(Caller::User { issued_at, .. }) => issued_at.is_some(),
-                other => other.is_none(),
+                Some(_) => false,
+                // The call's token is invalid.
+                None => true,
             };
             let refusal = if has_token && !matches!(rpc.right, Right::Open) {
                 status::auth(AuthError::InvalidToken)
@@ -65,21 +67,23 @@ impl CallMemory {
             let connection = Arc::clone(&call.remote().memory);
             return Self::unauthenticated(&connection, &mut call.metadata, refusal);
         }
+
         let open_calls = call.record.connection.open_calls();
         if open_calls > OPEN_CALLS_MAX {
             return Err(status::TOO_MANY_STREAMS);
         }
         let is_unary = rpc.kind == Kind::Unary;
         let is_long_lived = !is_unary || matches!(rpc.method, "Lock" | "Campaign");
-        let metadata = metadata_bytes(&call.metadata);
-        let is_ordinary = metadata <= ORDINARY_METADATA_MAX;
+        let metadata_len = metadata_bytes(&call.metadata);
+        let is_ordinary = metadata_len <= ORDINARY_METADATA_MAX;
         let refusal = if is_unary && is_ordinary {
             status::TOO_MANY_REQUESTS
         } else {
             status::TOO_MANY_STREAMS
         };
+
         let mut share = call.memory(if is_long_lived { Held::Streams } else { Held::Calls });
-        let bytes = CALL_BYTES + metadata;
+        let bytes = CALL_BYTES + metadata_len;
         let is_first = is_ordinary && open_calls <= FIRST_CALLS;
         // The class `Free` contains renewals, revocations and health checks.
         let is_urgent = is_ordinary && rpc.class == Class::Free;
@@ -136,10 +140,8 @@ impl CallMemory {
     /// once this member has applied the login.
     fn limited(&self) -> Option<&Charge> {
         match &self.account {
-            Account::Unauthenticated(charge) => {
-                Some(charge).filter(|it| it.connection.is_limited())
-            }
-            Account::Client { .. } => None,
+            Account::Unauthenticated(charge) if charge.connection.is_limited() => Some(charge),
+            Account::Unauthenticated(_) | Account::Client { .. } => None,
         }
     }
 
@@ -151,17 +153,18 @@ impl CallMemory {
     /// keep a decoded copy.
     pub fn received(&self, bytes: usize) -> Result<(), StaticStatus> {
         let fits = self.limited().is_none_or(|charge| charge.grow(2 * bytes));
-        fits.then_some(()).ok_or(self.refusal)
+        if fits { Ok(()) } else { Err(self.refusal) }
     }
 
     /// Charges the response to a message in advance: it may wait in the queue of a stream.
     pub fn received_message(&self) -> Result<(), StaticStatus> {
+        // `received` counts its bytes twice.
         self.received(RESPONSE_BYTES / 2)
     }
 
     /// A limit for compressed messages that is lower than the limit for all messages.
     pub fn gzip_limit(&self) -> Option<usize> {
-        self.limited().map(|_| UNAUTHENTICATED_GZIP_MAX)
+        self.is_limited().then_some(UNAUTHENTICATED_GZIP_MAX)
     }
 
     /// Keeps the call charged until the connection has sent these bytes of its response.

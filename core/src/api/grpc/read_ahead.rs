@@ -66,7 +66,10 @@ impl ReadAhead {
             queue.handler = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        Poll::Ready(end.err().map(Err))
+        match end {
+            Ok(()) => Poll::Ready(None),
+            Err(error) => Poll::Ready(Some(Err(error))),
+        }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -91,7 +94,11 @@ impl Queue {
             && let Poll::Ready(next) = stream.poll_frame(cx)
         {
             match next {
-                Some(Ok(frame)) => self.end = self.push(&frame, memory).err().map(Err),
+                Some(Ok(frame)) => {
+                    if let Err(refusal) = self.push(&frame, memory) {
+                        self.end = Some(Err(refusal));
+                    }
+                }
                 Some(Err(broken)) => self.end = Some(Err(broken)),
                 None => self.end = Some(Ok(())),
             }
@@ -103,13 +110,15 @@ impl Queue {
     }
 
     fn push(&mut self, frame: &[u8], memory: Option<&CallMemory>) -> Result<(), StaticStatus> {
-        memory.map_or(Ok(()), |memory| memory.received(frame.len()))?;
+        if let Some(memory) = memory {
+            memory.received(frame.len())?;
+        }
         let bytes = self.bytes + frame.len();
         let missing = bytes.saturating_sub(UNCOUNTED_BYTES + self.share.bytes());
         // A burst of renewals must not end its stream because other streams have reached their cap.
         let fits = missing == 0
             || self.share.grow(missing)
-            || bytes <= PIECE_BYTES && self.share.grow_essential(missing);
+            || (bytes <= PIECE_BYTES && self.share.grow_essential(missing));
         if !fits {
             return Err(status::TOO_MANY_STREAMS);
         }

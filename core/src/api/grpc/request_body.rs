@@ -47,14 +47,20 @@ pub struct RequestBody {
     codec: Codec,
     /// `None` at the end of the body.
     rest: Option<Rest>,
-    /// A message that waits for its memory, and whether it is compressed.
-    complete: Option<Box<(Bytes, bool)>>,
+    /// A message that waits for its memory.
+    complete: Option<Box<SentMessage>>,
     /// The call cannot continue without another message.
     is_due: bool,
     /// The longest expanded message, if the client may compress its messages.
     gzip_limit: Option<u32>,
     /// A message was expanded. Other tasks run before the next one is.
     has_to_yield: bool,
+}
+
+/// A complete message, as the client has sent it.
+struct SentMessage {
+    bytes: Bytes,
+    is_compressed: bool,
 }
 
 enum Codec {
@@ -120,7 +126,8 @@ impl RequestBody {
 
     /// Counts the bytes for the client of `connection`.
     pub fn charge_to(&mut self, connection: &Arc<Connection>) {
-        if let Some(rest) = self.rest.as_mut().filter(|it| !Arc::ptr_eq(&it.connection, connection))
+        if let Some(rest) = &mut self.rest
+            && !Arc::ptr_eq(&rest.connection, connection)
         {
             rest.connection = Arc::clone(connection);
         }
@@ -184,8 +191,9 @@ impl RequestBody {
         while let Some(rest) = &mut self.rest
             && let Some(request) = &mut rest.request
         {
+            // These bytes of the request are in memory, but not in the codec.
             let elsewhere = match (&self.complete, &rest.source) {
-                (Some(complete), _) => complete.0.len(),
+                (Some(complete), _) => complete.bytes.len(),
                 (None, BodySource::Http2(_) | BodySource::ReadAhead(_)) => 0,
                 (None, _) => SOCKET_BYTES.min(request.len),
             };
@@ -210,7 +218,9 @@ impl RequestBody {
         }
         let status = status::no_memory(&rest.connection.client, refusal);
         // A lingering close empties the socket sooner than the HTTP library would.
-        self.rest.take_if(|rest| self.is_due && matches!(rest.source, BodySource::Http1(_)));
+        if self.is_due && matches!(rest.source, BodySource::Http1(_)) {
+            self.rest = None;
+        }
         status
     }
 
@@ -220,32 +230,43 @@ impl RequestBody {
             Some(complete) => Some(*complete),
             None => self.codec.take_message(self.gzip_limit.is_some())?,
         };
-        let Some(((sent, is_compressed), rest)) = taken.zip(self.rest.as_mut()) else {
-            return Ok(None);
-        };
+        let Some(sent) = taken else { return Ok(None) };
+        let Some(rest) = &mut self.rest else { return Ok(None) };
         rest.silence = None;
         let memory = rest.memory.as_deref();
-        memory.map_or(Ok(()), CallMemory::received_message)?;
-        let limit = self.gzip_limit.filter(|_| is_compressed);
-        let expanded = limit.map(|limit| expand(&sent, limit as usize, memory)).transpose()?;
-        let len = expanded.as_ref().unwrap_or(&sent).len();
+        if let Some(memory) = memory {
+            memory.received_message()?;
+        }
+
+        let expanded = match self.gzip_limit {
+            Some(limit) if sent.is_compressed => Some(expand(&sent.bytes, limit as usize, memory)?),
+            _ => None,
+        };
+        let len = expanded.as_ref().unwrap_or(&sent.bytes).len();
         if !rest.has_memory(len, |_| len) {
             // A compressed message waits as it was sent, and is expanded again.
-            self.complete = Some(Box::new((sent, is_compressed)));
+            self.complete = Some(Box::new(sent));
             return Ok(None);
         }
-        self.has_to_yield = is_compressed;
-        Ok(Some(rest.attach(expanded.unwrap_or(sent))))
+        self.has_to_yield = sent.is_compressed;
+        Ok(Some(rest.attach(expanded.unwrap_or(sent.bytes))))
     }
 }
 
 fn expand(message: &[u8], limit: usize, memory: Option<&CallMemory>) -> Result<Bytes, Status> {
-    let expanded = match memory.and_then(|it| Some((it.gzip_limit()?, it.refusal))) {
-        Some((lower, refusal)) if message.len() > lower => return Err(refusal.into()),
-        Some((lower, refusal)) => gzip::expand(message, lower)?.ok_or(refusal)?,
-        None => gzip::expand(message, limit)?.ok_or_else(|| gzip::too_long(limit))?,
+    let expanded = if let Some(memory) = memory
+        && let Some(lower_limit) = memory.gzip_limit()
+    {
+        if message.len() > lower_limit {
+            return Err(memory.refusal.into());
+        }
+        gzip::expand(message, lower_limit)?.ok_or(memory.refusal)?
+    } else {
+        gzip::expand(message, limit)?.ok_or_else(|| gzip::too_long(limit))?
     };
-    memory.map_or(Ok(()), |memory| memory.received(expanded.len()))?;
+    if let Some(memory) = memory {
+        memory.received(expanded.len())?;
+    }
     Ok(expanded)
 }
 
@@ -282,12 +303,15 @@ impl Codec {
         }
     }
 
-    /// The next message, and whether it is compressed.
-    fn take_message(&mut self, has_encoding: bool) -> Result<Option<(Bytes, bool)>, Status> {
-        match self {
-            Self::Grpc(framing) => framing.take_flagged(has_encoding),
-            Self::Json(requests) => Ok(requests.take_message()?.map(|message| (message, false))),
-        }
+    fn take_message(&mut self, has_encoding: bool) -> Result<Option<SentMessage>, Status> {
+        Ok(match self {
+            Self::Grpc(framing) => framing
+                .take_flagged(has_encoding)?
+                .map(|(bytes, is_compressed)| SentMessage { bytes, is_compressed }),
+            Self::Json(requests) => {
+                requests.take_message()?.map(|bytes| SentMessage { bytes, is_compressed: false })
+            }
+        })
     }
 
     /// The last message, or the error, when the body has ended.
@@ -349,7 +373,9 @@ impl Rest {
     /// Invites the missing bytes, and becomes ready with the refusal if they are late.
     fn poll_late(&mut self, cx: &mut Task<'_>) -> Poll<StaticStatus> {
         if let Some(request) = &mut self.request {
-            if let (None, BodySource::Http2(body)) = (&request.widened, &self.source) {
+            if request.widened.is_none()
+                && let BodySource::Http2(body) = &self.source
+            {
                 request.widened = Some(body.windows.widen(request.len));
             }
             if request.poll_stalled(cx).is_ready() {
@@ -383,6 +409,7 @@ impl Rest {
         if held <= granted || self.memory.as_ref().is_some_and(|memory| memory.is_limited()) {
             return true;
         }
+        // The earlier grant is freed before the larger one is requested.
         self.request = None;
         let request = RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
         !self.request.insert(request).is_waiting()
@@ -402,7 +429,10 @@ impl Rest {
     }
 
     fn charged(&self, bytes: Bytes) -> Result<Bytes, StaticStatus> {
-        self.memory.as_ref().map_or(Ok(()), |memory| memory.received(bytes.len())).map(|()| bytes)
+        if let Some(memory) = &self.memory {
+            memory.received(bytes.len())?;
+        }
+        Ok(bytes)
     }
 
     fn reading_ahead(self) -> Self {
@@ -425,9 +455,11 @@ impl Rest {
         self.silence = None;
         self.request = None;
         let mut reading = poll_fn(move |cx| {
-            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, true)) {}
+            let is_due = true;
+            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, is_due)) {}
             Poll::Ready(())
         });
+        // A task is spawned only if the rest has not arrived yet.
         let mut now = Task::from_waker(Waker::noop());
         if Pin::new(&mut reading).poll(&mut now).is_pending() {
             runtime.spawn(reading);

@@ -36,10 +36,12 @@ impl RequestMemory {
     /// Asks for `len` bytes for the client of `share`.
     pub(super) fn request(share: &Share, len: usize) -> Box<Self> {
         let mut granted = share.of_kind(Held::Requests).for_message(len);
-        let wait = (!granted.grow(len)).then(|| {
+        let wait = if granted.grow(len) {
+            None
+        } else {
             let wait = timeout(WAIT_MAX, granted.another().wait_for(len, Turn::Begins));
-            wait.map(|granted| granted.ok().flatten()).boxed()
-        });
+            Some(wait.map(|granted| granted.ok().flatten()).boxed())
+        };
         let incoming = share.of_kind(Held::Incoming).for_message(len);
         let stall = StallTimer::default();
         Box::new(Self { granted, wait, incoming, len, widened: None, stall, since_progress: 0 })

@@ -145,9 +145,11 @@ pub struct Http2Body {
     pub(super) stream: RecvStream,
     pub(super) windows: Arc<Windows>,
     received: usize,
+    /// The stream is in [`State::used`].
     is_in_used: bool,
-    /// The last frame, and earlier bytes, that still occupy the window.
+    /// The bytes of the last frame, which still occupy the window.
     unreleased: usize,
+    /// Earlier bytes that occupy the window while the request waits for memory.
     withheld: usize,
 }
 

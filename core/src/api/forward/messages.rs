@@ -142,7 +142,7 @@ pub(super) async fn receive(
     let mut response = EncodedResponse::of(&pb::CompactionResponse { header });
     let mut memory = call.memory(Held::Responses);
     if incoming.left <= UNCOUNTED_BYTES
-        || incoming.left <= BATCH_BYTES_MAX && memory.grow(incoming.left)
+        || (incoming.left <= BATCH_BYTES_MAX && memory.grow(incoming.left))
     {
         let mut body = BytesMut::with_capacity(incoming.left);
         while let Some(part) = incoming.next().await? {
@@ -167,11 +167,12 @@ async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Statu
     }
     let mut sent = 0;
     let next = move |bytes: usize| {
+        // The closure owns the reservation, so it lasts for as long as the file does.
         let _space = &space;
         let mut part = vec![0; bytes.min(len - sent)];
         file.read_exact_at(&mut part, sent as u64).map_err(lost)?;
         sent += part.len();
-        Ok((!part.is_empty()).then(|| Bytes::from(part)))
+        if part.is_empty() { Ok(None) } else { Ok(Some(Bytes::from(part))) }
     };
     Ok(Later { len, longest: 0, next: Box::new(next) })
 }

@@ -143,8 +143,11 @@ async fn send(
                 worker.linearize().await?;
                 let state = status.state();
                 let is_held = state.take_over_is(Phase::Fencing) || state.standby.is_none();
-                if !is_held && std::mem::replace(&mut was_refused, true) {
-                    return Err(error.into());
+                if !is_held {
+                    if was_refused {
+                        return Err(error.into());
+                    }
+                    was_refused = true;
                 }
             }
             Err(Unanswered::NoSpace) => return Err(Rejection::NoSpace.into()),
@@ -160,11 +163,13 @@ async fn send(
             }
         }
     }
-    Err(match status.state().take_over_is(Phase::Fencing) {
-        true => status::unfit_to_write(HELD).into(),
-        false if context.reaches_leader() => status::unfit_to_write(UNREACHABLE).into(),
-        false => Unavailable::NoLeader.into(),
-    })
+    if status.state().take_over_is(Phase::Fencing) {
+        Err(status::unfit_to_write(HELD).into())
+    } else if context.reaches_leader() {
+        Err(status::unfit_to_write(UNREACHABLE).into())
+    } else {
+        Err(Unavailable::NoLeader.into())
+    }
 }
 
 /// Follows a compaction at once, so that the client cannot read the history after the response.
@@ -177,16 +182,23 @@ async fn compact(worker: &Worker, revision: i64) {
 }
 
 /// Records its write as unanswered when it is dropped, also by a client that cancels its call.
-struct InFlight<'w>(Option<(&'w Following, &'w Command)>);
+struct InFlight<'w> {
+    following: &'w Following,
+    command: &'w Command,
+    is_outcome_known: bool,
+}
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        let Some((following, command)) = self.0 else { return };
-        let note = |key: &[u8]| following.forwarded.lock().note_unanswered(key_hash(key));
-        match command {
+        if self.is_outcome_known {
+            return;
+        }
+        let note = |key: &[u8]| self.following.forwarded.lock().note_unanswered(key_hash(key));
+        match self.command {
             Command::Put(put) => note(&put.key),
             Command::DeleteRange(delete) => note(delete.range.start()),
             Command::Txn(txn) => {
+                // The closure always returns `false`, so that `any` visits every operation.
                 txn.any(&|operation| {
                     match operation {
                         Operation::Put(put) => note(&put.key),
@@ -213,7 +225,7 @@ async fn relay_and_record(
     command: &Command,
     (path, framed): (&'static str, bytes::Bytes),
 ) -> Result<Incoming, Unanswered> {
-    let mut in_flight = InFlight(Some((following, command)));
+    let mut in_flight = InFlight { following, command, is_outcome_known: false };
     let outcome = source.relay(path, framed).await;
     let is_unknown = |code| matches!(code, Code::Unavailable | Code::DeadlineExceeded);
     match &outcome {
@@ -223,7 +235,7 @@ async fn relay_and_record(
         }
         Ok(_) | Err(_) => {}
     }
-    in_flight.0 = None;
+    in_flight.is_outcome_known = true;
     outcome
 }
 
@@ -232,6 +244,7 @@ fn has_written(command: &Command, response: &Incoming) -> bool {
     let changes = |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
     let writes =
         |op: &Operation| changes(op) || matches!(op, Operation::Txn(txn) if txn.any(&changes));
+    // The second field of a response is `deleted` for a delete, and `succeeded` for a transaction.
     match command {
         Command::Put(_) => true,
         Command::DeleteRange(_) => response.has_second_field(),

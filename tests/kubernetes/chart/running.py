@@ -30,7 +30,7 @@ class Processes(contextlib.ExitStack):
 
     def start(self, program: Path, name: str, variables: dict[str, str]) -> Core:
         process = Core(program, self.directory / name, variables={"METASTORE_BALLAST_BYTES": "0", **variables})
-        # If a signal ends pytest, nothing else would stop the process.
+        # If pytest is killed, nothing else would stop the process.
         process.words[:0] = ["setpriv", "--pdeathsig", "KILL"]
         process.start()
         self.callback(lambda: print(f"The log of {name} ends with:\n{process.log.read_text()[-3000:]}"))

@@ -40,7 +40,7 @@ def series_of_target(target: dict) -> set[str]:
     return series(target["expr"].replace("$namespace", "n").replace("$pod", "p"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def exported(core_binary, sidecar_binary, tmp_path_factory):
     """The names of the series that the running programs export."""
     read = [series(rule["expr"]) for rule in rules(ALL)]

@@ -6,6 +6,21 @@ use metastore_domain::command::{Access, AuthChange, PasswordHash, Permission, To
 use metastore_messages::replicated as wire;
 use wire::envelope::Command as Wire;
 
+// The values of `ChangeAuth.kind`. They are stored in the log, so they never change.
+const ENABLE: u32 = 1;
+const DISABLE: u32 = 2;
+const ADD_ROOT: u32 = 3;
+const RESET_ROOT: u32 = 4;
+const ADD_USER: u32 = 5;
+const DELETE_USER: u32 = 6;
+const SET_PASSWORD: u32 = 7;
+const GRANT_ROLE: u32 = 8;
+const REVOKE_ROLE: u32 = 9;
+const ADD_ROLE: u32 = 10;
+const DELETE_ROLE: u32 = 11;
+const GRANT_PERMISSION: u32 = 12;
+const REVOKE_PERMISSION: u32 = 13;
+
 pub(super) fn change_to_wire(change: &AuthChange) -> wire::ChangeAuth {
     let of = |kind, user: &str, role: &str| wire::ChangeAuth {
         kind,
@@ -23,47 +38,49 @@ pub(super) fn change_to_wire(change: &AuthChange) -> wire::ChangeAuth {
         ..of(kind, "", role)
     };
     match change {
-        AuthChange::Enable => of(1, "", ""),
-        AuthChange::Disable => of(2, "", ""),
-        AuthChange::AddRoot { password } => with_password(3, "", Some(password)),
-        AuthChange::ResetRoot { password } => with_password(4, "", Some(password)),
-        AuthChange::AddUser { name, password } => with_password(5, name, password.as_ref()),
-        AuthChange::DeleteUser { name } => of(6, name, ""),
-        AuthChange::SetPassword { name, password } => with_password(7, name, Some(password)),
-        AuthChange::GrantRole { user, role } => of(8, user, role),
-        AuthChange::RevokeRole { user, role } => of(9, user, role),
-        AuthChange::AddRole { name } => of(10, "", name),
-        AuthChange::DeleteRole { name } => of(11, "", name),
-        AuthChange::Grant { role, permission: Permission { access, range } } => {
-            wire::ChangeAuth { access: *access as i32, ..with_range(12, role, range) }
+        AuthChange::Enable => of(ENABLE, "", ""),
+        AuthChange::Disable => of(DISABLE, "", ""),
+        AuthChange::AddRoot { password } => with_password(ADD_ROOT, "", Some(password)),
+        AuthChange::ResetRoot { password } => with_password(RESET_ROOT, "", Some(password)),
+        AuthChange::AddUser { name, password } => with_password(ADD_USER, name, password.as_ref()),
+        AuthChange::DeleteUser { name } => of(DELETE_USER, name, ""),
+        AuthChange::SetPassword { name, password } => {
+            with_password(SET_PASSWORD, name, Some(password))
         }
-        AuthChange::Revoke { role, range } => with_range(13, role, range),
+        AuthChange::GrantRole { user, role } => of(GRANT_ROLE, user, role),
+        AuthChange::RevokeRole { user, role } => of(REVOKE_ROLE, user, role),
+        AuthChange::AddRole { name } => of(ADD_ROLE, "", name),
+        AuthChange::DeleteRole { name } => of(DELETE_ROLE, "", name),
+        AuthChange::Grant { role, permission: Permission { access, range } } => {
+            wire::ChangeAuth { access: *access as i32, ..with_range(GRANT_PERMISSION, role, range) }
+        }
+        AuthChange::Revoke { role, range } => with_range(REVOKE_PERMISSION, role, range),
     }
 }
 
 pub(super) fn change_from_wire(change: wire::ChangeAuth) -> Option<AuthChange> {
     let wire::ChangeAuth { kind, user, role, password, access, key, range_end } = change;
-    // Copies: the tables keep these bytes, and would keep the entry's whole buffer with them.
+    // The bytes are copied: the tables keep them, and would keep the entry's whole buffer too.
     let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
     let password = password.map(copy).map(PasswordHash);
     let range = KeyRange::from_wire(copy(key), copy(range_end));
     Some(match kind {
-        1 => AuthChange::Enable,
-        2 => AuthChange::Disable,
-        3 => AuthChange::AddRoot { password: password? },
-        4 => AuthChange::ResetRoot { password: password? },
-        5 => AuthChange::AddUser { name: user, password },
-        6 => AuthChange::DeleteUser { name: user },
-        7 => AuthChange::SetPassword { name: user, password: password? },
-        8 => AuthChange::GrantRole { user, role },
-        9 => AuthChange::RevokeRole { user, role },
-        10 => AuthChange::AddRole { name: role },
-        11 => AuthChange::DeleteRole { name: role },
-        12 => {
+        ENABLE => AuthChange::Enable,
+        DISABLE => AuthChange::Disable,
+        ADD_ROOT => AuthChange::AddRoot { password: password? },
+        RESET_ROOT => AuthChange::ResetRoot { password: password? },
+        ADD_USER => AuthChange::AddUser { name: user, password },
+        DELETE_USER => AuthChange::DeleteUser { name: user },
+        SET_PASSWORD => AuthChange::SetPassword { name: user, password: password? },
+        GRANT_ROLE => AuthChange::GrantRole { user, role },
+        REVOKE_ROLE => AuthChange::RevokeRole { user, role },
+        ADD_ROLE => AuthChange::AddRole { name: role },
+        DELETE_ROLE => AuthChange::DeleteRole { name: role },
+        GRANT_PERMISSION => {
             let permission = Permission { access: Access::from_wire(access)?, range };
             AuthChange::Grant { role, permission }
         }
-        13 => AuthChange::Revoke { role, range },
+        REVOKE_PERMISSION => AuthChange::Revoke { role, range },
         _ => return None,
     })
 }

@@ -12,6 +12,17 @@ use metastore_messages::replicated as wire;
 
 use super::{auth_commands as auth, follow_commands as follow};
 
+// The values of `Alarm.action`. They are stored in the log, so they never change.
+const RAISE_ALARM: u32 = 0;
+const CLEAR_ALARM: u32 = 1;
+
+// The values of `ChangeMember.kind`, which are stored too.
+const ADD_MEMBER: u32 = 1;
+const PROMOTE_MEMBER: u32 = 2;
+const REMOVE_MEMBER: u32 = 3;
+const UPDATE_MEMBER: u32 = 4;
+const TAKE_MEMBER: u32 = 5;
+
 pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
     use wire::envelope::Command as Wire;
     match command {
@@ -31,13 +42,13 @@ pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
             Wire::LeaseCheckpoint(wire::LeaseCheckpoint { leases })
         }
         Command::RaiseAlarm { member, kind, cause } => Wire::Alarm(wire::Alarm {
-            action: 0,
+            action: RAISE_ALARM,
             member: *member,
             kind: *kind as u32,
             cause: *cause as u32,
         }),
         Command::ClearAlarm { member, kind, cause } => Wire::Alarm(wire::Alarm {
-            action: 1,
+            action: CLEAR_ALARM,
             member: *member,
             kind: *kind as u32,
             cause: *cause as u32,
@@ -66,8 +77,8 @@ pub(super) fn from_wire(command: wire::envelope::Command) -> Option<Command> {
         Wire::Compact(compact) => Command::Compact { revision: compact.revision },
         Wire::LeaseGrant(grant) => Command::LeaseGrant { id: grant.id, ttl: grant.ttl },
         Wire::LeaseRevoke(revoke) => Command::LeaseRevoke { id: revoke.id, limit: revoke.limit },
-        Wire::LeaseCheckpoint(it) => {
-            Command::LeaseCheckpoint(it.leases.iter().map(|it| (it.id, it.left)).collect())
+        Wire::LeaseCheckpoint(checkpoint) => {
+            Command::LeaseCheckpoint(checkpoint.leases.iter().map(|it| (it.id, it.left)).collect())
         }
         Wire::Alarm(alarm) => alarm_from_wire(&alarm)?,
         Wire::ChangeAuth(it) => Command::Auth(auth::change_from_wire(it)?),
@@ -91,15 +102,15 @@ fn member_change_to_wire(change: &MemberChange) -> wire::ChangeMember {
             is_learner: member.is_learner,
             is_joining: member.is_joining,
             volume: member.incarnation,
-            ..of(1, member.id)
+            ..of(ADD_MEMBER, member.id)
         },
-        MemberChange::Promote { id } => of(2, *id),
-        MemberChange::Remove { id } => of(3, *id),
+        MemberChange::Promote { id } => of(PROMOTE_MEMBER, *id),
+        MemberChange::Remove { id } => of(REMOVE_MEMBER, *id),
         MemberChange::Update { id, peer_urls } => {
-            wire::ChangeMember { peer_urls: peer_urls.clone(), ..of(4, *id) }
+            wire::ChangeMember { peer_urls: peer_urls.clone(), ..of(UPDATE_MEMBER, *id) }
         }
         MemberChange::Take { id, incarnation } => {
-            wire::ChangeMember { volume: *incarnation, ..of(5, *id) }
+            wire::ChangeMember { volume: *incarnation, ..of(TAKE_MEMBER, *id) }
         }
     }
 }
@@ -108,7 +119,7 @@ fn member_change(change: wire::ChangeMember) -> Option<MemberChange> {
     let wire::ChangeMember { kind, id, peer_urls, is_learner, is_joining, volume: incarnation } =
         change;
     Some(match kind {
-        1 => MemberChange::Add(Member {
+        ADD_MEMBER => MemberChange::Add(Member {
             id,
             peer_urls,
             is_learner,
@@ -116,10 +127,10 @@ fn member_change(change: wire::ChangeMember) -> Option<MemberChange> {
             incarnation,
             ..Member::default()
         }),
-        2 => MemberChange::Promote { id },
-        3 => MemberChange::Remove { id },
-        4 => MemberChange::Update { id, peer_urls },
-        5 => MemberChange::Take { id, incarnation },
+        PROMOTE_MEMBER => MemberChange::Promote { id },
+        REMOVE_MEMBER => MemberChange::Remove { id },
+        UPDATE_MEMBER => MemberChange::Update { id, peer_urls },
+        TAKE_MEMBER => MemberChange::Take { id, incarnation },
         _ => return None,
     })
 }
@@ -138,8 +149,8 @@ fn alarm_from_wire(alarm: &wire::Alarm) -> Option<Command> {
         _ => return None,
     };
     match alarm.action {
-        0 => Some(Command::RaiseAlarm { member: alarm.member, kind, cause }),
-        1 => Some(Command::ClearAlarm { member: alarm.member, kind, cause }),
+        RAISE_ALARM => Some(Command::RaiseAlarm { member: alarm.member, kind, cause }),
+        CLEAR_ALARM => Some(Command::ClearAlarm { member: alarm.member, kind, cause }),
         _ => None,
     }
 }

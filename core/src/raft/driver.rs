@@ -88,8 +88,8 @@ pub struct Driver {
     pub(super) election_ticks: usize,
     /// Ticks since the start.
     pub(super) ticks: usize,
-    /// On the leader: the tick of each member's newest response. The library's `recent_active` does
-    /// not serve: each check of the quorum clears it.
+    /// On the leader: the tick of each member's newest response. The library's `recent_active`
+    /// cannot be used, because each check of the quorum clears it.
     pub(super) responded_at: BTreeMap<u64, usize>,
     /// The leader's request to campaign at once, and the tick at which it came. It waits until this
     /// member has applied all committed entries. The library refuses to campaign while a change of
@@ -310,12 +310,12 @@ impl Driver {
             let to = message.to;
             let kind = message.get_msg_type();
             let lineage = self.lineage_for(&message);
-            let message = (to, WireMessage { lineage, ..wire::to_wire(message) });
+            let message = WireMessage { lineage, ..wire::to_wire(message) };
             if self.unsynced.must_hold(leads, kind) {
-                self.unsynced.hold(message);
+                self.unsynced.hold((to, message));
             } else {
-                self.assert_may_send(kind, &message.1);
-                iteration.messages.push(message);
+                self.assert_may_send(kind, &message);
+                iteration.messages.push((to, message));
             }
         }
         self.unsynced.withdraw_pre_votes(number);
@@ -329,7 +329,7 @@ impl Driver {
         }
         // The library has a `Ready` for as long as entries are withheld.
         let is_empty = !must_sync && iteration.messages.is_empty() && iteration.reads.is_empty();
-        Ok((!(self.withholds_committed && is_empty)).then_some(iteration))
+        if self.withholds_committed && is_empty { Ok(None) } else { Ok(Some(iteration)) }
     }
 
     /// Checks a message that does not wait for a sync.

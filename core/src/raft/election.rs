@@ -55,7 +55,7 @@ impl Driver {
             return;
         }
         self.vote_ticks += 1;
-        let has_candidate = ![0, raft.id].contains(&raft.vote);
+        let has_candidate = raft.vote != 0 && raft.vote != raft.id;
         if has_candidate && self.vote_ticks <= usize::from(HANG_TIMEOUTS) * self.election_ticks {
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgHeartbeatResponse);

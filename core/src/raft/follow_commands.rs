@@ -10,6 +10,19 @@ use metastore_domain::role::{Cause, Change, Claim, Comparison, SourceKind, Stop,
 use metastore_messages::replicated as wire;
 use wire::follow::Change as Wire;
 
+// The values of `TakeOver.kind`. They are stored in the log, so they never change.
+const BEGIN_FROM_ETCD: u32 = 1;
+const UNDO: u32 = 2;
+const SERVE: u32 = 3;
+const FINISH: u32 = 4;
+const BEGIN_FROM_METASTORE: u32 = 5;
+
+// The values of `KeyChange.kind`, which are stored too.
+const PUT: u32 = 0;
+const DELETE: u32 = 1;
+const DELETE_RANGE: u32 = 2;
+const DELETE_LEASED: u32 = 3;
+
 pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
     let grants =
         |all: &[(i64, i64)]| all.iter().map(|&(id, ttl)| wire::LeaseGrant { id, ttl }).collect();
@@ -33,12 +46,12 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
         Follow::TakeOver { attempt, change } => {
             let of = |kind| wire::TakeOver { attempt: *attempt, kind, ..Default::default() };
             Wire::TakeOver(match change {
-                Change::Begin(SourceKind::Etcd) => of(1),
-                Change::Begin(SourceKind::Metastore) => of(5),
-                &Change::Undo(cause) => wire::TakeOver { cause: cause as u32, ..of(2) },
-                &Change::Serve { revision } => wire::TakeOver { revision, ..of(3) },
+                Change::Begin(SourceKind::Etcd) => of(BEGIN_FROM_ETCD),
+                Change::Begin(SourceKind::Metastore) => of(BEGIN_FROM_METASTORE),
+                &Change::Undo(cause) => wire::TakeOver { cause: cause as u32, ..of(UNDO) },
+                &Change::Serve { revision } => wire::TakeOver { revision, ..of(SERVE) },
                 &Change::Finish { ref leases, may_renew } => {
-                    wire::TakeOver { leases: grants(leases), may_renew, ..of(4) }
+                    wire::TakeOver { leases: grants(leases), may_renew, ..of(FINISH) }
                 }
             })
         }
@@ -68,18 +81,21 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
         Wire::Leases(it) => Follow::Leases { granted: grants(&it.granted), ended: it.ended },
         Wire::Users(users) => Follow::Users(Box::new(users_from_wire(users)?)),
         Wire::Compared(wire::SourceCompared { revision, is_equal }) => {
-            Follow::Compared((revision > 0).then_some(Comparison { revision, is_equal })?)
+            if revision <= 0 {
+                return None;
+            }
+            Follow::Compared(Comparison { revision, is_equal })
         }
         Wire::Stop(wire::StopFollowing { revision, reason }) => {
             Follow::Stop { revision, reason: Stop::from_number(reason)? }
         }
         Wire::TakeOver(wire::TakeOver { attempt, kind, cause, revision, leases, may_renew }) => {
             let change = match kind {
-                1 => Change::Begin(SourceKind::Etcd),
-                2 => Change::Undo(Cause::from_number(cause)?),
-                3 => Change::Serve { revision },
-                4 => Change::Finish { leases: grants(&leases), may_renew },
-                5 => Change::Begin(SourceKind::Metastore),
+                BEGIN_FROM_ETCD => Change::Begin(SourceKind::Etcd),
+                UNDO => Change::Undo(Cause::from_number(cause)?),
+                SERVE => Change::Serve { revision },
+                FINISH => Change::Finish { leases: grants(&leases), may_renew },
+                BEGIN_FROM_METASTORE => Change::Begin(SourceKind::Metastore),
                 _ => return None,
             };
             Follow::TakeOver { attempt, change }
@@ -97,11 +113,15 @@ fn change_to_wire(change: &KeyChange) -> wire::KeyChange {
     let of = |kind| wire::KeyChange { kind, ..wire::KeyChange::default() };
     match change.clone() {
         KeyChange::Put(SourcePut { key, value, lease, create, version }) => {
-            wire::KeyChange { key, value, lease, create_revision: create, version, ..of(0) }
+            wire::KeyChange { key, value, lease, create_revision: create, version, ..of(PUT) }
         }
-        KeyChange::Delete { key } => wire::KeyChange { key, ..of(1) },
-        KeyChange::DeleteRange { first, last } => wire::KeyChange { key: first, last, ..of(2) },
-        KeyChange::DeleteLeased { lease, count } => wire::KeyChange { lease, count, ..of(3) },
+        KeyChange::Delete { key } => wire::KeyChange { key, ..of(DELETE) },
+        KeyChange::DeleteRange { first, last } => {
+            wire::KeyChange { key: first, last, ..of(DELETE_RANGE) }
+        }
+        KeyChange::DeleteLeased { lease, count } => {
+            wire::KeyChange { lease, count, ..of(DELETE_LEASED) }
+        }
     }
 }
 
@@ -109,10 +129,10 @@ fn change_from_wire(change: wire::KeyChange) -> Option<KeyChange> {
     let wire::KeyChange { kind, key, value, lease, create_revision: create, version, last, count } =
         change;
     Some(match kind {
-        0 => KeyChange::Put(SourcePut { key, value, lease, create, version }),
-        1 => KeyChange::Delete { key },
-        2 => KeyChange::DeleteRange { first: key, last },
-        3 => KeyChange::DeleteLeased { lease, count },
+        PUT => KeyChange::Put(SourcePut { key, value, lease, create, version }),
+        DELETE => KeyChange::Delete { key },
+        DELETE_RANGE => KeyChange::DeleteRange { first: key, last },
+        DELETE_LEASED => KeyChange::DeleteLeased { lease, count },
         _ => return None,
     })
 }
@@ -145,19 +165,24 @@ fn users_to_wire(users: &SourceUsers) -> wire::SourceUsers {
 
 /// Refuses what the stored rows could not contain: an empty name or key.
 fn users_from_wire(users: wire::SourceUsers) -> Option<SourceUsers> {
-    // Copies: the tables keep these bytes, and would keep the entry's whole buffer with them.
+    // The bytes are copied: the tables keep them, and would keep the entry's whole buffer too.
     let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
     let user = |wire::SourceUser { name, is_removed, password, roles }| {
         let user = SourceUser { password: password.map(copy).map(PasswordHash), roles };
-        (!name.is_empty()).then(|| (name, (!is_removed).then_some(user)))
+        let user = if is_removed { None } else { Some(user) };
+        if name.is_empty() { None } else { Some((name, user)) }
     };
     let permission = |wire::SourcePermission { access, key, range_end }| {
-        let access = Access::from_wire(access).filter(|_| !key.is_empty())?;
+        let access = Access::from_wire(access)?;
+        if key.is_empty() {
+            return None;
+        }
         Some(Permission { access, range: KeyRange::from_wire(copy(key), copy(range_end)) })
     };
     let role = |wire::SourceRole { name, is_removed, permissions }| {
         let permissions = permissions.into_iter().map(permission).collect::<Option<_>>()?;
-        (!name.is_empty()).then(|| (name, (!is_removed).then_some(permissions)))
+        let permissions = if is_removed { None } else { Some(permissions) };
+        if name.is_empty() { None } else { Some((name, permissions)) }
     };
     Some(SourceUsers {
         after_changes: users.after_changes,

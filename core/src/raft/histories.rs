@@ -26,7 +26,8 @@ impl Driver {
     /// `applied`.
     pub(crate) fn changed_lineage(&self, before: u64, applied: u64) -> Option<Lineage> {
         let lineage = &self.node.store().lineage;
-        lineage.changed(before, applied).map(|_stored| lineage.clone())
+        let has_changed = lineage.changed(before, applied).is_some();
+        has_changed.then(|| lineage.clone())
     }
 
     /// The lineage that goes with a message of this member.
@@ -42,8 +43,10 @@ impl Driver {
             _ => false,
         };
         // A message of an earlier term may leave after entries of that term were replaced.
-        (is_due && message.term >= raft.term)
-            .then(|| self.node.store().lineage.to_wire(raft.raft_log.committed))
+        if !is_due || message.term < raft.term {
+            return None;
+        }
+        Some(self.node.store().lineage.to_wire(raft.raft_log.committed))
     }
 
     /// Refuses a leader or a candidate of another history.
@@ -53,10 +56,11 @@ impl Driver {
         message: &wire::Message,
     ) -> Result<(), Refused> {
         let raft = &mut self.node.raft;
+        let Some(other) = &message.lineage else { return Ok(()) };
         // The library refuses an earlier term by itself, and tells the sender.
-        let Some(other) = message.lineage.as_ref().filter(|_| message.term >= raft.term) else {
+        if message.term < raft.term {
             return Ok(());
-        };
+        }
         if other.tenures.len() > TENURES_MAX {
             return Err(Refused::Field("lineage"));
         }

@@ -24,8 +24,8 @@ pub struct Members {
 impl Members {
     /// The members of the raft library's configuration, sorted, because the library keeps no order.
     pub(super) fn of(configuration: &ConfState) -> Self {
-        let [mut voters, mut learners] =
-            [&configuration.voters, &configuration.learners].map(Clone::clone);
+        let mut voters = configuration.voters.clone();
+        let mut learners = configuration.learners.clone();
         voters.sort_unstable();
         learners.sort_unstable();
         Self { voters, learners }
@@ -104,8 +104,13 @@ pub(super) fn change(known: &ConfState, members: &Members) -> Option<ConfChangeV
     let learner = members.learners.iter().find(|id| !known.learners.contains(id)).copied();
     let is_gone = |id: &&u64| !members.voters.contains(id) && !members.learners.contains(id);
     let gone = known.voters.iter().chain(&known.learners).find(is_gone).copied();
-    let change = added.map(Change::Voter).or(learner.map(Change::Learner));
-    change.or(gone.map(Change::Remove)).map(|change| change.encode(Bytes::new()))
+    let change = match (added, learner, gone) {
+        (Some(id), _, _) => Change::Voter(id),
+        (None, Some(id), _) => Change::Learner(id),
+        (None, None, Some(id)) => Change::Remove(id),
+        (None, None, None) => return None,
+    };
+    Some(change.encode(Bytes::new()))
 }
 
 #[cfg(test)]

@@ -71,14 +71,17 @@ pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
 /// [`check`] would refuse a change of members with a time of day.
 pub fn dated_entry(proposal: &Proposal, time: Option<Reading>) -> EntryData {
     let is_change = matches!(proposal.command, Command::ChangeMember(_));
-    with_time_of_day(entry(proposal), time.filter(|_| !is_change))
+    if is_change { entry(proposal) } else { with_time_of_day(entry(proposal), time) }
 }
 
 /// Adds the leader's time of day to an entry, for a restore to a time.
 pub fn with_time_of_day(entry: EntryData, time: Option<Reading>) -> EntryData {
     const UNIX_MS: u32 = 10;
     const SKEW_MS: u32 = 11;
-    let Some(time) = time.filter(|_| !entry.changes_members) else { return entry };
+    let Some(time) = time else { return entry };
+    if entry.changes_members {
+        return entry;
+    }
     let mut payload = Vec::from(entry.payload);
     payload.reserve_exact(11);
     prost::encoding::int64::encode(UNIX_MS, &time.unix_ms, &mut payload);

@@ -27,12 +27,27 @@ pub(super) struct Unsynced {
     synced: u64,
     /// The commit index that has to become durable.
     wanted_commit: u64,
-    /// The iteration that has appended a wanted commit index, and that index.
-    appended_commit: (u64, u64),
-    /// Messages, each with the iteration that must be durable before it leaves.
-    held: VecDeque<(u64, Addressed)>,
+    appended_commit: AppendedCommit,
+    held: VecDeque<Held>,
     /// The iterations that have waited for a sync since the last one ended.
     iterations: u32,
+}
+
+/// A wanted commit index that is in the log.
+#[derive(Debug, Default)]
+struct AppendedCommit {
+    /// The iteration that has appended it.
+    iteration: u64,
+    index: u64,
+}
+
+/// A message that waits for a sync.
+#[derive(Debug)]
+struct Held {
+    /// The iteration that must be durable before the message leaves.
+    iteration: u64,
+    to: u64,
+    message: Message,
 }
 
 impl Unsynced {
@@ -43,7 +58,7 @@ impl Unsynced {
     pub(super) fn appended(&mut self, iteration: u64, is_vote_new: bool, commit: u64) {
         self.appended = iteration;
         if self.owes_commit() {
-            self.appended_commit = (iteration, commit);
+            self.appended_commit = AppendedCommit { iteration, index: commit };
         }
         if is_vote_new {
             self.voted = iteration;
@@ -58,12 +73,12 @@ impl Unsynced {
     /// Returns whether a commit index of at least `index` is durable, and asks for one if not.
     pub(super) fn request_commit(&mut self, index: u64) -> bool {
         self.wanted_commit = index;
-        !self.owes_commit() && self.appended_commit.0 <= self.synced
+        !self.owes_commit() && self.appended_commit.iteration <= self.synced
     }
 
     /// Whether the next iteration has to append the commit index.
     pub(super) fn owes_commit(&self) -> bool {
-        self.wanted_commit > self.appended_commit.1
+        self.wanted_commit > self.appended_commit.index
     }
 
     /// Whether a message must wait. A message reports this member's vote or log, and the report
@@ -77,8 +92,8 @@ impl Unsynced {
         if leads { self.has_vote() } else { !self.is_empty() && !is_heartbeat_response(kind) }
     }
 
-    pub(super) fn hold(&mut self, message: Addressed) {
-        self.held.push_back((self.appended, message));
+    pub(super) fn hold(&mut self, (to, message): Addressed) {
+        self.held.push_back(Held { iteration: self.appended, to, message });
     }
 
     /// Drops the pre-votes that still wait, if `iteration` has a new term or vote. Their receivers
@@ -86,7 +101,7 @@ impl Unsynced {
     pub(super) fn withdraw_pre_votes(&mut self, iteration: u64) {
         if self.voted == iteration {
             let pre_vote = MessageType::MsgRequestPreVoteResponse as u32;
-            self.held.retain(|(_, (_, message))| message.kind != pre_vote || message.reject);
+            self.held.retain(|it| it.message.kind != pre_vote || it.message.reject);
         }
     }
 
@@ -103,8 +118,8 @@ impl Unsynced {
 
     /// Takes the messages that need not wait any more.
     pub(super) fn release(&mut self) -> Vec<Addressed> {
-        let ready = self.held.iter().take_while(|(iteration, _)| *iteration <= self.synced).count();
-        self.held.drain(..ready).map(|(_, message)| message).collect()
+        let ready = self.held.iter().take_while(|it| it.iteration <= self.synced).count();
+        self.held.drain(..ready).map(|it| (it.to, it.message)).collect()
     }
 
     /// Whether something was appended that no sync covers.

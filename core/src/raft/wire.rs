@@ -97,7 +97,9 @@ pub(super) fn from_wire(
             // A follower cannot acknowledge more than the leader has in the same term: a leader
             // that loses the end of its log in a crash never leads in that term again.
             let is_known = message.index <= known.last_index || message.term != known.term;
-            require(!known.leads || is_known && message.reject_hint <= message.index, "index")?;
+            if known.leads {
+                require(is_known && message.reject_hint <= message.index, "index")?;
+            }
         }
         MessageType::MsgTimeoutNow if from != known.leader => return Ok(None),
         _ => {}

@@ -107,7 +107,8 @@ impl CachedLog {
             entries.first().is_none_or(|first| first.index > self.hard_state.commit),
             "I4: a committed entry is replaced"
         );
-        // By the commit before this write: entries that it commits are about to be applied.
+        // This uses the commit index before this write: entries that the write commits are about to
+        // be applied.
         self.drop_until(self.hard_state.commit.saturating_sub(self.committed_max));
         if let Some(state) = changed {
             self.assert_may_follow(state);
@@ -181,7 +182,10 @@ impl CachedLog {
 
     /// Returns the fault of a read that has failed since the last call.
     pub(crate) fn check_reads(&mut self) -> Result<(), Fault> {
-        self.read_fault.get_mut().take().map_or(Ok(()), Err)
+        match self.read_fault.get_mut().take() {
+            Some(fault) => Err(fault),
+            None => Ok(()),
+        }
     }
 
     fn cache(&mut self, entries: Vec<Entry>) {

@@ -88,12 +88,16 @@ impl Lineage {
     /// entry `before`.
     pub(crate) fn changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
         let known = || self.tenures.iter().filter(|it| it.first <= applied);
-        known().next_back().filter(|newest| before <= newest.first)?;
+        let newest = known().next_back()?;
+        if newest.first < before {
+            return None;
+        }
         let mut bytes = Vec::new();
         for Tenure { term, first, checksum } in known() {
             // An entry that is not applied may yet be replaced.
             let checksum = if *first < applied { *checksum } else { 0 };
-            bytes.extend([term.to_be_bytes(), first.to_be_bytes()].as_flattened());
+            bytes.extend(term.to_be_bytes());
+            bytes.extend(first.to_be_bytes());
             bytes.extend(checksum.to_be_bytes());
         }
         Some(bytes)
@@ -113,8 +117,10 @@ impl Lineage {
         }
         let firsts = self.tenures.iter().chain(other).map(|it| it.first);
         firsts.filter(|index| *index <= agreed).any(|index| {
-            let terms = term_at(&self.tenures, index).zip(term_at(other, index));
-            terms.is_some_and(|(own, other)| own != other)
+            match (term_at(&self.tenures, index), term_at(other, index)) {
+                (Some(own_term), Some(other_term)) => own_term != other_term,
+                _ => false,
+            }
         })
     }
 }

@@ -142,7 +142,9 @@ impl Contents {
         match write {
             Write::Head(state, first) => {
                 self.start.hard_state = state;
-                first.into_iter().for_each(|entry| self.apply(Write::Entry(entry)));
+                if let Some(entry) = first {
+                    self.apply(Write::Entry(entry));
+                }
             }
             Write::Entry(entry) => {
                 self.start.terms.append(LogPosition { index: entry.index, term: entry.term });

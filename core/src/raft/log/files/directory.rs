@@ -27,10 +27,15 @@ const SPARES_PART: u64 = 32;
 #[derive(Debug, Clone)]
 pub(super) struct LogDirectory {
     path: PathBuf,
-    /// With the size of each file.
-    spares: Arc<Mutex<Vec<(PathBuf, u64)>>>,
+    spares: Arc<Mutex<Vec<Spare>>>,
     /// A segment with this many bytes is full.
     pub segment_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Spare {
+    path: PathBuf,
+    bytes: u64,
 }
 
 impl LogDirectory {
@@ -46,7 +51,7 @@ impl LogDirectory {
                 (Some("log"), Some(Ok(number))) => numbers.push(number),
                 (Some("spare"), _) => {
                     let bytes = path.metadata().map_or(segment_bytes, |it| it.len());
-                    directory.spares.lock().push((path, bytes));
+                    directory.spares.lock().push(Spare { path, bytes });
                 }
                 _ => {}
             }
@@ -73,7 +78,8 @@ impl LogDirectory {
         let mut segment = self.prepare(header)?;
         segment.file()?.sync_all().map_err(|error| io_fault(segment.path(), "write", &error))?;
         self.name(&mut segment)?;
-        self.sync().map(|()| segment)
+        self.sync()?;
+        Ok(segment)
     }
 
     /// Writes the header of a segment to a spare file, without a sync.
@@ -84,7 +90,9 @@ impl LogDirectory {
     /// Makes a prepared segment part of the log, without a sync. Its contents must be durable.
     pub(super) fn name(&self, segment: &mut Segment) -> Result<(), Fault> {
         let path = self.path_of(segment.header().number);
-        rename(segment.path(), &path).map(|()| segment.set_path(path))
+        rename(segment.path(), &path)?;
+        segment.set_path(path);
+        Ok(())
     }
 
     /// Replaces a segment by a copy without compression, atomically. Durable on return.
@@ -101,7 +109,7 @@ impl LogDirectory {
         let full = self.segment_bytes;
         let affordable = (volume_bytes(&self.path) / SPARES_PART).min(SPARES_MAX * full);
         let counted = |bytes: u64| bytes.clamp(full / 4, full);
-        let taken: u64 = self.spares.lock().iter().map(|(_, bytes)| counted(*bytes)).sum();
+        let taken: u64 = self.spares.lock().iter().map(|spare| counted(spare.bytes)).sum();
         // An entry of many megabytes makes a segment that takes too much space for a spare file.
         let is_usual = segment.bytes() < 2 * full;
         if !is_usual || taken + counted(segment.bytes()) > affordable {
@@ -110,7 +118,7 @@ impl LogDirectory {
         let spare = self.spare_path(segment.header().salt);
         rename(segment.path(), &spare)?;
         self.sync()?;
-        self.spares.lock().push((spare, segment.bytes()));
+        self.spares.lock().push(Spare { path: spare, bytes: segment.bytes() });
         Ok(())
     }
 
@@ -123,7 +131,10 @@ impl LogDirectory {
 
     /// The path of a spare file, or of a new one.
     fn take_spare(&self, salt: u64) -> PathBuf {
-        self.spares.lock().pop().map_or_else(|| self.spare_path(salt), |(path, _)| path)
+        match self.spares.lock().pop() {
+            Some(spare) => spare.path,
+            None => self.spare_path(salt),
+        }
     }
 
     fn spare_path(&self, salt: u64) -> PathBuf {

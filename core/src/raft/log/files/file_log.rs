@@ -70,7 +70,8 @@ impl FileLog {
         // A second rollover would drop the writes that the first one has deferred.
         self.settle(Duration::MAX)?;
         if !self.active.header().is_compressed {
-            self.begin_rollover(true)?;
+            let is_compressed = true;
+            self.begin_rollover(is_compressed)?;
         }
         self.settle(Duration::MAX)
     }
@@ -102,7 +103,7 @@ impl FileLog {
         std::fs::create_dir(path).map_err(|error| io_fault(path, "create", &error))?;
         let (directory, _none) = LogDirectory::open(path, segment_bytes)?;
         let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
-        let active = directory.create(header(1, base, hard_state, true))?;
+        let active = directory.create(Header { resets: true, ..header(1, base, hard_state) })?;
         let contents = Contents::after(base, hard_state);
         Self::new(directory, Recovered { full: VecDeque::new(), active, contents }, ballast)
     }
@@ -141,7 +142,7 @@ impl FileLog {
         self.sync()?;
         let hard_state = self.contents.hard_state.behind(base);
         let Header { number, is_compressed, .. } = *self.active.header();
-        let next = Header { is_compressed, ..header(number + 1, base, hard_state, true) };
+        let next = Header { resets: true, is_compressed, ..header(number + 1, base, hard_state) };
         let next = self.directory.create(next)?;
         self.activate(next)?;
         self.contents = Contents::after(base, hard_state);
@@ -152,7 +153,7 @@ impl FileLog {
     fn begin_rollover(&mut self, is_compressed: bool) -> Result<(), Fault> {
         let Contents { hard_state, terms, .. } = &self.contents;
         let number = self.active.header().number + 1;
-        let next = Header { is_compressed, ..header(number, terms.last(), *hard_state, false) };
+        let next = Header { is_compressed, ..header(number, terms.last(), *hard_state) };
         self.rollover = Some(Rollover::begin(&self.directory, next)?);
         Ok(())
     }
@@ -188,7 +189,9 @@ impl FileLog {
             if let Some(done) = self.rollover.take_if(|rollover| rollover.stage == Stage::Done) {
                 self.last_sync_us = done.mark_us;
                 self.activate(done.next)?;
-                done.deferred.iter().try_for_each(|write| self.append(write))?;
+                if let Some(write) = &done.deferred {
+                    self.append(write)?;
+                }
             }
         }
         Ok(())
@@ -219,13 +222,15 @@ impl FileLog {
     /// later record replaces entries from before that segment.
     fn count_removable(&self, index: u64) -> usize {
         let mut lowest = u64::MAX;
-        let mut newest_first = [&self.active].into_iter().chain(self.full.iter().rev());
-        let newer = newest_first.position(|segment| {
+        let newest_first = [&self.active].into_iter().chain(self.full.iter().rev());
+        for (newer_count, segment) in newest_first.enumerate() {
             lowest = lowest.min(segment.lowest_entry());
             let base = segment.header().base.index;
-            base <= index && base < lowest
-        });
-        newer.map_or(0, |newer| self.full.len() - newer)
+            if base <= index && base < lowest {
+                return self.full.len() - newer_count;
+            }
+        }
+        0
     }
 
     /// Removes the oldest `count` segments in the background. A crash meanwhile leaves a log that
@@ -318,7 +323,7 @@ impl LogStore for FileLog {
 
     fn sync_delay(&self) -> Option<Duration> {
         let delay = self.pacing.delay(self.syncer.under_way(), clock::monotonic_us());
-        delay.filter(|_| self.rollover.is_none())
+        if self.rollover.is_some() { None } else { delay }
     }
 
     fn is_slow(&self) -> bool {
@@ -375,18 +380,21 @@ impl LogStore for FileLog {
     }
 }
 
-fn header(number: u64, base: LogPosition, hard_state: HardState, resets: bool) -> Header {
-    Header { number, salt: rand::random(), base, hard_state, resets, is_compressed: false }
+/// The header of a segment that continues the log, without compression.
+fn header(number: u64, base: LogPosition, hard_state: HardState) -> Header {
+    Header { number, salt: rand::random(), base, hard_state, resets: false, is_compressed: false }
 }
 
 /// The number of entries that the next record takes.
 fn count_for_record(entries: &[LogEntry]) -> usize {
     let mut bytes = 0;
-    let last = entries.iter().position(|entry| {
+    for (at, entry) in entries.iter().enumerate() {
         bytes += entry.bytes();
-        bytes >= RECORD_BYTES
-    });
-    last.map_or(entries.len(), |last| last + 1)
+        if bytes >= RECORD_BYTES {
+            return at + 1;
+        }
+    }
+    entries.len()
 }
 
 #[cfg(test)]

@@ -492,7 +492,7 @@ fn a_missing_file_is_named() {
 fn a_next_segment_without_records_is_removed() {
     let (dir, log) = TestDir::filled();
     let number = log.active.header().number + 1;
-    let next = header(number, BASE, HardState::default(), false);
+    let next = header(number, BASE, HardState::default());
     log.directory.create(next).unwrap();
     drop(log);
     let mut log = dir.open().unwrap();

@@ -222,8 +222,9 @@ impl Record<'_> {
             let index = first.checked_add(entries.len() as u64)?;
             entries.push(take_entry(index, &mut rest, &mut left)?);
         }
-        let is_usual = entries.is_empty() == (first == 0);
-        is_usual.then_some(Record { is_last, hard_state, entries: entries.into() })
+        // The index of the first entry is 0 exactly if there is none.
+        let is_consistent = entries.is_empty() == (first == 0);
+        is_consistent.then_some(Record { is_last, hard_state, entries: entries.into() })
     }
 }
 
@@ -231,10 +232,17 @@ impl Record<'_> {
 fn take_entry(index: u64, rest: &mut Bytes, left: &mut usize) -> Option<LogEntry> {
     let term = rest.try_get_u64().ok()?;
     let marked = rest.try_get_u8().ok()?;
-    let kind = Some(marked & !COMPRESSED).filter(|kind| *kind <= KIND_MAX)?;
+    let kind = marked & !COMPRESSED;
+    if kind > KIND_MAX {
+        return None;
+    }
     let length = usize::try_from(rest.try_get_u64().ok()?).ok()?;
-    let data = (length <= rest.len()).then(|| rest.split_to(length))?;
-    let data = if marked == kind { data } else { compression::decompress(&data, left)? };
+    if length > rest.len() {
+        return None;
+    }
+    let stored = rest.split_to(length);
+    let is_compressed = marked != kind;
+    let data = if is_compressed { compression::decompress(&stored, left)? } else { stored };
     Some(LogEntry { index, term, kind, data })
 }
 

@@ -86,11 +86,12 @@ impl RecordReader {
 
     /// Reads the content of a record, which follows its head, without the padding.
     fn content(&mut self, length: u64) -> io::Result<Option<Vec<u8>>> {
-        // A damaged length may be any number: no memory for more than the file has.
+        // A damaged length may be any number, so no more is allocated than the file contains.
         let left = self.file_bytes.saturating_sub(self.offset);
-        let Some(length) = usize::try_from(length).ok().filter(|_| length <= left) else {
+        if length > left {
             return Ok(None);
-        };
+        }
+        let Ok(length) = usize::try_from(length) else { return Ok(None) };
         let mut content = vec![0; length.next_multiple_of(ALIGNMENT as usize)];
         let is_there = fill(&mut self.reader, &mut content)?;
         content.truncate(length);
@@ -130,8 +131,9 @@ pub(super) fn find_remains(file: &Arc<File>, offset: u64, salt: u64) -> io::Resu
 /// Fills `bytes`. Returns `false` when the file ends before that.
 pub(super) fn fill(reader: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool> {
     match reader.read_exact(bytes) {
+        Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(false),
-        read => read.map(|()| true),
+        Err(error) => Err(error),
     }
 }
 

@@ -72,12 +72,17 @@ impl Retirer {
     }
 
     fn send(&self, task: Task) {
-        // This fails only after a fault, which `check` returns.
-        drop(self.tasks.as_ref().map(|tasks| tasks.send(task)));
+        if let Some(tasks) = &self.tasks {
+            // This fails only after a fault, which `check` returns.
+            drop(tasks.send(task));
+        }
     }
 
     fn check(&self) -> Result<(), Fault> {
-        self.fault.lock().clone().map_or(Ok(()), Err)
+        match &*self.fault.lock() {
+            Some(fault) => Err(fault.clone()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -85,7 +90,9 @@ impl Drop for Retirer {
     /// Waits for the thread: no file may vanish while the log is opened again.
     fn drop(&mut self) {
         self.tasks = None;
-        // A panic of the thread has ended the process.
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            // A panic of the thread has ended the process.
+            drop(thread.join());
+        }
     }
 }

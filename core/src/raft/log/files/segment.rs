@@ -106,8 +106,11 @@ impl Segment {
     }
 
     pub(super) fn file(&self) -> Result<Arc<File>, Fault> {
-        let open = || OpenOptions::new().read(true).write(true).open(&self.path).map(Arc::new);
-        self.file.clone().map_or_else(open, Ok).map_err(|it| io_fault(&self.path, "open", &it))
+        if let Some(file) = &self.file {
+            return Ok(Arc::clone(file));
+        }
+        let opened = OpenOptions::new().read(true).write(true).open(&self.path);
+        opened.map(Arc::new).map_err(|error| io_fault(&self.path, "open", &error))
     }
 
     pub(super) fn header(&self) -> &Header {
@@ -212,7 +215,8 @@ impl Segment {
         let zeros = vec![0; COPY_BYTES];
         for from in (self.end..to).step_by(COPY_BYTES) {
             let count = usize::try_from(to - from).unwrap_or(COPY_BYTES).min(COPY_BYTES);
-            file.write_all_at(zeros.split_at(count).0, from)?;
+            let (bytes, _) = zeros.split_at(count);
+            file.write_all_at(bytes, from)?;
         }
         Ok(())
     }

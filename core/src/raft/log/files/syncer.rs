@@ -49,9 +49,17 @@ type Wake = Arc<Mutex<Option<Box<dyn Fn() + Send>>>>;
 /// The threads `log-sync`. Results are taken in the order in which the syncs were requested.
 pub(super) struct Syncer {
     threads: Vec<Thread>,
-    /// The syncs whose results are not taken yet, the oldest first: the thread and the offset.
-    under_way: VecDeque<(usize, u64)>,
+    /// The syncs whose results are not taken yet, the oldest first.
+    under_way: VecDeque<StartedSync>,
     wake: Wake,
+}
+
+#[derive(Debug)]
+struct StartedSync {
+    /// The index in [`Syncer::threads`].
+    thread: usize,
+    /// The records before this offset are synced. 0 for another file than the active segment.
+    end: u64,
 }
 
 struct Thread {
@@ -120,18 +128,18 @@ impl Syncer {
 
     /// The offset up to which the newest sync under way reaches.
     pub(super) fn requested_end(&self) -> Option<u64> {
-        self.under_way.back().map(|(_, end)| *end)
+        self.under_way.back().map(|it| it.end)
     }
 
     /// Starts to sync the records before the offset `end`. Fewer than [`SYNCS_MAX`] syncs must be
     /// under way.
     pub(super) fn request(&mut self, end: u64) -> Result<(), Fault> {
-        let is_idle = |number: &usize| self.under_way.iter().all(|(busy, _)| busy != number);
+        let is_idle = |number: &usize| self.under_way.iter().all(|it| it.thread != *number);
         let idle = self.threads.iter().enumerate().find(|(number, _)| is_idle(number));
         let (number, thread) = idle.ok_or_else(ended)?;
         let file = thread.file.clone().ok_or_else(ended)?;
         thread.requests.send(Request::Records(file, end)).map_err(|_gone| ended())?;
-        self.under_way.push_back((number, end));
+        self.under_way.push_back(StartedSync { thread: number, end });
         Ok(())
     }
 
@@ -139,13 +147,13 @@ impl Syncer {
     pub(super) fn request_whole(&mut self, file: Arc<File>) -> Result<(), Fault> {
         let thread = self.threads.first().ok_or_else(ended)?;
         thread.requests.send(Request::Whole(file)).map_err(|_gone| ended())?;
-        self.under_way.push_back((0, 0));
+        self.under_way.push_back(StartedSync { thread: 0, end: 0 });
         Ok(())
     }
 
     /// Takes the result of the oldest sync. `None`: none is under way, or it has not ended in time.
     pub(super) fn take(&mut self, timeout: Duration) -> Result<Option<Synced>, Fault> {
-        let oldest = self.under_way.front().and_then(|(number, _)| self.threads.get(*number));
+        let oldest = self.under_way.front().and_then(|it| self.threads.get(it.thread));
         let Some(thread) = oldest else { return Ok(None) };
         // `recv_timeout` would spin for a while, even with a timeout of 0.
         let result = match thread.results.try_recv() {

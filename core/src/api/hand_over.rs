@@ -24,7 +24,7 @@ pub(super) async fn describe(
     request: pb::DescribeRequest,
 ) -> Result<EncodedResponse, Status> {
     let (obstacles, warnings) = match request.check_for {
-        0 => <_>::default(),
+        0 => (Vec::new(), Vec::new()),
         successor => tokio::join!(obstacles(&call.worker), warnings(&call.worker, successor)),
     };
     call.linearize().await?;
@@ -58,9 +58,9 @@ pub(super) async fn hand_over(
     Ok(EncodedResponse::of(&response))
 }
 
-fn claim(request: &pb::HandOverRequest, own: u64) -> Result<Claim, Status> {
+fn claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, Status> {
     let pb::Successor { cluster_id, hand_overs } = request.successor.unwrap_or_default();
-    if cluster_id == 0 || cluster_id == own {
+    if cluster_id == 0 || cluster_id == own_cluster_id {
         return Err(Status::invalid_argument("metastore: the successor must be another cluster"));
     }
     let users = (request.is_auth_enabled, request.auth_revision);
@@ -84,7 +84,9 @@ async fn propose(call: &Call, claim: Claim) -> Result<(), Status> {
 
 /// Returns when the leader has applied the hand-over too, and so refuses calls about leases.
 async fn end_renewals(worker: &Worker) -> Result<(), Status> {
-    match leases::ask(worker, &Caller::Member, 0, false).await {
+    // Any question about a lease serves, so this one only reads a lease that cannot exist.
+    let renew = false;
+    match leases::ask(worker, &Caller::Member, 0, renew).await {
         Err(RequestError::Rejected(Rejection::Standby)) => Ok(()),
         Err(other) => Err(other.into()),
         Ok(_lease) => Err(status::unexpected()),
@@ -114,24 +116,25 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
 
 async fn obstacles(worker: &Worker) -> Vec<String> {
     let status = &worker.context.replica.status;
-    let unready = worker.check_level(LEVEL_HAND_OVER).await.err();
-    let of_level = unready.map(|unready| unready.obstacle("source", "upgrade the source first"));
-    let others = [
-        (status.has_alarm(AlarmKind::Corrupt), "the source has the alarm CORRUPT; repair it first"),
-        (
-            status.state().take_over_is(Phase::Settling),
-            "the source has not finished its own take-over; run the command again",
-        ),
-    ];
-    let others = others.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned());
-    of_level.into_iter().chain(others).collect()
+    let mut obstacles = Vec::new();
+    if let Err(unready) = worker.check_level(LEVEL_HAND_OVER).await {
+        obstacles.push(unready.obstacle("source", "upgrade the source first"));
+    }
+    if status.has_alarm(AlarmKind::Corrupt) {
+        obstacles.push("the source has the alarm CORRUPT; repair it first".to_owned());
+    }
+    if status.state().take_over_is(Phase::Settling) {
+        let text = "the source has not finished its own take-over; run the command again";
+        obstacles.push(text.to_owned());
+    }
+    obstacles
 }
 
 /// Tries the settings with which this member would follow `successor`.
 async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
     let context = &worker.context;
     let settings = worker.context.settings().clone();
-    let not_following = match identify(&settings, context.identity.cluster_id).await {
+    let mut not_following = match identify(&settings, context.identity.cluster_id).await {
         Named::Standby(id) if id == successor => None,
         Named::Standby(id) | Named::Primary(id) => {
             Some(format!("METASTORE_FOLLOW names the cluster {id:x}"))
@@ -139,15 +142,18 @@ async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
         Named::Nothing(why) => Some(why),
     };
     let is_full = context.replica.status.has_alarm(AlarmKind::NoSpace);
-    let not_following = not_following.or(is_full.then(|| "it has the alarm NOSPACE".to_owned()));
-    Vec::from_iter(match not_following {
-        Some(why) => Some(format!(
-            "It would not follow this cluster, and its clients would get errors: {why}."
-        )),
-        None if settings.follow.forward => None,
-        None => Some(
+    if is_full && not_following.is_none() {
+        not_following = Some("it has the alarm NOSPACE".to_owned());
+    }
+    let warning = match not_following {
+        Some(why) => {
+            format!("It would not follow this cluster, and its clients would get errors: {why}.")
+        }
+        None if settings.follow.forward => return Vec::new(),
+        None => {
             "It would refuse its clients' writes, because it lacks METASTORE_FOLLOW_FORWARD=true."
-                .to_owned(),
-        ),
-    })
+                .to_owned()
+        }
+    };
+    vec![warning]
 }

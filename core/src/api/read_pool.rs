@@ -74,7 +74,10 @@ impl<T: Send + 'static> PendingRead<T> {
     }
 
     pub async fn finish(mut self) -> Result<T, Status> {
-        self.0.join_next().await.and_then(Result::ok).ok_or(status::STOPPED)?
+        match self.0.join_next().await {
+            Some(Ok(read)) => read,
+            Some(Err(_)) | None => Err(status::STOPPED.into()),
+        }
     }
 }
 

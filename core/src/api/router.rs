@@ -51,8 +51,10 @@ pub fn serve(
 fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>) -> Started {
     let (mut head, source) = request.into_parts();
     let is_grpc = is_grpc(&head);
-    let found = is_grpc.then(|| worker.context.telemetry.metrics.find(head.uri.path())).flatten();
-    if let Some(rpc) = found.filter(|_| remote.serves.allows(true, head.uri.path())) {
+    if is_grpc
+        && let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path())
+        && remote.serves.allows(is_grpc, head.uri.path())
+    {
         let body = RequestBody::new(&worker, &remote.connection, source);
         return start(worker, remote, rpc, head, body);
     }
@@ -62,7 +64,9 @@ fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>)
             Err(refused) => (Box::pin(ready(plain::dated(plain::refusal(refused)))), None),
             Ok(memory) if is_grpc => {
                 let mut body = RequestBody::new(&worker, &remote.connection, source);
-                memory.iter().for_each(|memory| body.count_in(memory));
+                if let Some(memory) = &memory {
+                    body.count_in(memory);
+                }
                 let text = format!("unknown method {}", head.uri.path());
                 (refuse(Status::unimplemented(text)), memory)
             }
@@ -92,7 +96,7 @@ fn start(
     };
     body.charge_to(&call.record.connection);
     let counted = Counted::start(&call);
-    let is_gzip = gzip::is_requested(&call.metadata.headers);
+    let gzip_requested = gzip::is_requested(&call.metadata.headers);
     let memory = match CallMemory::of_call(&mut call) {
         Ok(memory) => memory,
         Err(refused) => {
@@ -106,17 +110,20 @@ fn start(
     };
     body.count_in(&memory);
     let context = &call.worker.context;
-    if matches!(is_gzip, Ok(true)) {
+    if matches!(gzip_requested, Ok(true)) {
         body.accept_gzip(context.max_message_bytes());
     }
     let is_catching_up = context.replica.status.withholds_data() == Some(Withheld::CatchingUp);
-    let response = match is_gzip.map(|_| refusal(&call)) {
-        Ok(None) => dispatch(call, body),
-        Ok(Some(_)) if is_catching_up => Box::pin(after_catching_up(call, body)),
-        Ok(Some(refused)) if is_renewal(rpc.rpc) => {
-            Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
-        }
-        Ok(Some(refused)) | Err(refused) => refuse(refused),
+    let response = match gzip_requested {
+        Err(unknown_encoding) => refuse(unknown_encoding),
+        Ok(_) => match refusal(&call) {
+            None => dispatch(call, body),
+            Some(_) if is_catching_up => Box::pin(after_catching_up(call, body)),
+            Some(refused) if is_renewal(rpc.rpc) => {
+                Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
+            }
+            Some(refused) => refuse(refused),
+        },
     };
     Started { response, call: Some(counted), memory: Some(memory) }
 }
@@ -160,7 +167,7 @@ fn is_renewal(rpc: &Rpc) -> bool {
 /// Whether a call that requires a leader is refused.
 fn lacks_leader(context: &Context, rpc: &Rpc) -> bool {
     let is_watch = matches!((rpc.service, rpc.method), (WATCH, _) | (ELECTION, "Observe"));
-    context.lacks_leader() || is_watch && context.is_stale()
+    context.lacks_leader() || (is_watch && context.is_stale())
 }
 
 /// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads

@@ -133,7 +133,7 @@ impl Following {
         let lag_ms = self.lag.lock().ms(clock::monotonic_ms(), status.visible_revision());
         let is_stuck = lag_ms > LAG_MAX_MS && !has_advanced;
         let refuses_reads = is_stuck || status.has_alarms() || self.link.has_failed();
-        standby.stopped.is_some() || settings.urls.is_empty() || settings.forward && refuses_reads
+        standby.stopped.is_some() || settings.urls.is_empty() || (settings.forward && refuses_reads)
     }
 
     /// Forgets an earlier time as a standby.
@@ -215,7 +215,7 @@ pub(crate) fn metrics_text(report: &pb::Standby) -> prometheus::Result<String> {
         (
             "metastore_standby_compared_revision",
             "The revision of the last comparison of HashKV.",
-            report.hashes_agree.map(|_| report.compared_revision as f64),
+            report.hashes_agree.is_some().then_some(report.compared_revision as f64),
         ),
     ] {
         let Some(value) = value else { continue };
@@ -259,8 +259,14 @@ pub struct TakeOverCalls {
     pub requests: tokio::sync::Mutex<mpsc::Receiver<(Request, Reply)>>,
     /// Held from the command that begins an attempt until the end of that attempt.
     pub beginning: tokio::sync::Mutex<()>,
-    /// The number of an attempt, and its notes.
-    notes: Mutex<(u64, Vec<String>)>,
+    notes: Mutex<Notes>,
+}
+
+/// The sentences for the command about one attempt.
+#[derive(Debug, Default)]
+struct Notes {
+    attempt: u64,
+    sentences: Vec<String>,
 }
 
 impl Default for TakeOverCalls {
@@ -287,12 +293,12 @@ impl TakeOverCalls {
     /// Records a sentence for the command. Returns `false` if it is the same as the last one.
     pub fn note(&self, attempt: u64, sentence: &str) -> bool {
         let mut notes = self.notes.lock();
-        if notes.0 != attempt {
-            *notes = (attempt, Vec::new());
+        if notes.attempt != attempt {
+            *notes = Notes { attempt, sentences: Vec::new() };
         }
-        let is_new = notes.1.last().is_none_or(|last| last != sentence);
-        if is_new && notes.1.len() < NOTES_MAX {
-            notes.1.push(sentence.to_owned());
+        let is_new = notes.sentences.last().is_none_or(|last| last != sentence);
+        if is_new && notes.sentences.len() < NOTES_MAX {
+            notes.sentences.push(sentence.to_owned());
         }
         is_new
     }
@@ -316,7 +322,11 @@ impl TakeOverCalls {
             revision: take_over.revision,
             is_metastore: take_over.source_kind == SourceKind::Metastore,
             cause: cause.to_owned(),
-            notes: if notes.0 == take_over.attempt { notes.1.clone() } else { Vec::new() },
+            notes: if notes.attempt == take_over.attempt {
+                notes.sentences.clone()
+            } else {
+                Vec::new()
+            },
         }
     }
 }

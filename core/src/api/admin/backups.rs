@@ -24,7 +24,7 @@ const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct BackupsService {
     admin: AdminService,
     checkpoints: Arc<Checkpoints>,
-    /// The consensus thread has one read at a time, also if callers give up while it hangs.
+    /// Allows one read at a time on the consensus thread, even if callers give up while it hangs.
     reading: Arc<Semaphore>,
 }
 
@@ -36,7 +36,10 @@ impl BackupsService {
     async fn read(&self, context: &Context, from_index: u64) -> Result<LogBatch, Status> {
         let permit = Arc::clone(&self.reading).acquire_owned().await.map_err(stopping)?;
         let (sender, batch) = oneshot::channel();
-        let respond = Box::new(move |read| drop((sender.send(read), permit)));
+        let respond = Box::new(move |read| {
+            drop(sender.send(read));
+            drop(permit);
+        });
         let read = Input::ReadLog(LogRead { from_index, respond });
         context.replica.inbox.put(read).map_err(stopping)?;
         batch.await.map_err(stopping)?.map_err(|fault| unreadable(&fault))
@@ -53,7 +56,8 @@ fn unreadable(fault: &Fault) -> Status {
 
 fn to_wire(entry: DatedEntry) -> pb::LogEntry {
     let DatedEntry { index, term, revision, unix_ms, payload } = entry;
-    let [revision, unix_ms] = [revision, unix_ms].map(Option::unwrap_or_default);
+    let revision = revision.unwrap_or_default();
+    let unix_ms = unix_ms.unwrap_or_default();
     pb::LogEntry { index, term, revision, unix_ms, payload }
 }
 

@@ -72,7 +72,7 @@ impl Checkpoints {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_none| {
             Status::resource_exhausted("two backups are under way already; try again later")
         })?;
-        // The message, and the error that may follow it.
+        // The channel holds the message, and the error that may follow it.
         let (stream, messages) = mpsc::channel(2);
         let checkpoints = Arc::clone(self);
         let context = Arc::clone(context);
@@ -105,7 +105,7 @@ impl Checkpoints {
         let since_ms = clock::monotonic_ms();
         let was_low = status.space.level() == Level::Low;
         // Waits for a moment. Returns whether the sidecar still wants the checkpoint.
-        let goes_on = || {
+        let is_still_wanted = || {
             let held_ms = clock::monotonic_ms() - since_ms;
             if let Some(why) = excess(status, was_low, held_ms).or_else(|| status.distrust()) {
                 return Err(Status::aborted(why));
@@ -121,18 +121,18 @@ impl Checkpoints {
         let taken = loop {
             match take(context).map_err(failed)? {
                 Some(taken) => break taken,
-                None if goes_on()? => {}
+                None if is_still_wanted()? => {}
                 None => return Ok(()),
             }
         };
         drop(stream.try_send(Ok(self.describe(context, &taken).map_err(failed)?)));
-        while goes_on()? {}
+        while is_still_wanted()? {}
         Ok(())
     }
 
     fn describe(&self, context: &Context, taken: &Taken) -> Result<pb::HeldCheckpoint, Fault> {
         let Taken { frozen, files, unix_ms } = taken;
-        // Only now: the flush took locks that the consensus thread needs.
+        // The priority is lowered only now: the flush took locks that the consensus thread needs.
         let _same_priority = setpriority_process(None, NICE);
         let mut known = self.hash.lock();
         let Summary { state, keys, users } = Summary::of(frozen.reads(), *known)?;
@@ -170,8 +170,11 @@ fn take(context: &Context) -> Result<Option<Taken>, Fault> {
     let unix_ms = clock::unix_ms();
     let files = files(&checkpoint).map_err(|error| io_fault(checkpoint.path(), "read", &error))?;
     let frozen = Frozen::open(checkpoint)?;
-    // One may have begun before the flush.
-    Ok((!has_unfinished_change(frozen.reads())?).then_some(Taken { frozen, files, unix_ms }))
+    // A large delete may have begun before the flush.
+    if has_unfinished_change(frozen.reads())? {
+        return Ok(None);
+    }
+    Ok(Some(Taken { frozen, files, unix_ms }))
 }
 
 fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {

@@ -21,23 +21,23 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Never returns. A run that is due while this member does not lead stays due.
 pub async fn compact_without_sidecar(worker: Arc<Worker>) {
     let current = || worker.context.settings().sidecar.compaction.clone();
-    let first = |it: &CompactionSettings| FIRST_RUN.min(it.check_interval);
+    let first_pause = |it: &CompactionSettings| FIRST_RUN.min(it.check_interval);
     let status = &worker.context.replica.status;
     let mut settings = current();
     let mut since = Instant::now();
-    let mut pause = first(&settings);
+    let mut pause = first_pause(&settings);
     loop {
         sleep(POLL).await;
         if settings != current() {
             settings = current();
             since = Instant::now();
-            pause = first(&settings);
+            pause = first_pause(&settings);
         }
-        let is_asked =
+        let is_enabled =
             settings.auto_compact && settings.has_retention && !status.sidecar.is_present();
         let leads = status.phase() == Phase::Serving && status.role() == Role::Leader;
         // A standby follows the compactions of its source.
-        let is_asked = is_asked && !status.is_standby();
+        let is_asked = is_enabled && !status.is_standby();
         let is_urgent = status.space.has_refused_lately(clock::monotonic_ms());
         if !(is_asked && leads && (is_urgent || since.elapsed() >= pause)) {
             continue;

@@ -144,24 +144,21 @@ pub(super) fn history(status: &MemberStatus) -> pb::History {
 /// newest. Without it, revisions written shortly after the last mark would have none until the next
 /// write.
 fn marks(status: &MemberStatus) -> Vec<pb::TimeMark> {
-    let (at, settled) = status.settled();
+    let (settled_at, settled) = status.settled();
     let marks = status.marks();
     // There is no mark before the store is open.
-    let (last, marked) = marks.last().copied().unwrap_or_default();
-    let is_new = at >= last && settled > marked;
-    let newest = is_new.then_some((at, settled));
+    let (last_mark_at, marked) = marks.last().copied().unwrap_or_default();
+    let is_new = settled_at >= last_mark_at && settled > marked;
+    let newest = is_new.then_some((settled_at, settled));
     let mark = |(unix_ms, revision)| pb::TimeMark { unix_ms, revision };
     marks.iter().copied().chain(newest).map(mark).collect()
 }
 
 /// Long operations under way.
 fn operations(status: &MemberStatus) -> Vec<pb::LongOperation> {
-    let age_ms = |since: i64| (clock::monotonic_ms() - since).max(0).cast_unsigned();
-    let reclaim = status
-        .state()
-        .reclaiming_since
-        .map(|since| pb::LongOperation { name: "reclaim".to_owned(), age_ms: age_ms(since) });
-    reclaim.into_iter().collect()
+    let Some(since_ms) = status.state().reclaiming_since else { return Vec::new() };
+    let age_ms = (clock::monotonic_ms() - since_ms).max(0).cast_unsigned();
+    vec![pb::LongOperation { name: "reclaim".to_owned(), age_ms }]
 }
 
 fn liveness(status: &MemberStatus) -> pb::Liveness {

@@ -33,9 +33,10 @@ pub(super) fn drain(
     if status.phase() == Phase::Serving {
         status.update(|state| state.phase = Phase::Draining);
     }
-    let Some(context) = context.filter(|_| status.phase() == Phase::Draining) else {
+    let Some(context) = context else { return pb::DrainResponse::default() };
+    if status.phase() != Phase::Draining {
         return pb::DrainResponse::default();
-    };
+    }
     let settings = context.settings();
     let now_ms = clock::monotonic_ms();
     let Some(pod) = &settings.pod else { return pb::DrainResponse::default() };
@@ -94,9 +95,11 @@ pub(super) fn exchange(
     context: Option<&Context>,
     request: &pb::ScaleRequest,
 ) -> pb::ScaleResponse {
-    let unknown = || Replicas::Unknown(harmless(&request.unknown_because));
     status.scale.update(|scale| {
-        scale.replicas = Some(request.replicas.map_or_else(unknown, Replicas::Known));
+        scale.replicas = Some(match request.replicas {
+            Some(replicas) => Replicas::Known(replicas),
+            None => Replicas::Unknown(harmless(&request.unknown_because)),
+        });
         scale.may_stop = request.may_stop;
         // A rollback does not end the wait: the pod is deleted all the same.
         scale.is_outdated = scale.is_outdated.max(request.is_outdated);

@@ -124,17 +124,15 @@ fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
     let is_linked = peer.is_linked();
     let known = peer.facts.lock();
     let reported = known.reported.as_ref();
+    let round_trip = if is_linked { known.last_round_trip } else { None };
     pb::ClusterMember {
         sync_us: Some(peer.sync_us()).filter(|sync_us| *sync_us > 0),
-        round_trip_us: known
-            .last_round_trip
-            .filter(|_| is_linked)
-            .map(|took| took.as_micros() as u64),
+        round_trip_us: round_trip.map(|took| took.as_micros() as u64),
         applied_index: Some(known.applied_index).filter(|index| *index > 0),
         stalled_ms: known.stall.duration_ms(now_ms),
         clock_offset_ms: known.clock_offset_ms,
-        facts: reported.map(|(facts, _)| facts.clone()),
-        facts_age_ms: reported.map_or(0, |(_, at_ms)| (now_ms - at_ms).max(0).unsigned_abs()),
+        facts: reported.map(|it| it.facts.clone()),
+        facts_age_ms: reported.map_or(0, |it| (now_ms - it.at_ms).max(0).unsigned_abs()),
         ..pb::ClusterMember::default()
     }
 }
@@ -145,21 +143,23 @@ pub fn wrong_peer_url(context: &Context) -> Option<String> {
     let members = context.replica.status.members();
     let settings = context.settings();
     let listed = members.iter().find(|it| it.id == context.identity.member_id)?;
-    let own = &settings.member.advertise_peer_urls;
+    let own_urls = &settings.member.advertise_peer_urls;
     // Until the names have resolved, the settings say whether they are meant to be the same.
     let is_meant = listed.is_at(settings.member.listed_peer_urls());
     let is_alias = |url: &String| {
-        settings.pod.is_none() && own.iter().any(|it| had_same_address(url, it).unwrap_or(is_meant))
+        settings.pod.is_none()
+            && own_urls.iter().any(|it| had_same_address(url, it).unwrap_or(is_meant))
     };
-    (!listed.is_at(own) && !listed.peer_urls.iter().any(is_alias)).then(|| {
-        format!(
-            "the member list has this member at {}, which is not its peer URL, so a new member \
-             would not find it; run: etcdctl member update {:x} --peer-urls={}",
-            listed.peer_urls.iter().map(|url| without_user(url)).collect::<Vec<_>>().join(","),
-            listed.id,
-            own.join(",")
-        )
-    })
+    if listed.is_at(own_urls) || listed.peer_urls.iter().any(is_alias) {
+        return None;
+    }
+    Some(format!(
+        "the member list has this member at {}, which is not its peer URL, so a new member \
+         would not find it; run: etcdctl member update {:x} --peer-urls={}",
+        listed.peer_urls.iter().map(|url| without_user(url)).collect::<Vec<_>>().join(","),
+        listed.id,
+        own_urls.join(",")
+    ))
 }
 
 /// A warning if `METASTORE_LEADER_PRIORITY` has names that no member has.
@@ -170,13 +170,14 @@ pub(super) fn unknown_priority_names(context: &Context) -> Option<String> {
     let unknown: Vec<_> = settings.leader.priority.names().filter(is_unknown).take(5).collect();
     // A member that has not started may have one of the names.
     let are_all_named = members.iter().all(|member| member.has_started());
-    (are_all_named && !unknown.is_empty()).then(|| {
-        format!(
-            "METASTORE_LEADER_PRIORITY contains names that no member has, which have no effect: {}; \
-             use the names of etcdctl member list",
-            unknown.join(", ")
-        )
-    })
+    if !are_all_named || unknown.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "METASTORE_LEADER_PRIORITY contains names that no member has, which have no effect: {}; \
+         use the names of etcdctl member list",
+        unknown.join(", ")
+    ))
 }
 
 fn connection_failure(peer: &Peer) -> Option<String> {

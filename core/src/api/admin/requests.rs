@@ -32,12 +32,17 @@ struct Sample {
     at_ms: i64,
     reads: Vec<Bucket>,
     writes: Vec<Bucket>,
+    /// The number of failed calls, by the name of their code.
     failed: Vec<(&'static str, u64)>,
 }
 
-/// A bucket of a histogram: a duration in seconds, and the number of requests that took at most
-/// that long. The last bucket has all requests.
-type Bucket = (f64, u64);
+/// A bucket of a histogram. The last bucket has all requests.
+#[derive(Debug)]
+struct Bucket {
+    longest_seconds: f64,
+    /// The number of requests that took at most that long.
+    count: u64,
+}
 
 impl Requests {
     /// To be called about once a second.
@@ -81,12 +86,15 @@ fn buckets(durations: &Durations, requests: &[Request]) -> Vec<Bucket> {
         let metric = histogram.metric();
         let histogram = metric.get_histogram();
         let buckets = histogram.get_bucket().iter();
-        let buckets = buckets.map(|bucket| (bucket.upper_bound(), bucket.cumulative_count()));
-        let all = (f64::INFINITY, histogram.get_sample_count());
-        for (at, (longest, count)) in buckets.chain([all]).enumerate() {
+        let buckets = buckets.map(|bucket| Bucket {
+            longest_seconds: bucket.upper_bound(),
+            count: bucket.cumulative_count(),
+        });
+        let all = Bucket { longest_seconds: f64::INFINITY, count: histogram.get_sample_count() };
+        for (at, bucket) in buckets.chain([all]).enumerate() {
             match sums.get_mut(at) {
-                Some((_, sum)) => *sum += count,
-                None => sums.push((longest, count)),
+                Some(sum) => sum.count += bucket.count,
+                None => sums.push(bucket),
             }
         }
     }
@@ -96,15 +104,17 @@ fn buckets(durations: &Durations, requests: &[Request]) -> Vec<Bucket> {
 /// The rate and the latency percentiles of the requests between two samples.
 fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
     // There is no histogram before the first request.
-    let earlier = before.iter().map(|(_, count)| *count).chain(std::iter::repeat(0));
-    let counts = last.iter().zip(earlier);
-    let counts: Vec<_> = counts.map(|((longest, now), then)| (*longest, now - then)).collect();
-    let all = counts.last().map_or(0, |(_, count)| *count);
+    let earlier_counts = before.iter().map(|it| it.count).chain(std::iter::repeat(0));
+    let added: Vec<_> = last
+        .iter()
+        .zip(earlier_counts)
+        .map(|(bucket, earlier)| Bucket { count: bucket.count - earlier, ..*bucket })
+        .collect();
+    let all = added.last().map_or(0, |it| it.count);
     let within = |percent: u64| {
-        let is_enough = |(_, count): &&Bucket| all > 0 && count * 100 >= all * percent;
-        let (longest, _) = counts.iter().find(is_enough)?;
+        let bucket = added.iter().find(|it| all > 0 && it.count * 100 >= all * percent)?;
         // The last bucket has no bound.
-        let longest = Duration::try_from_secs_f64(*longest).ok()?;
+        let longest = Duration::try_from_secs_f64(bucket.longest_seconds).ok()?;
         u64::try_from(longest.as_millis()).ok()
     };
     pb::RequestRate {
@@ -115,11 +125,13 @@ fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
 }
 
 fn failures(first: &Sample, last: &Sample) -> Vec<pb::Failure> {
-    let calls = last.failed.iter().zip(&first.failed);
-    let calls = calls.map(|((code, now), (_, then))| (*code, now - then));
-    let calls = calls.filter(|(_, calls)| *calls > 0);
-    let mut failures: Vec<_> =
-        calls.map(|(code, calls)| pb::Failure { code: code.to_owned(), calls }).collect();
+    let mut failures = Vec::new();
+    for (&(code, calls_now), &(_, calls_then)) in last.failed.iter().zip(&first.failed) {
+        let calls = calls_now - calls_then;
+        if calls > 0 {
+            failures.push(pb::Failure { code: code.to_owned(), calls });
+        }
+    }
     failures.sort_by_key(|failure| std::cmp::Reverse(failure.calls));
     failures
 }

@@ -42,8 +42,14 @@ pub struct AdminService {
 
 impl AdminService {
     pub fn new(status: Arc<MemberStatus>, name: String) -> Self {
-        let (process, worker, requests, alarms) = Default::default();
-        Self { status, name, process, worker, requests, alarms }
+        Self {
+            status,
+            name,
+            process: Arc::default(),
+            worker: Arc::default(),
+            requests: Arc::default(),
+            alarms: Arc::default(),
+        }
     }
 
     /// Sets the identity of this process, once it has been read from the data directory.
@@ -114,8 +120,12 @@ impl Admin for AdminService {
                 consensus.members = members(context);
                 consensus.stop_check = Some(stopping::check(context, now_ms));
                 consensus.voluntary_transfer = context.peers.backoff.to_wire(now_ms).last;
-                let first = (!self.status.state().has_caught_up).then(|| NO_READ_YET.to_owned());
-                consensus.read_failure = context.read_failure().or(first).unwrap_or_default();
+                let has_caught_up = self.status.state().has_caught_up;
+                consensus.read_failure = match context.read_failure() {
+                    Some(why) => why,
+                    None if has_caught_up => String::new(),
+                    None => NO_READ_YET.to_owned(),
+                };
                 consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();
             }
         }
@@ -171,9 +181,9 @@ impl Admin for AdminService {
         }
         let settings = worker.context.settings();
         let effective = settings.effective.iter().filter(|it| it.variable.is_at_run_time());
-        let setting = |it: &Effective| pb::Setting {
-            name: it.variable.name.to_owned(),
-            text: it.redacted().unwrap_or_default(),
+        let setting = |effective: &Effective| pb::Setting {
+            name: effective.variable.name.to_owned(),
+            text: effective.redacted().unwrap_or_default(),
         };
         response.in_force = effective.map(setting).collect();
         Ok(Response::new(response))

@@ -7,6 +7,8 @@ use metastore_domain::cluster::stopping::{self, Absence, Availability, FRESH, Ou
 use metastore_messages::admin as pb;
 use metastore_messages::words::id;
 
+use crate::api::transport::peer_facts::ReportedFacts;
+use crate::api::transport::peers::Timed;
 use crate::api::worker::context::Context;
 
 /// A voter that lacks more entries would stall writes while it catches up.
@@ -67,7 +69,7 @@ fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     let Some(peer) = context.peers.get(member.id).filter(|peer| peer.is_linked()) else {
         return voter;
     };
-    let (availability, said_at) = peer.availability();
+    let Timed { value: availability, at_ms: said_at } = peer.availability();
     let progress = context.replica.status.progress();
     let lags = progress.iter().any(|it| it.id == member.id && (it.is_behind || it.lag > LAG_MAX));
     voter.availability = if lags { Availability::Unavailable } else { availability };
@@ -79,7 +81,7 @@ fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     let known = peer.facts.lock();
     voter.is_stalled = known.is_stalled(now_ms);
     voter.is_older = !known.will_report;
-    if let Some((facts, reported_ms)) = &known.reported {
+    if let Some(ReportedFacts { facts, at_ms: reported_ms }) = &known.reported {
         let ids = |test: fn(&&pb::Link) -> bool| facts.links.iter().filter(test).map(|it| it.to);
         voter.unlinked = ids(|link| !link.works).collect();
         voter.sound = ids(|link| link.is_sound).collect();

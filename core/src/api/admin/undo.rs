@@ -146,7 +146,9 @@ fn check_writes(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), 
         let text = format!("send a prefix, and at most {BATCH_KEYS} writes of keys that have it");
         return Err(Status::invalid_argument(text));
     }
-    let bytes = |it: &pb::UndoWrite| it.key.len() + it.value.as_ref().map_or(0, |it| it.len());
+    let bytes = |write: &pb::UndoWrite| {
+        write.key.len() + write.value.as_ref().map_or(0, |value| value.len())
+    };
     match writes.iter().find(|it| bytes(it) > bytes_max) {
         Some(large) => Err(Status::failed_precondition(format!(
             "{} has {} bytes; raise METASTORE_MAX_REQUEST_BYTES",
@@ -164,7 +166,7 @@ async fn write(
 ) -> (pb::UndoWriteResponse, Result<(), RequestError>) {
     let failure = &OnceLock::new();
     let fail = |error: RequestError| drop(failure.set(error));
-    // One at a time, because a write may wait here, and must not be overtaken.
+    // Writes are admitted one at a time, because one may wait here, and must not be overtaken.
     let admit = |pb::UndoWrite { key, value, mod_revision }| async move {
         let is_put = value.is_some();
         let command = Command::from(Write { key: key.clone(), value, modified: mod_revision });
@@ -183,11 +185,17 @@ async fn write(
         let Some((key, is_put, applied, revision)) = outcome else { continue };
         if matches!(applied, Applied::Txn(txn) if txn.succeeded) {
             response.written += 1;
-            response.puts.extend(is_put.then_some(pb::UndoPut { key, revision }));
+            if is_put {
+                response.puts.push(pb::UndoPut { key, revision });
+            }
         } else {
             response.conflicts.push(key);
         }
         response.revision = response.revision.max(revision);
     }
-    (response, failure.get().cloned().map_or(Ok(()), Err))
+    let result = match failure.get() {
+        Some(error) => Err(error.clone()),
+        None => Ok(()),
+    };
+    (response, result)
 }

@@ -48,11 +48,12 @@ async fn measure_alone(
     query: Query,
     wait: Duration,
 ) -> Result<pb::UsageReport, Status> {
-    let report = usage.query(query);
-    let report = report.ok_or_else(|| Status::resource_exhausted("too many scans are waiting"))?;
-    let report = tokio::time::timeout(wait, report).await;
-    let report = report.map_err(|_elapsed| Status::deadline_exceeded("the scan has not ended"))?;
-    report
-        .map_err(|_stopped| status::STOPPED)?
-        .map_err(|fault| Status::data_loss(fault.to_string()))
+    let Some(reply) = usage.query(query) else {
+        return Err(Status::resource_exhausted("too many scans are waiting"));
+    };
+    match tokio::time::timeout(wait, reply).await {
+        Ok(Ok(scanned)) => scanned.map_err(|fault| Status::data_loss(fault.to_string())),
+        Ok(Err(_stopped)) => Err(status::STOPPED.into()),
+        Err(_elapsed) => Err(Status::deadline_exceeded("the scan has not ended")),
+    }
 }

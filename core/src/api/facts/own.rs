@@ -76,8 +76,9 @@ fn unready(context: &Context) -> Option<String> {
 fn sidecar(context: &Context) -> pb::Sidecar {
     let known = &context.replica.status.sidecar;
     let settings = context.settings();
-    let own = &settings.sidecar.compaction;
-    let core_compacts = own.auto_compact && own.has_retention && !known.has_sent_settings();
+    let configured = &settings.sidecar.compaction;
+    let core_compacts =
+        configured.auto_compact && configured.has_retention && !known.has_sent_settings();
     let last_call = known.last_call();
     let is_expected = last_call.is_some() || settings.pod.is_some();
     pb::Sidecar {
@@ -126,9 +127,9 @@ pub(crate) fn memory(status: &MemberStatus) -> pb::Memory {
 /// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not
 /// known.
 pub(crate) fn resident_bytes() -> u64 {
-    // Pages: the size of the process, those in memory, and those of them that are in files.
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let mut pages = pages.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
+    // The file counts pages: all of the process, those in memory, and those of them in files.
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let mut pages = statm.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
     let resident = pages.next().unwrap_or(0);
     let of_files = pages.next().unwrap_or(0);
     resident.saturating_sub(of_files) * rustix::param::page_size() as u64

@@ -21,7 +21,7 @@ const APPLIED_SAMPLES_MAX: usize = 3600;
 /// Never returns.
 pub async fn sample(context: Arc<Context>) {
     let mut sampler = Sampler::default();
-    // A long start is no time without a leader.
+    // A long start does not count as time without a leader.
     context.measured.leader_seen_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
     loop {
         sleep(INTERVAL).await;
@@ -37,9 +37,13 @@ struct Sampler {
     calls: u64,
     applied: u64,
     throttling: Throttling,
-    /// The entries that another member has applied and this one has not, each with the time at
-    /// which that was first seen.
-    unapplied: VecDeque<(u64, i64)>,
+    unapplied: VecDeque<Unapplied>,
+}
+
+/// An entry that another member has applied, and this one has not.
+struct Unapplied {
+    index: u64,
+    first_seen_ms: i64,
 }
 
 impl Sampler {
@@ -94,12 +98,12 @@ impl Sampler {
         (timed_out, increase(&mut self.calls, quick.map(|metrics| metrics.ended()).sum()))
     }
 
-    fn lag_ms(&mut self, own: u64, newest: u64, now_ms: i64) -> u64 {
+    fn lag_ms(&mut self, applied_here: u64, newest: u64, now_ms: i64) -> u64 {
         if self.unapplied.len() < APPLIED_SAMPLES_MAX {
-            self.unapplied.push_back((newest, now_ms));
+            self.unapplied.push_back(Unapplied { index: newest, first_seen_ms: now_ms });
         }
-        self.unapplied.retain(|(index, _)| *index > own);
-        self.unapplied.front().map_or(0, |(_, since_ms)| now_ms.abs_diff(*since_ms))
+        self.unapplied.retain(|it| it.index > applied_here);
+        self.unapplied.front().map_or(0, |oldest| now_ms.abs_diff(oldest.first_seen_ms))
     }
 }
 

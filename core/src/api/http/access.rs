@@ -6,7 +6,7 @@ use metastore_settings::{Allowed, HttpSettings};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::gateway;
+use super::gateway::{self, ErrorForm};
 use super::response::text;
 
 const FOREIGN_HOST: &str = "metastore: the Host header of the request is not allowed; use TLS, or \
@@ -37,7 +37,8 @@ pub(super) fn check(settings: &HttpSettings, head: &Parts, has_tls: bool) -> Acc
         // A browser sends some POST requests, and opens websockets, without asking first. To
         // withhold the headers would only hide the answer from the page.
         Some(_) if head.method != Method::OPTIONS => {
-            Access::Refused(gateway::error(&Status::permission_denied(FOREIGN_ORIGIN), false))
+            let refusal = Status::permission_denied(FOREIGN_ORIGIN);
+            Access::Refused(gateway::error(&refusal, ErrorForm::Body))
         }
         _ => Access::Granted(None),
     }

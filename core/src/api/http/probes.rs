@@ -50,8 +50,8 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
         "health": if reason.is_none() { "true" } else { "false" },
         "reason": reason.unwrap_or_default(),
     });
-    if let Some((body, warning)) =
-        body.as_object_mut().zip(worker.context.following.second_primary.lock().clone())
+    if let Some(body) = body.as_object_mut()
+        && let Some(warning) = worker.context.following.second_primary.lock().clone()
     {
         body.insert("warnings".to_owned(), [warning].into());
     }
@@ -69,17 +69,17 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
     if let Some(why) = status.unfit() {
         return Some(why.to_string());
     }
-    if !is_local && status.disk_hangs() {
-        return Some(Unfit::DiskHangs.to_string());
-    }
-    if let Some(why) = status.withholds_data_despite_quorum().filter(|_| !is_local) {
-        return Some(why.to_string());
-    }
-    if let Some(why) = worker.context.readiness.accept_failure().filter(|_| !is_local) {
-        return Some(why);
-    }
     if is_local {
         return local_read(replica).err().map(|reason| format!("RANGE ERROR:{reason}"));
+    }
+    if status.disk_hangs() {
+        return Some(Unfit::DiskHangs.to_string());
+    }
+    if let Some(why) = status.withholds_data_despite_quorum() {
+        return Some(why.to_string());
+    }
+    if let Some(why) = worker.context.readiness.accept_failure() {
+        return Some(why);
     }
     if status.leader() == 0 {
         return Some("RAFT NO LEADER".to_owned());
@@ -124,7 +124,9 @@ async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
     } else if let Some(why) = status.withholds_data() {
         checks.push(("serving", Err(why.to_string())));
     }
-    checks.extend(worker.context.readiness.accept_failure().map(|why| ("accepting", Err(why))));
+    if let Some(why) = worker.context.readiness.accept_failure() {
+        checks.push(("accepting", Err(why)));
+    }
     if status.phase() == Phase::Replaying {
         checks.push(("starting", Err("the member replays its log".to_owned())));
     }

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tonic::body::Body;
 
 use super::access::{self, Access};
-use super::gateway::{self, Exchange, is_gateway_path};
+use super::gateway::{self, ErrorForm, Exchange, is_gateway_path};
 use super::probes;
 use super::response::{json, not_found, retry_after, text, text_bytes};
 use crate::api::auth::{Remote, Serves};
@@ -59,9 +59,11 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
         redirect(&clean, head)
     } else if has_gateway && head.uri.path() == "/v3" {
         redirect("/v3/", head)
-    } else if let Some(body) = body.filter(|_| has_gateway) {
+    } else if has_gateway && let Some(body) = body {
         gateway::serve(exchange, body).await
     } else {
+        // Without the gateway, no path reads the body.
+        drop(body);
         Box::pin(endpoint(worker, remote, head)).await
     };
     if let Some(origin) = origin {
@@ -81,7 +83,7 @@ fn redirect(path: &str, head: &Parts) -> Response<Body> {
 
 /// The response to a request that exceeds a memory budget.
 pub(in crate::api) fn refusal(refused: StaticStatus) -> Response<Body> {
-    gateway::error(&refused.into(), false)
+    gateway::error(&refused.into(), ErrorForm::Body)
 }
 
 async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Body> {
@@ -141,7 +143,7 @@ fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
     let metrics = context.metrics_text().into_bytes();
     let mut accepted = head.headers.get_all(header::ACCEPT_ENCODING).iter();
     let accepts_gzip = accepted.any(|line| web::accepts_gzip(line.as_bytes()));
-    let gzip = accepts_gzip.then(|| web::gzip(&[&metrics]).ok()).flatten();
+    let gzip = if accepts_gzip { web::gzip(&[&metrics]).ok() } else { None };
     let is_gzip = gzip.is_some();
     let body = gzip.unwrap_or(metrics);
     memory.resize(body.capacity());

@@ -29,8 +29,11 @@ pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, se
 pub(crate) async fn refresh(context: &Context) {
     let limit = context.settings().raft.election_timeout / 2;
     let ping = async |id: u64| {
-        let peer = context.peers.get(id).filter(|_| context.is_connected(id))?;
-        let mut client = context.peers.client(id)?;
+        let Some(peer) = context.peers.get(id) else { return };
+        if !context.is_connected(id) {
+            return;
+        }
+        let Some(mut client) = context.peers.client(id) else { return };
         let sent_ms = clock::monotonic_ms();
         let request = Introduction {
             member_id: context.identity.member_id,
@@ -38,12 +41,10 @@ pub(crate) async fn refresh(context: &Context) {
             ..Introduction::default()
         };
         let sent = Instant::now();
-        let Ok(response) = call_with_timeout(limit, client.meet(request)).await else {
-            context.replica.status.candidates.record_silence(id, sent_ms);
-            return None;
-        };
-        record(context, &peer, &response, sent);
-        Some(())
+        match call_with_timeout(limit, client.meet(request)).await {
+            Ok(response) => record(context, &peer, &response, sent),
+            Err(_) => context.replica.status.candidates.record_silence(id, sent_ms),
+        }
     };
     join_all(context.voter_ids().into_iter().map(ping)).await;
 }
@@ -75,7 +76,7 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
         is_unfit: response.is_damaged
             || response.is_waiting_to_stop
             || facts.is_stopping
-            || is_older && response.is_unavailable
+            || (is_older && response.is_unavailable)
             || is_scaled_away(context, peer),
         lacks_source: facts.lacks_source,
     }

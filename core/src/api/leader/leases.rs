@@ -157,9 +157,11 @@ async fn ask_here(
     id: i64,
     renew: bool,
 ) -> Result<Option<(i64, i64)>, RequestError> {
-    // Checked after the renewal, which the cluster that has taken over would not know of.
+    // This is checked after the renewal, which a cluster that has taken over would not know of.
     let is_primary = || !worker.context.replica.status.is_standby();
-    if let Some(found) = renew_or_read(worker, id, renew).await?.filter(|_| is_primary()) {
+    if let Some(found) = renew_or_read(worker, id, renew).await?
+        && is_primary()
+    {
         return Ok(Some(found));
     }
     // The grant or a take-over may be applied at another member, and not here yet.

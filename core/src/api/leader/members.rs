@@ -61,7 +61,7 @@ pub async fn change(
     // A join may have been forwarded already.
     let forwarded = request.expiry.map(|expiry| deadline_of(context, expiry)).transpose()?;
     let latest = until - context.settings().raft.election_timeout / 2;
-    let expires = deadline.into_iter().chain(forwarded).fold(latest, Instant::min);
+    let expires = latest.min(deadline.unwrap_or(latest)).min(forwarded.unwrap_or(latest));
     let expires_ms = clock::monotonic_ms_at(expires.into_std());
     let mut may_be_done = false;
     loop {
@@ -139,7 +139,10 @@ async fn listed_alias(members: &[Member], urls: &[String]) -> Option<Vec<String>
     // The look-ups go on after the timeout, and the applicant asks again.
     let until = Instant::now() + RESPONSE_TIMEOUT;
     loop {
-        if let Ok(Some(found)) = timeout_at(until, comparisons.join_next()).await.ok()?? {
+        let Ok(Some(compared)) = timeout_at(until, comparisons.join_next()).await else {
+            return None;
+        };
+        if let Ok(Some(found)) = compared {
             return Some(found);
         }
     }
@@ -147,9 +150,14 @@ async fn listed_alias(members: &[Member], urls: &[String]) -> Option<Vec<String>
 
 /// What a request is about, for its audit line.
 pub fn subject(request: &MembersRequest) -> String {
-    let urls = request.peer_urls.iter().take(URLS_MAX).map(|url| format!("at {url:.256}"));
-    let id = (request.id != 0).then(|| format!("{:x}", request.id));
-    ["member".to_owned()].into_iter().chain(id).chain(urls).collect::<Vec<_>>().join(" ")
+    let mut words = vec!["member".to_owned()];
+    if request.id != 0 {
+        words.push(format!("{:x}", request.id));
+    }
+    for url in request.peer_urls.iter().take(URLS_MAX) {
+        words.push(format!("at {url:.256}"));
+    }
+    words.join(" ")
 }
 
 /// Whether the error means that the change is made already: the member is gone, or is a voter.
@@ -254,8 +262,8 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
     // since.
     let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
     loop {
-        let own = context.identity.member_id;
-        let roster = context.replica.status.roster(own, |id| context.is_connected(id));
+        let own_id = context.identity.member_id;
+        let roster = context.replica.status.roster(own_id, |id| context.is_connected(id));
         match roster.ok_or(RequestError::NotLeader)?.admit(change.clone()) {
             Err(Refusal::LearnerBehind) if Instant::now() < until => sleep(RETRY).await,
             Err(refusal) => {
@@ -300,12 +308,13 @@ fn refused(refusal: Refusal, request: &MembersRequest) -> RequestError {
 }
 
 fn members_response(context: &Context, id: u64) -> MembersResponse {
-    let own = context.identity.member_id;
+    let own_id = context.identity.member_id;
     let members = context.replica.status.members();
-    let listed = members.iter().find(|member| member.id == own).map(|member| &member.peer_urls);
     // The list of members may still have the old URLs of this member, so its settings come first.
     let mut leader_urls = context.settings().member.advertise_peer_urls.clone();
-    leader_urls.extend(listed.into_iter().flatten().cloned());
+    if let Some(listed) = members.iter().find(|member| member.id == own_id) {
+        leader_urls.extend_from_slice(&listed.peer_urls);
+    }
     MembersResponse { id, cluster_id: context.identity.cluster_id, leader_urls, is_needed: false }
 }
 

@@ -62,11 +62,11 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
     /// No write is accepted meanwhile.
     const REPEATS_MAX: u32 = 8;
     let election_timeout = context.settings().raft.election_timeout;
-    let its_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
-    let sync = Duration::from_micros(its_sync_us.max(context.replica.status.last_sync_us()));
-    let repeats = (SYNCS * sync).as_micros() / election_timeout.as_micros();
+    let successor_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
+    let sync = Duration::from_micros(successor_sync_us.max(context.replica.status.last_sync_us()));
+    let timeouts_needed = (SYNCS * sync).as_micros() / election_timeout.as_micros();
     let repeats_max = if context.is_connected(to) { REPEATS_MAX } else { 0 };
-    let repeats = repeats.min(repeats_max.into()) as u32;
+    let repeats = timeouts_needed.min(repeats_max.into()) as u32;
     context.replica.inbox.put(Input::Transfer { to, repeats })?;
     let limit = (1 + repeats) * election_timeout;
     let transferred = timeout(limit, context.until(|state| state.leader == to)).await;

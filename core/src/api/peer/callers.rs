@@ -39,7 +39,8 @@ pub(super) async fn verify<'c>(
         let mut is_announced = false;
         loop {
             if let Some(peer) = context.peers.get(hello.from) {
-                if !std::mem::replace(&mut is_announced, true) {
+                if !is_announced {
+                    is_announced = true;
                     peer.called_from(address, &hello.peer_urls);
                     peer.arrived.notify_one();
                 }
@@ -56,7 +57,7 @@ pub(super) async fn verify<'c>(
 
 /// Whether the link has reached the caller. The earliest releases send no boot id.
 pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
-    [0, peer.boot()].contains(&hello.boot)
+    hello.boot == 0 || hello.boot == peer.boot()
 }
 
 /// An unknown caller is recorded only while this member has no leader: it may then be the leader,
@@ -64,10 +65,10 @@ pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
 fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>> {
     let is_of_member = context.replica.status.members().iter().any(|it| it.id == hello.from);
     let may_be_new = context.peers.get(hello.from).is_some()
-        || !context.reaches_leader() && !hello.peer_urls.is_empty();
+        || (!context.reaches_leader() && !hello.peer_urls.is_empty());
     let claim = Claim { boot: hello.boot, urls: hello.peer_urls.clone() };
     let is_plausible = hello.from != hello.to && (is_of_member || may_be_new);
-    is_plausible.then(|| context.peers.claim(hello.from, claim, is_of_member))?
+    if is_plausible { context.peers.claim(hello.from, claim, is_of_member) } else { None }
 }
 
 /// The caller logs this error.

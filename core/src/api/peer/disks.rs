@@ -40,7 +40,8 @@ pub(super) fn own_report(context: &Context) -> Report {
 pub async fn watch(context: Arc<Context>) {
     let status = &context.replica.status;
     let leases = &context.replica.leases;
-    let own = context.identity.member_id;
+    let own_id = context.identity.member_id;
+    // An empty task stands for a round of questions that has finished.
     let mut round = tokio::spawn(async {});
     loop {
         sleep(INTERVAL).await;
@@ -48,9 +49,12 @@ pub async fn watch(context: Arc<Context>) {
         if leader != 0 {
             context.peers.set_last_leader(leader);
         }
-        let report = |id: u64| match id == own {
-            true => Some(own_report(&context)),
-            false => context.peers.get(id)?.disk_report(),
+        let report = |id: u64| {
+            if id == own_id {
+                Some(own_report(&context))
+            } else {
+                context.peers.get(id)?.disk_report()
+            }
         };
         let reports: Vec<_> = context.voter_ids().into_iter().map(report).collect();
         status.update(|state| state.can_others_serve = Voters(&reports).can_serve());
@@ -65,7 +69,7 @@ pub async fn watch(context: Arc<Context>) {
         }
         // The consensus thread allows renewals for a third of an election timeout.
         let needs_fresh_reports = leader == 0
-            || leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms())
+            || (leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms()))
             || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
             || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives);
         if needs_fresh_reports && round.is_finished() {

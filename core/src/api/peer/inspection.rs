@@ -24,11 +24,14 @@ pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and t
 pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspection {
     let settings = context.settings().clone();
     let status = &context.replica.status;
-    let of_source = try_source(context, &settings, &request.source_voters).await;
-    let of_source = of_source.map(|why| format!("it could not continue a take-over: {why}"));
+    let mut warnings = Vec::new();
+    if let Some(why) = try_source(context, &settings, &request.source_voters).await {
+        warnings.push(format!("it could not continue a take-over: {why}"));
+    }
     let forwarded = context.following.forwarded.lock().record(clock::monotonic_ms());
+    warnings.extend(login_warnings(&settings, &status.auth()));
     Inspection {
-        warnings: of_source.into_iter().chain(of_logins(&settings, &status.auth())).collect(),
+        warnings,
         forwards: settings.follow.forward,
         quota_bytes: status.quota_bytes(),
         max_request_bytes: settings.limits.max_request_bytes as u64,
@@ -66,18 +69,20 @@ async fn try_source(context: &Context, settings: &Settings, voters: &[u64]) -> O
     if missing.is_none() && tried.iter().any(Result::is_ok) {
         return None;
     }
-    let unlisted = |id| format!("METASTORE_FOLLOW lacks a URL of the source's member {id:x}");
-    tried.into_iter().find_map(Result::err).or(missing.map(unlisted))
+    if let Some(failure) = tried.into_iter().find_map(Result::err) {
+        return Some(failure);
+    }
+    missing.map(|id| format!("METASTORE_FOLLOW lacks a URL of the source's member {id:x}"))
 }
 
 /// The settings with which this member would refuse clients that the source accepts. `users` are
 /// those of the source.
-fn of_logins(settings: &Settings, users: &Tables) -> impl Iterator<Item = String> + use<> {
+fn login_warnings(settings: &Settings, users: &Tables) -> impl Iterator<Item = String> + use<> {
     let tls = &settings.tls.client;
     let follow = &settings.follow;
     let has_certificate = follow.tls.client_cert_file.is_some();
-    let requires_certificates =
-        tls.serves_tls && (tls.trusted_ca_file.is_some() || tls.client_cert_auth && !tls.auto_tls);
+    let requires_certificates = tls.serves_tls
+        && (tls.trusted_ca_file.is_some() || (tls.client_cert_auth && !tls.auto_tls));
     let has_certificate_users = has_certificate
         && (follow.login.is_none() || users.users().any(|(_, user)| user.password.is_none()));
     let only_verifies = settings.auth.jwt.as_ref().is_some_and(|jwt| jwt.priv_key.is_none());

@@ -215,11 +215,8 @@ async fn stream_packets(
     if url.is_empty() {
         // Usually the replay of the log ends first, and with it this link.
         sleep(MEASURE).await;
-        return Status::unavailable(if context.peers.is_unconfirmed() {
-            UNCONFIRMED
-        } else {
-            MOVED
-        });
+        let why = if context.peers.is_unconfirmed() { UNCONFIRMED } else { MOVED };
+        return Status::unavailable(why);
     }
     let (Dialled { mut client, .. }, response) = match reach(peer, url).await {
         Ok(reached) => reached,
@@ -319,11 +316,14 @@ impl LinkLog {
 
     /// The message, unless the log has it already.
     fn end_outage(&mut self) -> Option<&'static str> {
-        let was = std::mem::replace(self, Self { has_connected: true, ..Self::default() });
-        if !was.has_connected {
-            return Some("connected to another member");
+        let before = std::mem::replace(self, Self { has_connected: true, ..Self::default() });
+        if !before.has_connected {
+            Some("connected to another member")
+        } else if before.lost_at.is_some() {
+            Some("connected again to another member")
+        } else {
+            None
         }
-        was.lost_at.map(|_| "connected again to another member")
     }
 
     /// `None`: the log has reported this outage, and there is nothing to add.
@@ -333,7 +333,8 @@ impl LinkLog {
             return None;
         }
         let is_first = self.lost_at.is_none();
-        let is_long = now.duration_since(*self.lost_at.get_or_insert(now)) >= OUTAGE_LONG;
+        let lost_at = *self.lost_at.get_or_insert(now);
+        let is_long = now.duration_since(lost_at) >= OUTAGE_LONG;
         let is_refused = matches!(
             ended.code(),
             Code::PermissionDenied

@@ -34,7 +34,8 @@ impl Attempts {
     pub(super) async fn after_attempt(&mut self, worker: &Worker, peer: &Peer) {
         let context = &worker.context;
         let mut view = context.view();
-        let claim = view.claims.remove(&peer.id).filter(|it| ![0, peer.boot()].contains(&it.boot));
+        let is_unreached = |claim: &Claim| claim.boot != 0 && claim.boot != peer.boot();
+        let claim = view.claims.remove(&peer.id).filter(is_unreached);
         self.failures = if claim == self.claim { self.failures + 1 } else { 0 };
         self.claim = claim;
         let listed = view.own.list.urls_of(peer.id);
@@ -100,8 +101,10 @@ pub async fn reach_at(url: &str, boot: u64) -> Option<Process> {
     if is_wildcard(url) {
         return None;
     }
-    let response = timeout(2 * RESPONSE_TIMEOUT, handshake(url, Introduction::default())).await;
-    Some(known::process(&response.ok()?.ok()?)).filter(|it| it.boot == boot)
+    let asking = handshake(url, Introduction::default());
+    let Ok(Ok(response)) = timeout(2 * RESPONSE_TIMEOUT, asking).await else { return None };
+    let process = known::process(&response);
+    (process.boot == boot).then_some(process)
 }
 
 fn is_wildcard(url: &str) -> bool {

@@ -72,9 +72,9 @@ struct Shared {
 /// A `Packets` call of another member.
 #[derive(Debug)]
 struct Inbound {
-    /// Random.
+    /// A random number that tells this call from the member's other calls.
     number: u64,
-    /// Including the `Hello`.
+    /// The count includes the `Hello`.
     frames_taken: u64,
     peer_urls: Vec<String>,
 }
@@ -199,7 +199,9 @@ impl PeerService {
     fn count(&self, from: u64, number: u64, has_frame: bool) -> Result<(), Status> {
         match self.shared.newest.lock().get_mut(&from) {
             Some(newest) if newest.number == number => {
-                newest.frames_taken += u64::from(has_frame);
+                if has_frame {
+                    newest.frames_taken += 1;
+                }
                 Ok(())
             }
             newest => Err(Status::aborted(format!(
@@ -233,7 +235,8 @@ impl PeerService {
         while context.replica.inbox.has_many_packets() {
             sleep(BUSY_POLL_INTERVAL).await;
             // The caller may have given up this connection.
-            self.count(from, number, false)?;
+            let has_frame = false;
+            self.count(from, number, has_frame)?;
         }
         context.replica.inbox.put(Input::Packet { from, packet }).map_err(stopping)
     }
@@ -261,7 +264,8 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     let needed = context.replica.quota.physical_bytes().unsigned_abs();
     // A nearly full volume has no free space at all, not even for the data of an empty store.
     if needed >= room_bytes {
-        let [data, kept] = [needed, kept_bytes].map(|bytes| bytes.div_ceil(1 << 20));
+        let data = needed.div_ceil(1 << 20);
+        let kept = kept_bytes.div_ceil(1 << 20);
         return Err(peer_errors::volume_too_small(&format!(
             "it needs {} MiB of free space, {data} MiB for the data and \
              {kept} MiB that must stay free; expand the volume, or, if it has old data of this member, empty the data \
@@ -283,7 +287,7 @@ pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashRespons
     let replica = &context.replica;
     let reader = replica.reader.clone();
     let origin = replica.status.state().origin;
-    // Users first: the members begin at the same time, and end at different times.
+    // The users are hashed first: the members begin at the same time, and end at different times.
     let hash = move || Ok((reader.auth_digest()?, reader.hash_kv(revision)?.0));
     let ((auth_changes, auth_hash), hashed) =
         context.admission.read_pools.hashes.read(None, hash).await?;
@@ -300,13 +304,13 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::MembersRequest>,
     ) -> Result<Response<pb::MembersResponse>, Status> {
-        let has_handshake = check_handshake(&request);
+        let handshake_check = check_handshake(&request);
         let request = request.into_inner();
         // A member that joins does not know the leader.
         let response = if request.kind() == Kind::Join {
             members::change(self.worker()?, request, None).await
         } else {
-            has_handshake?;
+            handshake_check?;
             members::change_as_leader(self.worker()?, request).await
         };
         response.map(Response::new).map_err(peer_errors::encode)
@@ -448,11 +452,12 @@ impl Peers for PeerService {
     ) -> Result<Response<pb::PacketsEnd>, Status> {
         let caller = Arc::clone(caller(&request)?);
         let mut frames = request.into_inner();
-        let first = timeout(HANDSHAKE_TIMEOUT, frames.message()).await;
-        let first =
-            first.map_err(|_late| Status::deadline_exceeded("the handshake timed out"))??;
-        let hello = first.and_then(|frame| frame.hello);
-        let hello = hello.ok_or_else(|| Status::invalid_argument("no handshake"))?;
+        let Ok(first) = timeout(HANDSHAKE_TIMEOUT, frames.message()).await else {
+            return Err(Status::deadline_exceeded("the handshake timed out"));
+        };
+        let Some(hello) = first?.and_then(|frame| frame.hello) else {
+            return Err(Status::invalid_argument("no handshake"));
+        };
         self.check(&hello)?;
         let _call = callers::verify(&self.worker()?.context, &hello, caller.address).await?;
         let from = hello.from;

@@ -50,7 +50,7 @@ impl Service<Request<Body>> for LimitedService {
         let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
         let is_meet = request.uri().path().ends_with("/Meet");
         // tonic does not pass the URI on to the service.
-        if let Some(dialled) = request.uri().authority().filter(|_| is_meet).cloned() {
+        if is_meet && let Some(dialled) = request.uri().authority().cloned() {
             request.extensions_mut().insert(dialled);
         }
         let request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });

@@ -58,8 +58,15 @@ type Part = Result<FilePart, Status>;
 #[derive(Debug)]
 pub(super) struct Transfers {
     permits: Arc<Semaphore>,
-    /// The newest transfer to each member: its number, and the channel to its thread.
-    newest: Mutex<HashMap<u64, (u64, mpsc::Sender<Call>)>>,
+    /// The newest transfer to each member.
+    newest: Mutex<HashMap<u64, TransferHandle>>,
+}
+
+#[derive(Debug, Clone)]
+struct TransferHandle {
+    number: u64,
+    /// The channel to the transfer's thread.
+    called: mpsc::Sender<Call>,
 }
 
 /// A call of the member that gets the files. When this is dropped, the call ends.
@@ -124,11 +131,11 @@ impl Transfers {
         let transfers = Arc::clone(self);
         let reader = context.replica.reader.clone();
         let data_dir = context.settings().member.data_dir.clone();
-        self.newest.lock().insert(member, (number, called));
+        self.newest.lock().insert(member, TransferHandle { number, called });
         let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
             let _permit = permit;
             transfer.run(call, &reader, &status, &data_dir);
-            transfers.newest.lock().retain(|_, (newest, _)| *newest != number);
+            transfers.newest.lock().retain(|_, newest| newest.number != number);
         });
         thread.map_err(|error| {
             Status::internal(format!("the sender cannot start a thread: {error}"))
@@ -148,10 +155,10 @@ impl Transfers {
             )
         };
         let newest = self.newest.lock().get(&member).cloned();
-        let (_, called) = newest.filter(|(it, _)| *it == has.transfer).ok_or_else(over)?;
+        let transfer = newest.filter(|it| it.number == has.transfer).ok_or_else(over)?;
         let (parts, sent) = mpsc::channel(PARTS);
         let call = Call { parts, has, wants_tables: false };
-        called.try_send(call).map_err(|error| match error {
+        transfer.called.try_send(call).map_err(|error| match error {
             TrySendError::Closed(_) => over(),
             // The thread has not noticed yet that the call before is broken.
             TrySendError::Full(_) => Status::unavailable("another call of this member waits"),
@@ -182,18 +189,18 @@ impl Transfer {
     /// member has all files.
     fn serve_calls(&mut self, mut call: Call, checkpoint: &Checkpoint) -> bool {
         loop {
-            let (is_complete, kept_for) = match self.send_missing(&call, checkpoint) {
-                Ok(false) => (false, FILES_KEPT),
-                // The last parts may still be lost with the connection.
-                Ok(true) => (true, DELIVERED_WITHIN),
+            let is_complete = match self.send_missing(&call, checkpoint) {
+                Ok(is_complete) => is_complete,
                 Err(error) => {
                     return self.fail(&call, &io_fault(checkpoint.path(), "read", &error));
                 }
             };
             drop(call);
-            if let Some(metrics) = self.metrics.take_if(|_| is_complete) {
+            if is_complete && let Some(metrics) = self.metrics.take() {
                 metrics.succeeded();
             }
+            // The last parts of a complete transfer may still be lost with the connection.
+            let kept_for = if is_complete { DELIVERED_WITHIN } else { FILES_KEPT };
             let Some(next) = self.next_call(kept_for) else { return is_complete };
             call = next;
         }
@@ -225,9 +232,9 @@ impl Transfer {
             return Ok(false);
         }
         let names = checkpoint.names()?;
-        let newest = names.iter().position(|name| *name == call.has.name);
+        let resumes_at = names.iter().position(|name| *name == call.has.name).unwrap_or(0);
         let mut buffer = vec![0; Limit::SnapshotPartBytes.or(PART_BYTES)];
-        for name in names.iter().skip(newest.unwrap_or_default()) {
+        for name in names.iter().skip(resumes_at) {
             let mut file = File::open(checkpoint.path().join(name))?;
             if *name == call.has.name {
                 file.seek(SeekFrom::Start(call.has.bytes))?;
@@ -250,8 +257,8 @@ impl Transfer {
             }
             Failpoint::SnapshotFileSent.reach();
         }
-        Ok(self
-            .send(call, Ok(FilePart { is_end: true, origin: self.origin, ..FilePart::default() })))
+        let end = FilePart { is_end: true, origin: self.origin, ..FilePart::default() };
+        Ok(self.send(call, Ok(end)))
     }
 
     /// Sends one part. Returns `false` if the receiver does not take it, if the transfer costs too

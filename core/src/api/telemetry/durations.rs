@@ -52,15 +52,21 @@ impl From<&Command> for Request {
 #[derive(Debug)]
 pub struct Durations {
     all: HistogramVec,
-    /// For each [`Request`], a histogram of failures and one of successes, each made at its first
-    /// use.
-    of_request: [[OnceLock<Histogram>; 2]; 13],
+    /// Indexed by [`Request`].
+    of_request: [ByOutcome; 13],
     slow: IntCounter,
     /// A read, or the application of a group of writes, is slow if it takes longer, in
     /// microseconds.
     slow_after_us: AtomicU64,
     /// Throttles the warnings about slow applies, which the thread `consensus` logs.
     throttle: LogThrottle,
+}
+
+/// The histograms of one kind of request. Each is made at its first use.
+#[derive(Debug, Default)]
+struct ByOutcome {
+    failed: OnceLock<Histogram>,
+    succeeded: OnceLock<Histogram>,
 }
 
 impl Durations {
@@ -81,7 +87,8 @@ impl Durations {
 
     /// The histograms of these requests: of those that failed, and of those that succeeded.
     pub fn of(&self, request: Request) -> impl Iterator<Item = &Histogram> {
-        self.of_request.get(request as usize).into_iter().flatten().filter_map(OnceLock::get)
+        let histograms = self.of_request.get(request as usize).into_iter();
+        histograms.flat_map(|it| [&it.failed, &it.succeeded]).filter_map(OnceLock::get)
     }
 
     /// Measures a request from now on.
@@ -113,8 +120,8 @@ impl Durations {
     }
 
     fn observe(&self, request: Request, is_ok: bool, took: Duration) {
-        let histogram = self.of_request.get(request as usize);
-        if let Some(histogram) = histogram.and_then(|it| it.get(usize::from(is_ok))) {
+        if let Some(histograms) = self.of_request.get(request as usize) {
+            let histogram = if is_ok { &histograms.succeeded } else { &histograms.failed };
             let make = || {
                 let name = format!("{request:?}");
                 let success = is_ok.to_string();

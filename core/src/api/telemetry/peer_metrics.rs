@@ -49,7 +49,9 @@ impl SnapshotSend {
 impl Drop for SnapshotSend {
     fn drop(&mut self) {
         self.in_flight.dec();
-        self.failures.inc_by(u64::from(self.since.is_some()));
+        if self.since.is_some() {
+            self.failures.inc();
+        }
     }
 }
 

@@ -217,7 +217,8 @@ impl CallRecord {
         let [received, admitted, later @ ..] =
             self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
         let from = received.max(admitted);
-        (from, if received == 0 { from } else { later.into_iter().fold(from, u32::max) })
+        let to = if received == 0 { from } else { later.into_iter().fold(from, u32::max) };
+        (from, to)
     }
 
     /// Notes for which members the cluster waited during the call, if the call needed other
@@ -246,10 +247,11 @@ impl CallRecord {
             let span = Span { stage, from: at(from), to: at(to) };
             // Threads read the clock one after the other, so a stage may seem to end before it
             // began.
-            (to > from).then(|| {
-                from = to;
-                span
-            })
+            if to <= from {
+                return None;
+            }
+            from = to;
+            Some(span)
         })
     }
 }

@@ -72,8 +72,11 @@ impl RpcMetrics {
             &["grpc_type", "grpc_service", "grpc_method", "grpc_code"],
         )?;
         let seconds = HistogramOpts::new("grpc_server_handling_seconds", "Duration of calls.");
-        let handling =
-            is_extensive.then(|| register.add(HistogramVec::new(seconds, &labels))).transpose()?;
+        let handling = if is_extensive {
+            Some(register.add(HistogramVec::new(seconds, &labels))?)
+        } else {
+            None
+        };
         let [unary, stream] = Requests::both(register)?;
         let rpcs = RPCS.iter().enumerate().map(|(call_type, rpc)| {
             let kind = rpc.kind.name();
@@ -100,7 +103,7 @@ impl RpcMetrics {
     pub fn started(&self, metadata: &HeaderMap) -> Option<Instant> {
         self.started.inc();
         self.requests.count(metadata.get(&API_VERSION));
-        self.handling.as_ref().map(|_| Instant::now())
+        self.handling.is_some().then(Instant::now)
     }
 
     pub fn received(&self) {

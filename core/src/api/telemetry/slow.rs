@@ -36,8 +36,8 @@ impl SlowCalls {
             let method = record.rpc.rpc.method;
             let took_ms = record.took_us() / 1000;
             let trace = record.trace.map(|ids| ids.to_string()).unwrap_or_default();
-            let [request_bytes, response_bytes] = [&record.request_bytes, &record.response_bytes]
-                .map(|bytes| bytes.load(Ordering::Relaxed));
+            let request_bytes = record.request_bytes.load(Ordering::Relaxed);
+            let response_bytes = record.response_bytes.load(Ordering::Relaxed);
             tracing::warn!(
                 method,
                 %client,

@@ -25,7 +25,10 @@ fn configured_urls(member: &Member, settings: &Settings) -> Vec<String> {
     if pod.ordinal_at(&member.peer_urls).is_some() {
         return member.peer_urls.clone();
     }
-    pod.ordinal_of(&member.name).map(|ordinal| pod.url_of(ordinal)).into_iter().collect()
+    match pod.ordinal_of(&member.name) {
+        Some(ordinal) => vec![pod.url_of(ordinal)],
+        None => Vec::new(),
+    }
 }
 
 /// Whether the stored `url` may lead to the cluster from which this directory was copied. A URL of

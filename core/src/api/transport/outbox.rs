@@ -67,6 +67,7 @@ impl Outbox {
     /// Opens the outbox for a new connection, and drops all earlier packets. Returns the number of
     /// the connection.
     pub(crate) fn open(&self) -> u64 {
+        // The lowest bit is set, because 0 stands for no connection.
         let connection = rand::random::<u64>() | 1;
         *self.queue.lock() = Queue { connection, ..Queue::default() };
         connection
@@ -193,9 +194,10 @@ impl Delivery {
     /// were sent before it was asked.
     pub(crate) fn acknowledged(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
         let taken = taken.unwrap_or(sent);
-        if std::mem::replace(&mut self.taken, taken) != taken || taken == sent {
+        if taken != self.taken || taken == sent {
             self.progress_at = now;
         }
+        self.taken = taken;
     }
 
     pub(crate) fn is_stalled(&self, sent: Sent, now: Instant) -> bool {

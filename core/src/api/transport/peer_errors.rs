@@ -34,12 +34,13 @@ const TEXTS: [(Reason, &str); 9] = [
 /// The reason of an error that another member has sent.
 pub fn reason(status: &Status) -> Reason {
     let Some(value) = status.metadata().get(REASON) else {
-        // Only these two continue. Another error of etcd begins like `NOT_LEARNER`.
-        let is_it = |(reason, text): &&(Reason, &str)| match reason {
+        // Only these two texts are prefixes of their messages. The others must match as a whole,
+        // because another error of etcd begins like `NOT_LEARNER`.
+        let has_text = |(reason, text): &&(Reason, &str)| match reason {
             Reason::Duplicate | Reason::VolumeTooSmall => status.message().starts_with(text),
             _ => status.message() == *text,
         };
-        let known = TEXTS.iter().find(is_it);
+        let known = TEXTS.iter().find(has_text);
         return known.map_or(Reason::Unspecified, |(reason, _)| *reason);
     };
     let number = value.to_str().ok().and_then(|text| text.parse::<i32>().ok());

@@ -27,8 +27,8 @@ pub(crate) fn shortened(reason: &str) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct PeerFacts {
     boot: u64,
-    /// The newest report of that process, and when it arrived. An older release sends none.
-    pub reported: Option<(MemberFacts, i64)>,
+    /// The newest report of that process. An older release sends none.
+    pub reported: Option<ReportedFacts>,
     pub will_report: bool,
     pub applied_index: u64,
     pub stall: Stall,
@@ -38,21 +38,36 @@ pub(crate) struct PeerFacts {
     pub round_trip_us: Sustained,
     /// Those of the newest pings that had a response.
     recent_round_trips: VecDeque<Duration>,
-    /// Whether there was a connection at the last sample, and since when that has been so.
-    pub connection: Option<(bool, i64)>,
+    /// The state at the last sample.
+    pub connection: Option<ConnectionState>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReportedFacts {
+    pub facts: MemberFacts,
+    /// When the report arrived.
+    pub at_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ConnectionState {
+    pub is_connected: bool,
+    pub since_ms: i64,
 }
 
 impl PeerFacts {
     /// `applied` is the newest entry that any member has applied.
     pub(crate) fn record(&mut self, introduction: &Introduction, applied: u64, now_ms: i64) {
         let boot = introduction.boot;
-        if std::mem::replace(&mut self.boot, boot) != boot {
+        if self.boot != boot {
+            self.boot = boot;
             self.reported = None;
             self.clock_offset_ms = None;
         }
-        let facts = introduction.facts.as_ref();
-        if let Some(facts) = facts.filter(|facts| facts.encoded_len() <= FACTS_BYTES_MAX) {
-            self.reported = Some((facts.clone(), now_ms));
+        if let Some(facts) = &introduction.facts
+            && facts.encoded_len() <= FACTS_BYTES_MAX
+        {
+            self.reported = Some(ReportedFacts { facts: facts.clone(), at_ms: now_ms });
         }
         self.will_report = introduction.has_facts;
         self.applied_index = introduction.applied_index;
@@ -62,12 +77,12 @@ impl PeerFacts {
     /// Whether it receives no entries, or its disk hangs.
     pub(crate) fn is_stalled(&self, now_ms: i64) -> bool {
         Duration::from_millis(self.stall.duration_ms(now_ms)) >= STALLED
-            || self.reported.as_ref().is_some_and(|(facts, _)| facts.disk_hangs)
+            || self.reported.as_ref().is_some_and(|it| it.facts.disk_hangs)
     }
 
     /// Whether it advances, and has reported that it is ready and reaches the member `own_id`.
     pub(crate) fn is_sound(&self, own_id: u64, now_ms: i64) -> bool {
-        let is_sound = |(facts, _): &(MemberFacts, i64)| {
+        let is_sound = |ReportedFacts { facts, .. }: &ReportedFacts| {
             facts.unready.is_empty()
                 && facts.links.iter().any(|link| link.to == own_id && link.works)
         };
@@ -98,8 +113,9 @@ impl PeerFacts {
     }
 
     pub(crate) fn record_connection(&mut self, is_connected: bool, now_ms: i64) {
-        let unchanged = self.connection.filter(|(was_connected, _)| *was_connected == is_connected);
-        self.connection = unchanged.or(Some((is_connected, now_ms)));
+        if self.connection.is_none_or(|it| it.is_connected != is_connected) {
+            self.connection = Some(ConnectionState { is_connected, since_ms: now_ms });
+        }
     }
 }
 
@@ -118,7 +134,7 @@ mod tests {
             (4, 8, None, None),
         ] {
             peer.record(&Introduction { boot, facts, ..Introduction::default() }, 0, now_ms);
-            assert_eq!(peer.reported.as_ref().map(|(_, at_ms)| *at_ms), expected);
+            assert_eq!(peer.reported.as_ref().map(|it| it.at_ms), expected);
         }
     }
 

@@ -36,6 +36,13 @@ const WORKS_WITHIN_MS: i64 = 7000;
 /// The most characters that are kept of a peer's version.
 const VERSION_MAX: usize = 32;
 
+/// A value that another member has reported, with a time on the monotonic clock.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Timed<T> {
+    pub value: T,
+    pub at_ms: i64,
+}
+
 /// Another member.
 #[derive(Debug)]
 pub struct Peer {
@@ -51,16 +58,16 @@ pub struct Peer {
     /// The shortest round trip of the newest connection. Longer ones include queues.
     round_trip: Mutex<Duration>,
     /// These six are from its last response to `Meet`.
-    availability: Mutex<(Availability, i64)>,
+    availability: Mutex<Timed<Availability>>,
     level: AtomicU32,
     boot: AtomicU64,
     origin: AtomicU64,
     is_damaged: AtomicBool,
     expects_copy: AtomicBool,
     /// What it last said about its disk, and when, on the monotonic clock.
-    disk: Mutex<(Report, i64)>,
+    disk: Mutex<Timed<Report>>,
     /// Its applied index, and when that last changed.
-    applied: Mutex<(u64, i64)>,
+    applied: Mutex<Timed<u64>>,
     sync_us: AtomicU64,
     pub(crate) facts: Mutex<PeerFacts>,
     /// The URL of the newest connection.
@@ -145,7 +152,7 @@ impl Peer {
     }
 
     /// What it last said of its vote, and when, on the monotonic clock.
-    pub(crate) fn availability(&self) -> (Availability, i64) {
+    pub(crate) fn availability(&self) -> Timed<Availability> {
         *self.availability.lock()
     }
 
@@ -161,7 +168,7 @@ impl Peer {
         let recent = known.recent_round_trip()?;
         // Most pings to a throttled member include a pause, which would hide that it is near.
         let is_throttled =
-            known.reported.as_ref().is_some_and(|(facts, _)| facts.throttled_permille > 0);
+            known.reported.as_ref().is_some_and(|it| it.facts.throttled_permille > 0);
         Some(if is_throttled && !shortest.is_zero() { recent.min(shortest) } else { recent })
     }
 
@@ -184,14 +191,13 @@ impl Peer {
         let failure = self.trouble();
         let response_age_ms = (now_ms - self.responded_at.load(Ordering::Relaxed)).max(0);
         let works = failure.is_none() && self.has_accepted() && response_age_ms < WORKS_WITHIN_MS;
-        let is_available = works && self.availability().0 == Availability::Available;
+        let is_available = works && self.availability().value == Availability::Available;
         let facts = self.facts.lock();
-        let sampled =
-            facts.connection.filter(|(is_connected, _)| *is_connected == failure.is_none());
+        let sampled = facts.connection.filter(|it| it.is_connected == failure.is_none());
         Link {
             to: self.id,
             failure: shortened(&failure.unwrap_or_default()),
-            unchanged_ms: sampled.map_or(0, |(_, since_ms)| now_ms.abs_diff(since_ms)),
+            unchanged_ms: sampled.map_or(0, |it| now_ms.abs_diff(it.since_ms)),
             works,
             round_trip_us: facts.round_trip_us.level(now_ms),
             response_age_ms: response_age_ms.unsigned_abs(),
@@ -203,8 +209,9 @@ impl Peer {
     /// report only that.
     pub(crate) fn unlinked_members(&self) -> Vec<u64> {
         let list = self.list.lock();
-        let members = list.iter().flat_map(|list| &list.members);
-        members
+        let Some(list) = &*list else { return Vec::new() };
+        list.members
+            .iter()
             .filter(|(id, it)| **id != self.id && it.linked_boot == 0)
             .map(|(id, _)| *id)
             .collect()
@@ -269,29 +276,29 @@ impl Peer {
 
     /// Its report on its disk, if that is recent.
     pub(crate) fn disk_report(&self) -> Option<Report> {
-        let (report, at_ms) = *self.disk.lock();
+        let Timed { value: report, at_ms } = *self.disk.lock();
         (at_ms != 0 && clock::monotonic_ms() - at_ms <= REPORT_AGE_MAX_MS).then_some(report)
     }
 
     pub(crate) fn disk_report_age(&self) -> Duration {
-        let (_report, at_ms) = *self.disk.lock();
+        let at_ms = self.disk.lock().at_ms;
         Duration::from_millis(clock::monotonic_ms().abs_diff(at_ms))
     }
 
     pub(crate) fn record_disk_report(&self, introduction: &Introduction) -> Report {
         let now_ms = clock::monotonic_ms();
         let mut applied = self.applied.lock();
-        if applied.0 != introduction.applied_index {
-            *applied = (introduction.applied_index, now_ms);
+        if applied.value != introduction.applied_index {
+            *applied = Timed { value: introduction.applied_index, at_ms: now_ms };
         }
         let report = Report {
-            applies_entries: now_ms - applied.1 <= APPLIES_WITHIN_MS,
+            applies_entries: now_ms - applied.at_ms <= APPLIES_WITHIN_MS,
             waits_for_disk: introduction.waits_for_disk,
             is_leader: introduction.is_leader,
             refuses_keep_alives: introduction.refuses_keep_alives,
             synced_term: introduction.voted_term,
         };
-        *self.disk.lock() = (report, now_ms);
+        *self.disk.lock() = Timed { value: report, at_ms: now_ms };
         self.sync_us.store(introduction.sync_us, Ordering::Relaxed);
         report
     }
@@ -310,8 +317,8 @@ impl Peer {
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
         // A member that is starting has not examined its setting yet.
-        if introduction.expects_copy || introduction.member_id != 0 && !introduction.is_unavailable
-        {
+        let has_started = introduction.member_id != 0 && !introduction.is_unavailable;
+        if introduction.expects_copy || has_started {
             self.expects_copy.store(introduction.expects_copy, Ordering::Relaxed);
         }
         self.responded_at.store(clock::monotonic_ms(), Ordering::Relaxed);
@@ -322,7 +329,7 @@ impl Peer {
             Introduction { is_waiting_to_stop: true, .. } => Availability::Waiting,
             _ => Availability::Available,
         };
-        *self.availability.lock() = (availability, clock::monotonic_ms());
+        *self.availability.lock() = Timed { value: availability, at_ms: clock::monotonic_ms() };
     }
 }
 
@@ -393,7 +400,11 @@ impl Peers {
     pub(crate) fn addresses(&self) -> HashMap<u64, String> {
         let all = self.all.load();
         let linked = all.values().filter(|peer| peer.is_linked());
-        linked.filter_map(|it| Some((it.id, (*it.reached_at.lock())?.to_string()))).collect()
+        let addresses = linked.filter_map(|peer| {
+            let address = (*peer.reached_at.lock())?;
+            Some((peer.id, address.to_string()))
+        });
+        addresses.collect()
     }
 
     /// Takes the [`Self::addresses`] of another member, for the peers that this one cannot reach.
@@ -448,10 +459,12 @@ impl Peers {
     /// Records the handshake of a caller, until the result is dropped. Up to 8 callers may be
     /// missing from the member list; `None`: there are more.
     pub(crate) fn claim(&self, id: u64, claim: Claim, is_of_member: bool) -> Option<OpenCall<'_>> {
-        self.claims.lock().begin(id, claim, is_of_member).then(|| {
-            self.set_due();
-            OpenCall { peers: self, id }
-        })
+        let mut claims = self.claims.lock();
+        if !claims.begin(id, claim, is_of_member) {
+            return None;
+        }
+        self.set_due();
+        Some(OpenCall { peers: self, id })
     }
 
     /// Completes what this process knows with the state of its links.
@@ -465,7 +478,9 @@ impl Peers {
                     entry.linked_url.clone_from(&peer.url.lock());
                 }
             }
-            others.extend(list);
+            if let Some(list) = list {
+                others.push(list);
+            }
         }
         View { own, former: self.former_urls(), others, claims: self.claims.lock().all() }
     }
@@ -489,18 +504,22 @@ impl Peers {
     pub fn follow(&self, urls: BTreeMap<u64, Vec<String>>, keeps_links: bool) -> Vec<Arc<Peer>> {
         let before = self.all.load_full();
         let mut added = Vec::new();
-        let all = urls.into_iter().map(|(id, urls)| {
-            let known =
-                before.get(&id).filter(|peer| peer.urls == urls || keeps_links && peer.is_linked());
-            let peer = known.cloned().unwrap_or_else(|| {
-                let seen_at = before.get(&id).and_then(|it| *it.seen_at.borrow());
-                let peer = Arc::new(Peer::new(id, urls, seen_at));
-                added.push(Arc::clone(&peer));
-                peer
-            });
-            (id, peer)
-        });
-        self.all.store(Arc::new(all.collect()));
+        let mut all = BTreeMap::new();
+        for (id, urls) in urls {
+            let peer = match before.get(&id) {
+                Some(known) if known.urls == urls || (keeps_links && known.is_linked()) => {
+                    Arc::clone(known)
+                }
+                replaced => {
+                    let seen_at = replaced.and_then(|it| *it.seen_at.borrow());
+                    let peer = Arc::new(Peer::new(id, urls, seen_at));
+                    added.push(Arc::clone(&peer));
+                    peer
+                }
+            };
+            all.insert(id, peer);
+        }
+        self.all.store(Arc::new(all));
         added
     }
 }
@@ -521,6 +540,7 @@ impl Drop for OpenCall<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::transport::peer_facts::ReportedFacts;
 
     fn follow(peers: &Peers, url: &str) -> usize {
         peers.follow([(2, vec![url.to_owned()])].into(), true).len()
@@ -545,7 +565,7 @@ mod tests {
         for (throttled_permille, expected_ms) in [(0, 98), (900, 1)] {
             let facts =
                 metastore_messages::admin::MemberFacts { throttled_permille, ..<_>::default() };
-            peer.facts.lock().reported = Some((facts, 0));
+            peer.facts.lock().reported = Some(ReportedFacts { facts, at_ms: 0 });
             assert_eq!(peer.distance(), Some(Duration::from_millis(expected_ms)));
         }
     }

@@ -36,7 +36,9 @@ pub(crate) async fn reach(peer: &Peer, url: &str) -> Result<Reached, Status> {
             Ok(()) = seen_at.changed() => {}
         }
     };
-    if let Some(address) = dialled.address.filter(|_| introduction.member_id == peer.id) {
+    if introduction.member_id == peer.id
+        && let Some(address) = dialled.address
+    {
         names::learn(authority(url), address);
         peer.reached(address.ip());
     }
@@ -44,7 +46,7 @@ pub(crate) async fn reach(peer: &Peer, url: &str) -> Result<Reached, Status> {
 }
 
 async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
-    let is_peer = |reached: &Reached| reached.1.member_id == peer.id;
+    let is_peer = |(_, introduction): &Reached| introduction.member_id == peer.id;
     let by_address = || async move {
         let address = (*peer.seen_at.borrow())?;
         meet(dial_at(url, Some(address)).await).await.ok().filter(is_peer)
@@ -62,7 +64,13 @@ async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
         named = async { meet(dial_at(url, None).await).await } => named,
         reached = meanwhile => return Ok(reached),
     };
-    if named.as_ref().is_ok_and(is_peer) { named } else { by_address().await.map_or(named, Ok) }
+    if named.as_ref().is_ok_and(is_peer) {
+        return named;
+    }
+    match by_address().await {
+        Some(reached) => Ok(reached),
+        None => named,
+    }
 }
 
 /// A host that hangs still accepts connections.

@@ -7,35 +7,41 @@ use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts, TextEncoder};
 
 const BY_PREFIX: [Gauge<KeyGroup>; 7] = [
-    ("metastore_usage_keys", "Live keys with the prefix.", |it| Some(it.keys as f64)),
-    ("metastore_usage_live_bytes", "Bytes of the live keys with the prefix.", |it| {
-        Some(it.live_bytes as f64)
-    }),
-    (
-        "metastore_usage_history_bytes",
-        "Bytes of the prefix's history that is not compacted.",
-        |it| Some(it.history_bytes as f64),
-    ),
-    (
-        "metastore_usage_error_bytes",
-        "The most by which each size of the prefix may be wrong.",
-        |it| Some(it.bytes_error as f64),
-    ),
-    (
-        "metastore_usage_writes_per_second",
-        "Puts and deletes of keys with the prefix, over the last minute.",
-        |it| it.writes_per_second,
-    ),
-    (
-        "metastore_usage_writes_error_per_second",
-        "Three standard deviations of the prefix's write rate.",
-        |it| it.writes_error,
-    ),
-    (
-        "metastore_usage_watchers",
-        "Watchers at this member whose key or range begins with the prefix.",
-        |it| it.watchers.map(|it| it as f64),
-    ),
+    Gauge {
+        name: "metastore_usage_keys",
+        help: "Live keys with the prefix.",
+        value: |group| Some(group.keys as f64),
+    },
+    Gauge {
+        name: "metastore_usage_live_bytes",
+        help: "Bytes of the live keys with the prefix.",
+        value: |group| Some(group.live_bytes as f64),
+    },
+    Gauge {
+        name: "metastore_usage_history_bytes",
+        help: "Bytes of the prefix's history that is not compacted.",
+        value: |group| Some(group.history_bytes as f64),
+    },
+    Gauge {
+        name: "metastore_usage_error_bytes",
+        help: "The most by which each size of the prefix may be wrong.",
+        value: |group| Some(group.bytes_error as f64),
+    },
+    Gauge {
+        name: "metastore_usage_writes_per_second",
+        help: "Puts and deletes of keys with the prefix, over the last minute.",
+        value: |group| group.writes_per_second,
+    },
+    Gauge {
+        name: "metastore_usage_writes_error_per_second",
+        help: "Three standard deviations of the prefix's write rate.",
+        value: |group| group.writes_error,
+    },
+    Gauge {
+        name: "metastore_usage_watchers",
+        help: "Watchers at this member whose key or range begins with the prefix.",
+        value: |group| group.watchers.map(|it| it as f64),
+    },
 ];
 
 /// The metrics in the Prometheus text format.
@@ -48,8 +54,13 @@ pub(crate) fn metrics_text(report: &UsageReport) -> prometheus::Result<String> {
     gauges_text(age.collect(), &BY_PREFIX, ["level", "prefix"], groups)
 }
 
-/// A name, its help, and the value for an item. `None`: the item has no series.
-pub(super) type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+/// A metric with one series for each item.
+pub(super) struct Gauge<T> {
+    pub name: &'static str,
+    pub help: &'static str,
+    /// Returns `None` if the item has no series.
+    pub value: fn(&T) -> Option<f64>,
+}
 
 /// `families`, and the series of each gauge for each item, in the Prometheus text format. The
 /// gauges are new for each scrape, so that the series of a prefix end when it is gone.
@@ -59,7 +70,7 @@ pub(super) fn gauges_text<'i, T: 'i>(
     label_names: [&str; 2],
     items: impl Iterator<Item = ([String; 2], &'i T)> + Clone,
 ) -> prometheus::Result<String> {
-    for (name, help, value) in gauges {
+    for Gauge { name, help, value } in gauges {
         let series = GaugeVec::new(Opts::new(*name, *help), &label_names)?;
         for (labels, item) in items.clone() {
             if let Some(value) = value(item) {

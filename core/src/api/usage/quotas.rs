@@ -12,23 +12,31 @@ use crate::replica::MemberStatus;
 
 const LABELS: [&str; 2] = ["prefix", "trial"];
 const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
-    ("metastore_prefix_quota_used_bytes", "Bytes of the live keys with the prefix.", |it| {
-        Some(it.used_bytes? as f64)
-    }),
-    ("metastore_prefix_quota_used_keys", "Live keys with the prefix.", |it| {
-        Some(it.used_keys? as f64)
-    }),
-    ("metastore_prefix_quota_limit_bytes", "The prefix's quota in bytes.", |it| {
-        Some(it.limit_bytes? as f64)
-    }),
-    ("metastore_prefix_quota_limit_keys", "The prefix's quota in keys.", |it| {
-        Some(it.limit_keys? as f64)
-    }),
-    (
-        "metastore_prefix_quota_measured",
-        "1 after the scan of the prefix. Until then, its quota is not enforced.",
-        |it| Some(it.used_keys.is_some().into()),
-    ),
+    Gauge {
+        name: "metastore_prefix_quota_used_bytes",
+        help: "Bytes of the live keys with the prefix.",
+        value: |quota| Some(quota.used_bytes? as f64),
+    },
+    Gauge {
+        name: "metastore_prefix_quota_used_keys",
+        help: "Live keys with the prefix.",
+        value: |quota| Some(quota.used_keys? as f64),
+    },
+    Gauge {
+        name: "metastore_prefix_quota_limit_bytes",
+        help: "The prefix's quota in bytes.",
+        value: |quota| Some(quota.limit_bytes? as f64),
+    },
+    Gauge {
+        name: "metastore_prefix_quota_limit_keys",
+        help: "The prefix's quota in keys.",
+        value: |quota| Some(quota.limit_keys? as f64),
+    },
+    Gauge {
+        name: "metastore_prefix_quota_measured",
+        help: "1 after the scan of the prefix. Until then, its quota is not enforced.",
+        value: |quota| Some(quota.used_keys.is_some().into()),
+    },
 ];
 
 /// New prefixes are not enforced until the thread `usage` has measured them.

@@ -74,17 +74,22 @@ pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageRe
         writes_per_second: rate.per_second,
         writes_error: rate.error,
     };
-    let writes = activity.and_then(|it| Some((it.writes.as_ref()?, it.now_ms)));
     let sizes = &scanned.sizes;
-    let hottest = writes.map(|(sample, now_ms)| sample.hottest(now_ms, &sizes.prefix, HOTTEST));
+    let mut hottest_keys = Vec::new();
+    let mut window_ms = 0;
+    if let Some(Activity { writes: Some(sample), now_ms, .. }) = activity {
+        hottest_keys =
+            sample.hottest(*now_ms, &sizes.prefix, HOTTEST).into_iter().map(hot).collect();
+        window_ms = sample.window_ms(*now_ms).unsigned_abs();
+    }
     pb::UsageReport {
         revision: scanned.revision,
-        window_ms: writes.map_or(0, |(sample, now_ms)| sample.window_ms(now_ms).unsigned_abs()),
+        window_ms,
         depth: DEPTH_MAX as u32,
         total: Some(prefix(&sizes.prefix, &sizes.total)),
         prefixes: sizes.prefixes.iter().map(|Group { name, size }| prefix(name, size)).collect(),
         largest_keys: sizes.keys.iter().map(|Group { name, size }| sized(name, size)).collect(),
-        hottest_keys: hottest.into_iter().flatten().map(hot).collect(),
+        hottest_keys,
         omitted: sizes.omitted.into(),
         ..pb::UsageReport::default()
     }

@@ -29,11 +29,18 @@ pub struct Usage {
     pending: Mutex<Pending>,
     queries: Mutex<VecDeque<OwnScan>>,
     changed: Condvar,
-    /// The number of the last request that has ended, and why its scan has failed.
-    served: watch::Sender<(u64, Option<String>)>,
+    served: watch::Sender<Served>,
     /// With the time at which the store had its sizes.
     newest: Mutex<Option<(pb::UsageReport, Instant)>>,
     pub scanned_percent: AtomicU32,
+}
+
+/// The last request for a scan that has ended.
+#[derive(Debug, Default)]
+struct Served {
+    request: u64,
+    /// Why its scan has failed.
+    failure: Option<String>,
 }
 
 /// What the thread is asked to do.
@@ -76,7 +83,8 @@ impl Usage {
     pub(crate) async fn measure(&self) -> Option<String> {
         let request = self.change(|it| it.request += 1).request;
         let mut served = self.served.subscribe();
-        served.wait_for(|(number, _)| *number >= request).await.ok()?.1.clone()
+        let ended = served.wait_for(|it| it.request >= request).await.ok()?;
+        ended.failure.clone()
     }
 
     /// Requests a scan for this caller alone, which ends if the receiver is dropped. `None` if too
@@ -130,7 +138,7 @@ impl Usage {
 
     pub fn end_requests(&self, last: u64, failure: Option<String>) {
         self.scanned_percent.store(0, Ordering::Relaxed);
-        self.served.send_replace((last, failure));
+        self.served.send_replace(Served { request: last, failure });
     }
 
     /// The newest report, with all names. Only the admin socket may return it.

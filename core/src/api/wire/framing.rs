@@ -52,9 +52,10 @@ impl Framing {
             frame = rest;
         }
         if !frame.is_empty() {
-            let missing = self.first_len.saturating_sub(self.held - frame.len());
+            let stored = self.held - frame.len();
+            let missing = self.first_len.saturating_sub(stored);
             // A request that waits for memory after its first bytes must not keep a long piece.
-            let expected = missing.min(PIECE_BYTES).min((self.held - frame.len()) / 2);
+            let expected = missing.min(PIECE_BYTES).min(stored / 2);
             let mut piece = BytesMut::with_capacity(frame.len().max(expected));
             piece.extend_from_slice(frame);
             self.pieces.push_back(piece);
@@ -64,7 +65,8 @@ impl Framing {
     /// The first message, if all of it has arrived. A message that is too long is refused as soon
     /// as its prefix is there.
     pub fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        Ok(self.take_flagged(false)?.map(|(message, _)| message))
+        let has_encoding = false;
+        Ok(self.take_flagged(has_encoding)?.map(|(message, _)| message))
     }
 
     /// The same, and whether the message is compressed. That is an error unless the call

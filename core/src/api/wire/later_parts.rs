@@ -60,6 +60,7 @@ struct Reading {
     memory: Option<Share>,
 }
 
+/// The part that was read, and the function that makes the next one.
 type Read = (Result<Option<Bytes>, Status>, Next);
 
 impl Rest {
@@ -86,24 +87,29 @@ impl Rest {
         self.len -= part.len();
         let mut ahead = self.memory.as_ref().filter(|it| it.is_ample()).map(Share::another);
         let has_memory = |share: &mut Share| share.grow(self.counted(LONG_PART_BYTES));
-        let source = match self.len > 0 && ahead.as_mut().is_some_and(has_memory) {
-            true => PartSource::Reading(Reading::start(next, LONG_PART_BYTES, ahead)),
-            false => PartSource::Idle(next),
+        let reads_ahead = self.len > 0 && ahead.as_mut().is_some_and(has_memory);
+        let source = if reads_ahead {
+            PartSource::Reading(Reading::start(next, LONG_PART_BYTES, ahead))
+        } else {
+            PartSource::Idle(next)
         };
         Ok(Some(((part, memory), (self, source))))
     }
 
     /// The length of a part for which the client waits.
     fn part_bytes(&self) -> usize {
-        let limiting = self.memory.as_ref().filter(|_| self.len > SMALL_MESSAGE_BYTES);
-        limiting.map_or(Supply::Moderate, Share::supply).min(Supply::Moderate).part_bytes()
+        let supply = match &self.memory {
+            Some(memory) if self.len > SMALL_MESSAGE_BYTES => memory.supply().min(Supply::Moderate),
+            _ => Supply::Moderate,
+        };
+        supply.part_bytes()
     }
 
     /// Waits for the memory of a part.
     async fn wait(&mut self, bytes: usize) -> Result<Option<Share>, Status> {
         let Some(memory) = &self.memory else { return Ok(None) };
         self.turn_began.take_if(|began| began.elapsed() >= TURN);
-        let turn = self.turn_began.map_or(Turn::Begins, |_| Turn::Continues);
+        let turn = if self.turn_began.is_some() { Turn::Continues } else { Turn::Begins };
         let share = memory.another().wait_for(self.counted(bytes), turn).await;
         self.turn_began.get_or_insert_with(Instant::now);
         // `TIMED_OUT`, so that the client does not retry: this may be the response to an applied

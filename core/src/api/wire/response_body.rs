@@ -62,12 +62,13 @@ impl Parts {
             return Err(Status::out_of_range(text));
         };
         let EncodedResponse { head, body, rest, later, memory } = response;
-        let joined = if body.len() <= COPIED_MAX { body.len() } else { 0 };
-        let mut first = BytesMut::with_capacity(PREFIX_LEN + head.len() + joined);
+        let copies_body = body.len() <= COPIED_MAX;
+        let copied_len = if copies_body { body.len() } else { 0 };
+        let mut first = BytesMut::with_capacity(PREFIX_LEN + head.len() + copied_len);
         put_prefix(&mut first, len);
         first.put_slice(&head);
         let mut held = Vec::new();
-        if joined == body.len() {
+        if copies_body {
             first.put_slice(&body);
         } else {
             held.reserve_exact(1 + rest.len());

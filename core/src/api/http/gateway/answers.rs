@@ -98,8 +98,10 @@ impl Answers {
                     if self.is_stream {
                         json.extend_from_slice(br#"{"result":"#);
                     }
-                    let joins = self.joins && len > SHORT_MAX;
-                    if let Some(memory) = self.memory.as_ref().filter(|_| joins) {
+                    if self.joins
+                        && len > SHORT_MAX
+                        && let Some(memory) = &self.memory
+                    {
                         joined = Box::pin(memory_to_join(memory.another(), len)).await;
                     }
                 }
@@ -115,11 +117,12 @@ impl Answers {
                 }
             }
         };
-        match (is_last, self.is_stream) {
-            (true, true) => json.extend_from_slice(b"}\n"),
+        if is_last && self.is_stream {
+            json.extend_from_slice(b"}\n");
+        } else if is_last {
             // The status follows the message at once. With it the call is counted.
-            (true, false) => drop(self.read(false).await?),
-            (false, _) => {}
+            let is_inside_message = false;
+            self.read(is_inside_message).await?;
         }
         self.is_inside_message = !is_last;
         self.in_turn += json.len();
@@ -129,21 +132,21 @@ impl Answers {
     /// The frames of `json` have freed their memory, and `json` takes their place. It does not wait
     /// for that: the client's next responses do.
     fn charged(&self, mut json: Vec<u8>, joined: Option<Share>) -> Bytes {
-        let client = self.memory.as_ref().filter(|_| json.len() > UNCOUNTED_BYTES);
-        // Until the last piece, the call's remaining frames make other responses wait. That piece
-        // also counts for the reserve, which would otherwise admit one response after another.
-        let has_ended = !self.is_stream && !self.is_inside_message;
-        let share = |client: &Share| {
-            if has_ended {
-                client.of_kind(Held::Responses).for_message(0)
-            } else {
-                client.another()
-            }
+        let mut memory = match (joined, &self.memory) {
+            (Some(joined), _) => joined,
+            (None, Some(client)) if json.len() > UNCOUNTED_BYTES => self.share_for_piece(client),
+            (None, _) => return json.into(),
         };
-        let Some(mut memory) = joined.or_else(|| client.map(share)) else { return json.into() };
         json.shrink_to_fit();
         memory.resize(json.len());
         memory.attach(json)
+    }
+
+    fn share_for_piece(&self, client: &Share) -> Share {
+        // Until the last piece, the call's remaining frames make other responses wait. That piece
+        // also counts for the reserve, which would otherwise admit one response after another.
+        let has_ended = !self.is_stream && !self.is_inside_message;
+        if has_ended { client.of_kind(Held::Responses).for_message(0) } else { client.another() }
     }
 
     fn piece_bytes(&self) -> usize {
@@ -162,18 +165,18 @@ impl Answers {
     }
 
     /// Takes the next frame of the call. Returns `false` at its end.
-    async fn read(&mut self, has_begun: bool) -> Result<bool, Status> {
+    async fn read(&mut self, is_inside_message: bool) -> Result<bool, Status> {
         if !self.frame.is_empty() {
             self.convert();
             return Ok(true);
         }
-        let frame = match self.interruption.as_mut().filter(|_| !has_begun) {
-            Some(interruption) => tokio::select! {
+        let frame = match &mut self.interruption {
+            Some(interruption) if !is_inside_message => tokio::select! {
                 biased;
                 status = interruption => return Err(status),
                 frame = self.body.frame() => frame,
             },
-            None => self.body.frame().await,
+            _ => self.body.frame().await,
         };
         let Some(frame) = frame.transpose()? else { return Ok(false) };
         match frame.into_data() {
@@ -182,10 +185,10 @@ impl Answers {
                 self.convert();
                 Ok(true)
             }
-            Err(frame) => {
-                let status = frame.trailers_ref().and_then(Status::from_header_map);
-                status.filter(|it| it.code() != Code::Ok).map_or(Ok(false), Err)
-            }
+            Err(frame) => match frame.trailers_ref().and_then(Status::from_header_map) {
+                Some(status) if status.code() != Code::Ok => Err(status),
+                _ => Ok(false),
+            },
         }
     }
 }

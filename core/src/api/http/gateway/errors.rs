@@ -9,6 +9,15 @@ use tonic::{Code, Status};
 use crate::api::http::response::{json_bytes, retry_after};
 use crate::api::wire::json::requests::INVALID_JSON;
 
+/// Where an error stands in the response, which decides its keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::api) enum ErrorForm {
+    /// It is the whole body, as for a unary call.
+    Body,
+    /// It is the last line of a stream.
+    LastLine,
+}
+
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -29,11 +38,10 @@ fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// The body of a unary call's error, or the last line of a stream.
-pub(super) fn json(status: &Status, is_stream: bool) -> String {
+pub(super) fn json(status: &Status, form: ErrorForm) -> String {
     let code = status.code() as i32;
     let message = Value::from(status.message());
-    if !is_stream {
+    if form == ErrorForm::Body {
         return format!(r#"{{"code":{code},"message":{message},"error":{message}}}"#);
     }
     let http = http_status(status.code());
@@ -43,8 +51,8 @@ pub(super) fn json(status: &Status, is_stream: bool) -> String {
     format!("{{\"error\":{{\"code\":{code},\"message\":{message},{older}}}}}\n")
 }
 
-pub(in crate::api) fn response(status: &Status, is_stream: bool) -> Response<Body> {
-    let mut response = json_bytes(http_status(status.code()), json(status, is_stream).into());
+pub(in crate::api) fn response(status: &Status, form: ErrorForm) -> Response<Body> {
+    let mut response = json_bytes(http_status(status.code()), json(status, form).into());
     let headers = response.headers_mut();
     if status.code() == Code::Unauthenticated
         && let Ok(message) = HeaderValue::from_str(status.message())
@@ -56,9 +64,10 @@ pub(in crate::api) fn response(status: &Status, is_stream: bool) -> Response<Bod
     if let Some(millis) = pushback.and_then(|it| it.to_str().ok()?.parse().ok()) {
         headers.insert(header::RETRY_AFTER, retry_after(std::time::Duration::from_millis(millis)));
     }
-    for (name, value) in
-        metadata.iter().filter(|(name, _)| *name != header::CONTENT_TYPE && *name != INVALID_JSON)
-    {
+    for (name, value) in &metadata {
+        if name == header::CONTENT_TYPE || name == INVALID_JSON {
+            continue;
+        }
         if let Ok(name) = HeaderName::try_from(format!("grpc-metadata-{name}")) {
             headers.append(name, value.clone());
         }

@@ -58,11 +58,15 @@ impl Frames {
             };
             let opcode = open.opcode;
             let len = open.left.min(self.bytes.len() as u64);
-            if len < open.left && (len == 0 || matches!(opcode, OpCode::Control(_))) {
+            // Data is passed on in parts, but a control frame only as a whole.
+            let is_control = matches!(opcode, OpCode::Control(_));
+            if len < open.left && (len == 0 || is_control) {
                 return None;
             }
             let mut payload = self.bytes.split_to(len as usize);
-            payload.iter_mut().zip(open.mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+            for (byte, mask) in payload.iter_mut().zip(open.mask.iter().cycle()) {
+                *byte ^= mask;
+            }
             open.mask.rotate_left(payload.len() % 4);
             open.left -= len;
             if open.left == 0 {

@@ -16,6 +16,6 @@ mod serve;
 mod websocket;
 
 pub(in crate::api) use call::Exchange;
-pub(super) use errors::response as error;
+pub(super) use errors::{ErrorForm, response as error};
 pub use routes::is_gateway_path;
 pub(super) use serve::serve;

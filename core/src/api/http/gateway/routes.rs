@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use metastore_messages::rpcs::{Kind, RPCS, Rpc, WATCH};
 use tonic::Status;
 
+use super::errors::ErrorForm;
 use crate::api::wire::json::requests::{INVALID_JSON, IfEmpty};
 use crate::api::wire::json::schema::Method;
 
@@ -99,13 +100,13 @@ impl Route {
         self.rpc.kind != Kind::Unary
     }
 
-    /// Whether an error has the form of a stream's last line. As in etcd, a stream with a single
-    /// request begins when that has been read.
-    pub(super) fn ends_stream(&self, error: &Status) -> bool {
+    /// The form of an error before the first response. As in etcd, a stream with a single request
+    /// begins when that has been read.
+    pub(super) fn error_form(&self, error: &Status) -> ErrorForm {
         match self.rpc.kind {
-            Kind::Unary => false,
-            Kind::ServerStream => !error.metadata().contains_key(INVALID_JSON),
-            Kind::BidiStream => true,
+            Kind::Unary => ErrorForm::Body,
+            Kind::ServerStream if error.metadata().contains_key(INVALID_JSON) => ErrorForm::Body,
+            Kind::ServerStream | Kind::BidiStream => ErrorForm::LastLine,
         }
     }
 

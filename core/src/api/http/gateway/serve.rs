@@ -10,8 +10,9 @@ use tonic::body::Body;
 
 use super::answers::{Answers, Piece};
 use super::call::{Exchange, not_found};
+use super::errors::{self, ErrorForm};
 use super::routes::Route;
-use super::{errors, websocket};
+use super::websocket;
 use crate::api::grpc::request_body::BodySource;
 use crate::api::http::response::{json_body, json_bytes};
 
@@ -23,10 +24,10 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
         return websocket::accept(exchange);
     }
     let Some(route) = Route::find(head.uri.path()) else {
-        return errors::response(&not_found(), false);
+        return errors::response(&not_found(), ErrorForm::Body);
     };
     if head.method != Method::POST {
-        return errors::response(&Status::unimplemented("Method Not Allowed"), false);
+        return errors::response(&Status::unimplemented("Method Not Allowed"), ErrorForm::Body);
     }
     let has_chunks = route.is_stream() && head.version == Version::HTTP_11;
     // The status of a stream goes out with its first message.
@@ -50,7 +51,7 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
             response.headers_mut().insert(&GRPC_CONTENT_TYPE, kind);
             response
         }
-        Err(status) => errors::response(&status, route.ends_stream(&status)),
+        Err(status) => errors::response(&status, route.error_form(&status)),
     }
 }
 
@@ -59,12 +60,14 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
 fn chunks(answers: Answers) -> impl Stream<Item = Result<Bytes, Status>> + Send {
     stream::unfold(Some(answers), |answers| async {
         let mut answers = answers?;
-        Some(match answers.next().await.transpose()? {
-            Ok(Piece { json, is_last }) => {
-                (Ok(json), (answers.is_stream || !is_last).then_some(answers))
+        match answers.next().await {
+            Ok(None) => None,
+            Ok(Some(Piece { json, is_last })) => {
+                let has_more = answers.is_stream || !is_last;
+                Some((Ok(json), has_more.then_some(answers)))
             }
-            Err(status) if answers.is_inside_message => (Err(status), None),
-            Err(status) => (Ok(errors::json(&status, true).into()), None),
-        })
+            Err(status) if answers.is_inside_message => Some((Err(status), None)),
+            Err(status) => Some((Ok(errors::json(&status, ErrorForm::LastLine).into()), None)),
+        }
     })
 }

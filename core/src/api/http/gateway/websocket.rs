@@ -20,7 +20,7 @@ use tonic::body::Body;
 
 use super::answers::Piece;
 use super::call::{Exchange, not_found};
-use super::errors;
+use super::errors::{self, ErrorForm};
 use super::frames::{Frames, Received};
 use super::routes::Route;
 use crate::api::grpc::request_body::BodySource;
@@ -118,7 +118,7 @@ async fn receive(
             // A call that takes no further request has dropped the receiver.
             Some(Received::Data(bytes)) => drop(requests.send(bytes).await),
             Some(Received::Ping(bytes)) => {
-                writer.send(OpCode::Control(Control::Pong), true, &bytes).await?;
+                writer.send_whole(OpCode::Control(Control::Pong), &bytes).await?;
             }
             Some(Received::Close) => break CloseCode::Normal,
             Some(Received::Invalid) => break CloseCode::Protocol,
@@ -137,18 +137,19 @@ async fn answer(
     body: mpsc::Receiver<Bytes>,
     writer: &Writer,
 ) -> io::Result<()> {
-    let refuse = async |status, is_stream| {
-        let json = errors::json(&status, is_stream);
-        writer.send(OpCode::Data(Data::Text), true, json.trim_end().as_bytes()).await
+    let refuse = async |status, form| {
+        let json = errors::json(&status, form);
+        writer.send_whole(OpCode::Data(Data::Text), json.trim_end().as_bytes()).await
     };
     let Some(route) = Route::find(exchange.head.uri.path()) else {
-        return refuse(not_found(), false).await;
+        return refuse(not_found(), ErrorForm::Body).await;
     };
-    let mut answers = match exchange.call(route, BodySource::Websocket(body), false).await {
+    let joins = false;
+    let mut answers = match exchange.call(route, BodySource::Websocket(body), joins).await {
         Ok(answers) => answers,
         Err(status) => {
-            let is_line = route.ends_stream(&status);
-            return refuse(status, is_line).await;
+            let form = route.error_form(&status);
+            return refuse(status, form).await;
         }
     };
     loop {
@@ -163,7 +164,10 @@ async fn answer(
             }
             Ok(None) => return Ok(()),
             Err(_) if answers.is_inside_message => return writer.close(CloseCode::Error).await,
-            Err(status) => return refuse(status, answers.is_stream).await,
+            Err(status) => {
+                let form = if answers.is_stream { ErrorForm::LastLine } else { ErrorForm::Body };
+                return refuse(status, form).await;
+            }
         }
     }
 }
@@ -176,6 +180,12 @@ impl Writer {
         let mut socket = self.0.lock().await;
         let socket = socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         write(socket, FrameHeader { opcode, is_final, ..FrameHeader::default() }, payload).await
+    }
+
+    /// Sends a message of a single frame.
+    async fn send_whole(&self, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
+        let is_final = true;
+        self.send(opcode, is_final, payload).await
     }
 
     async fn close(&self, code: CloseCode) -> io::Result<()> {

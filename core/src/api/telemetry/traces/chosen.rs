@@ -131,13 +131,15 @@ impl Traces {
             return of_client.map(|ids| TraceIds { is_sampled: false, ..ids });
         }
         let ids = of_client.unwrap_or_else(|| TraceIds::new(self.is_chosen()));
-        // Long calls would soon take all open traces, so they do not count.
-        let is_sampled = ids.is_sampled
-            && if rpc.is_finite() {
-                self.opens(of_client.is_some())
-            } else {
-                of_client.is_none() || self.may_demand()
-            };
+        let is_demanded = of_client.is_some();
+        let is_sampled = if !ids.is_sampled {
+            false
+        } else if rpc.is_finite() {
+            self.opens(is_demanded)
+        } else {
+            // Long calls would soon take all open traces, so they do not count.
+            !is_demanded || self.may_demand()
+        };
         Some(TraceIds { is_sampled, ..ids })
     }
 
@@ -164,13 +166,18 @@ impl Traces {
     }
 
     fn may_demand(&self) -> bool {
-        self.demanded.check().inspect_err(|_| self.spans.dropped.inc()).is_ok()
+        let is_allowed = self.demanded.check().is_ok();
+        if !is_allowed {
+            self.spans.dropped.inc();
+        }
+        is_allowed
     }
 
     /// A call has ended. This never waits.
     pub fn ended(&self, record: &Arc<CallRecord>, code: Code, is_slow: bool) {
         let is_open = record.trace.is_some_and(|ids| ids.is_sampled);
-        if is_open || (is_slow && self.is_on() && self.opens(false)) {
+        let is_demanded = false;
+        if is_open || (is_slow && self.is_on() && self.opens(is_demanded)) {
             let record = Arc::clone(record);
             self.put(Part::Call { record, code, is_slow });
         }
@@ -187,11 +194,12 @@ impl Traces {
 
     /// A watch stream has created a watcher. This never waits.
     pub fn watcher_created(&self, stream: &CallRecord, start_revision: i64) {
-        if let Some(stream) = stream.trace.filter(|ids| ids.is_sampled && self.may_demand()) {
-            self.offer(
-                Part::Watcher { stream, start_revision, created_us: clock::monotonic_us() },
-                1,
-            );
+        if let Some(stream) = stream.trace
+            && stream.is_sampled
+            && self.may_demand()
+        {
+            let created_us = clock::monotonic_us();
+            self.offer(Part::Watcher { stream, start_revision, created_us }, 1);
         }
     }
 
@@ -270,7 +278,9 @@ impl SpanCounts {
              were too many. A call that was not traced for that reason counts as one.",
             &["result"],
         )?;
-        let [exported, dropped] = ["exported", "dropped"].map(|it| all.with_label_values(&[it]));
-        Ok(Self { exported, dropped })
+        Ok(Self {
+            exported: all.with_label_values(&["exported"]),
+            dropped: all.with_label_values(&["dropped"]),
+        })
     }
 }

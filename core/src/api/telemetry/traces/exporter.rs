@@ -86,7 +86,7 @@ impl Exporter {
 
     fn follow_settings(&mut self) {
         let settings = &mut self.outgoing.settings;
-        if settings.has_changed().is_ok_and(|it| it) {
+        if settings.has_changed().unwrap_or(false) {
             settings.mark_unchanged();
             self.collector = None;
             self.is_logged = false;
@@ -112,7 +112,8 @@ impl Exporter {
             }
             Err(error) => {
                 self.collector = None;
-                if !std::mem::replace(&mut self.is_logged, true) {
+                if !self.is_logged {
+                    self.is_logged = true;
                     let address = &self.outgoing.settings.borrow().address;
                     tracing::warn!(
                         address,

@@ -2,6 +2,7 @@
 //! (1.45), and a child span for each stage. Keys, values and tokens are never in them.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -52,18 +53,21 @@ impl Spans {
             Part::Call { record, code, is_slow } => {
                 let ids = record.trace.unwrap_or_else(|| TraceIds::new(false));
                 let ended_us = record.spans().last().map_or(record.received_at, |span| span.to);
-                to.push(self.call(&record, ids, (code, ended_us), is_slow));
+                to.push(self.call(&record, ids, code, ended_us, is_slow));
                 // For a sampled write, each member exports the raft stages itself, as
                 // `Part::Write`.
                 let is_here = |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
                 to.extend(record.spans().filter(is_here).map(|span| self.stage(ids, span)));
             }
             Part::LongCall { record, code, ended_us } => {
-                to.extend(record.trace.map(|ids| self.call(&record, ids, (code, ended_us), false)));
+                if let Some(ids) = record.trace {
+                    let is_slow = false;
+                    to.push(self.call(&record, ids, code, ended_us, is_slow));
+                }
             }
             Part::Watcher { stream, start_revision, created_us } => {
                 let attributes = vec![KeyValue::new("start_rev", start_revision)];
-                let span = self.span(stream.child(), "watch", (created_us, created_us));
+                let span = self.span(stream.child(), "watch", created_us..created_us);
                 to.push(SpanData { attributes, ..span });
             }
             Part::Write { context, times } => {
@@ -73,7 +77,7 @@ impl Spans {
             Part::Replicated { replicated: Replicated { trace, from, to: until, .. }, member } => {
                 let ids = TraceIds::from(trace).child();
                 let attributes = vec![KeyValue::new("metastore.member", member)];
-                to.push(SpanData { attributes, ..self.span(ids, "replicate", (from, until)) });
+                to.push(SpanData { attributes, ..self.span(ids, "replicate", from..until) });
             }
         }
     }
@@ -82,10 +86,10 @@ impl Spans {
         &self,
         record: &CallRecord,
         ids: TraceIds,
-        (code, to): (Code, i64),
+        code: Code,
+        ended_us: i64,
         is_slow: bool,
     ) -> SpanData {
-        let from = record.received_at;
         let code_name = name(code);
         let is_error = is_error(code);
         let mut attributes = attributes(record, is_slow);
@@ -104,19 +108,24 @@ impl Spans {
             span_kind: SpanKind::Server,
             attributes,
             status: if is_error { Status::error("") } else { Status::Unset },
-            ..self.span(ids, method, (from, to))
+            ..self.span(ids, method, record.received_at..ended_us)
         }
     }
 
     fn stage(&self, of: TraceIds, span: Span) -> SpanData {
-        self.span(of.child(), span.stage.name(), (span.from, span.to))
+        self.span(of.child(), span.stage.name(), span.from..span.to)
     }
 
-    fn span(&self, ids: TraceIds, name: impl Into<Cow<'static, str>>, at: (i64, i64)) -> SpanData {
-        let [start_time, end_time] = [at.0, at.1].map(|at| {
-            let since = u64::try_from(at + self.ahead_us).unwrap_or_default();
+    fn span(
+        &self,
+        ids: TraceIds,
+        name: impl Into<Cow<'static, str>>,
+        during_us: Range<i64>,
+    ) -> SpanData {
+        let wall_time = |monotonic_us: i64| {
+            let since = u64::try_from(monotonic_us + self.ahead_us).unwrap_or_default();
             UNIX_EPOCH + Duration::from_micros(since)
-        });
+        };
         let trace = TraceId::from_bytes(ids.trace);
         let span = SpanId::from_bytes(ids.span);
         let flags = TraceFlags::SAMPLED;
@@ -127,8 +136,8 @@ impl Spans {
             parent_span_is_remote: false,
             span_kind: SpanKind::Internal,
             name: name.into(),
-            start_time,
-            end_time,
+            start_time: wall_time(during_us.start),
+            end_time: wall_time(during_us.end),
             attributes: Vec::new(),
             dropped_attributes_count: 0,
             events: SpanEvents::default(),

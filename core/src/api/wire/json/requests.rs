@@ -46,8 +46,14 @@ struct Scan {
 
 impl JsonRequests {
     pub fn new(schema: &'static Schema, limit: usize, if_empty: IfEmpty) -> Self {
-        let (bytes, scan) = Default::default();
-        Self { schema, limit, if_empty, bytes, scan, has_taken_one: false }
+        Self {
+            schema,
+            limit,
+            if_empty,
+            bytes: BytesMut::new(),
+            scan: Scan::default(),
+            has_taken_one: false,
+        }
     }
 
     /// The number of bytes in memory.
@@ -107,7 +113,7 @@ impl JsonRequests {
     /// as a `}` too many, are no error.
     fn skip(&mut self, len: usize) {
         let is_blank = |byte: &&u8| {
-            matches!(byte, b' ' | b'\t' | b'\r' | b'\n') || self.has_taken_one && **byte != b'{'
+            matches!(byte, b' ' | b'\t' | b'\r' | b'\n') || (self.has_taken_one && **byte != b'{')
         };
         let len = len + self.bytes.iter().skip(len).take_while(is_blank).count();
         self.bytes.advance(len);

@@ -116,7 +116,7 @@ impl JsonResponses {
             return Some(false);
         }
         let mut rest = arrived;
-        let (field, number, len) = head(open.schema, &mut rest)?;
+        let Head { field, number, len } = head(open.schema, &mut rest)?;
         let head_len = arrived.len() - rest.len();
         let left = open.left.checked_sub(head_len.checked_add(len)?)?;
         if len <= SHORT_MAX || matches!(field.kind, Kind::String) {
@@ -159,21 +159,31 @@ struct Entry<'b> {
     bytes: &'b [u8],
 }
 
-/// Reads a field up to its bytes. Returns it, its varint, and the length of its bytes.
-fn head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<(&'static Field, u64, usize)> {
+/// What precedes the bytes of a field.
+struct Head {
+    field: &'static Field,
+    /// The varint after the key.
+    number: u64,
+    /// The length of the bytes that follow.
+    len: usize,
+}
+
+/// Reads a field up to its bytes.
+fn head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<Head> {
     let (tag, wire_type) = decode_key(bytes).ok()?;
     let field = schema.by_number(tag)?;
     let number = decode_varint(bytes).ok()?;
     let has_bytes = matches!(field.kind, Kind::String | Kind::Bytes | Kind::Message(_));
-    match (wire_type, has_bytes) {
-        (WireType::Varint, false) => Some((field, number, 0)),
-        (WireType::LengthDelimited, true) => Some((field, number, usize::try_from(number).ok()?)),
-        _ => None,
-    }
+    let len = match wire_type {
+        WireType::Varint if !has_bytes => 0,
+        WireType::LengthDelimited if has_bytes => usize::try_from(number).ok()?,
+        _ => return None,
+    };
+    Some(Head { field, number, len })
 }
 
 fn entry<'b>(schema: &'static Schema, rest: &mut &'b [u8]) -> Option<Entry<'b>> {
-    let (field, number, len) = head(schema, rest)?;
+    let Head { field, number, len } = head(schema, rest)?;
     Some(Entry { field, number, bytes: rest.split_off(..len)? })
 }
 
@@ -238,7 +248,9 @@ impl Object {
             Kind::String => serde_json::to_writer(out, &String::from_utf8_lossy(bytes)).ok(),
             Kind::Bytes => {
                 out.push(b'"');
-                base64(bytes, out).map(|()| out.push(b'"'))
+                base64(bytes, out)?;
+                out.push(b'"');
+                Some(())
             }
             Kind::Enum(names) => match names.iter().find(|(_, it)| *it == number as i32) {
                 Some((name, _)) => write!(out, "\"{name}\"").ok(),
@@ -256,5 +268,6 @@ impl Object {
 fn base64(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let start = out.len();
     out.resize(start + encoded_len(bytes.len(), true)?, 0);
-    STANDARD.encode_slice(bytes, out.get_mut(start..)?).ok().map(drop)
+    STANDARD.encode_slice(bytes, out.get_mut(start..)?).ok()?;
+    Some(())
 }

@@ -50,8 +50,8 @@ static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     let mut known = HashMap::new();
     for service in pool.services() {
         for method in service.methods() {
-            let [request, response] =
-                [method.input(), method.output()].map(|it| Schema::of(&it, &mut known));
+            let request = Schema::of(&method.input(), &mut known);
+            let response = Schema::of(&method.output(), &mut known);
             let path = format!("/{}/{}", service.full_name(), method.name());
             methods.insert(path, Method { request, response });
         }

@@ -43,28 +43,39 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        // One bit for each field. No message has more than 64 (tested).
-        let mut seen = 0_u64;
-        let mut chosen = 0_u64;
-        let repeats =
-            |bits: &mut u64, at: usize| std::mem::replace(bits, *bits | 1 << at) & 1 << at != 0;
+        let mut seen = FieldSet::default();
+        let mut chosen_oneofs = FieldSet::default();
         while let Some(known) = map.next_key_seed(Name(self.schema))? {
             let Some(field) = known else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
             let name = &field.name;
-            if repeats(&mut seen, field.index) {
+            if !seen.insert(field.index) {
                 return Err(Error::custom(format_args!("the field {name} is given twice")));
             }
             let before = self.out.len();
             map.next_value_seed(Value { field, is_element: false, out: self.out })?;
             let is_set = self.out.len() > before;
-            if is_set && field.oneof.is_some_and(|oneof| repeats(&mut chosen, oneof)) {
+            if is_set && field.oneof.is_some_and(|oneof| !chosen_oneofs.insert(oneof)) {
                 return Err(Error::custom(format_args!("{name} is the second field of a oneof")));
             }
         }
         Ok(())
+    }
+}
+
+/// One bit for each field, by its index. No message has more than 64 (tested).
+#[derive(Default)]
+struct FieldSet(u64);
+
+impl FieldSet {
+    /// Returns whether the index is new.
+    fn insert(&mut self, index: usize) -> bool {
+        let bit = 1 << index;
+        let is_new = self.0 & bit == 0;
+        self.0 |= bit;
+        is_new
     }
 }
 
@@ -228,7 +239,7 @@ impl<'de> Visitor<'de> for Value<'_> {
                 };
                 let mut names = names.iter();
                 let found =
-                    names.find(|(name, number)| name == text || *number == 0 && means_zero(name));
+                    names.find(|(name, number)| name == text || (*number == 0 && means_zero(name)));
                 self.integer(found.map(|(_, number)| (*number).into()))
             }
             _ => self.integer(quoted(text)),

@@ -232,12 +232,12 @@ async fn the_page_shows_lag_and_hashes_and_the_sidecar_does_not_compact() {
         })
         .await
     };
-    report("the hashes agree", |it| {
-        it["standby"]["compared_revision"] == 4 && it["standby"]["hashes_agree"] == true
+    report("the hashes agree", |report| {
+        report["standby"]["compared_revision"] == 4 && report["standby"]["hashes_agree"] == true
     })
     .await;
-    let skipped = report("a run is skipped", |it| {
-        it["compaction"]["last_run"].to_string().contains("standby")
+    let skipped = report("a run is skipped", |report| {
+        report["compaction"]["last_run"].to_string().contains("standby")
     })
     .await;
     assert_eq!(skipped["history"]["compacted_revision"], 0);

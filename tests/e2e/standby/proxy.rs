@@ -166,10 +166,10 @@ async fn pass(
     when: When,
     members: &mut Option<OwnedMutexGuard<()>>,
 ) -> Result<Option<Status>, Reset> {
-    let sprung = traps.set.lock().take_if(|it| {
-        let matches = it.when == when && path.rsplit('/').next() == Some(it.method);
-        let is_due = matches && it.passing == 0;
-        it.passing -= usize::from(matches && !is_due);
+    let sprung = traps.set.lock().take_if(|trap| {
+        let matches = trap.when == when && path.rsplit('/').next() == Some(trap.method);
+        let is_due = matches && trap.passing == 0;
+        trap.passing -= usize::from(matches && !is_due);
         is_due
     });
     let Some(Trap { sprung, holds_members, .. }) = sprung else { return Ok(None) };

@@ -19,8 +19,8 @@ async fn identity(client: &Client) -> [Value; 3] {
     let list = client.member_list(pb::MemberListRequest::default()).await.unwrap();
     let header = list.header.unwrap();
     let hex = |id: u64| json!(format!("{id:x}"));
-    let members = list.members.iter().map(|it| {
-        json!({"id": hex(it.id), "name": it.name, "peer_urls": it.peer_ur_ls, "client_urls": it.client_ur_ls, "is_learner": false})
+    let members = list.members.iter().map(|member| {
+        json!({"id": hex(member.id), "name": member.name, "peer_urls": member.peer_ur_ls, "client_urls": member.client_ur_ls, "is_learner": false})
     });
     [hex(header.cluster_id), hex(header.member_id), members.collect()]
 }

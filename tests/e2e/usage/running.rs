@@ -45,8 +45,8 @@ async fn usage_is_within_its_error_after_writes_compactions_and_a_restart() {
     core.stop().await;
     let stopped = inspect(core.data(), &["--json", "--depth=6"]).await.json();
     let stopped: UsageReport = serde_json::from_value(stopped["usage"].clone()).unwrap();
-    let sizes = |it: &UsageReport| -> Vec<_> {
-        it.prefixes.iter().map(|it| (it.name.clone(), it.keys, it.bytes())).collect()
+    let sizes = |report: &UsageReport| -> Vec<_> {
+        report.prefixes.iter().map(|it| (it.name.clone(), it.keys, it.bytes())).collect()
     };
     assert_eq!(sizes(&stopped), sizes(&running));
 }

@@ -42,14 +42,6 @@ def test_a_value_is_in_the_file_exactly_where_the_programs_take_it_over():
     assert in_file == at_run_time & set(ROWS) - NEEDED_AT_START
 
 
-def test_core_reads_none_of_the_sidecars_settings():
-    source = "".join(path.read_text() for path in sorted((ROOT / "core" / "src").rglob("*.rs")))
-    # Only `probe ready` uses the mode, and the chart has no such probe.
-    # Core's own retention only stands in for a lost sidecar's, and a follower then keeps at least what the chart sets.
-    read = set(re.findall(r"settings(?:\(\))?\.sidecar\.([a-z_.]+[a-z_])", source.replace(".clone()", "")))
-    assert read == {"listen", "health.readiness_mode", "compaction"}
-
-
 def test_memory_is_judged_by_cores_own_number(core_binary, tmp_path):
     def notes_with(limit: int) -> str:
         return notes(release({"core": {"blockCacheBytes": "300MiB", "resources": {"limits": {"memory": str(limit)}}}}))

@@ -1,12 +1,14 @@
 //! What the compiler does not check: which layer may name which, what a layer may not do, that
-//! files do not import each other in a circle, how long a file may be, and that documents name
-//! files and headings that exist. Crowded folders and long pages get advice, and fail no test.
+//! files do not import each other in a circle, how long a file may be, the rules for plain Rust,
+//! and that documents name files and headings that exist. Crowded folders and long pages get
+//! advice, and fail no test.
 //!
 //! Needs only std, so `make tidy` compiles it alone, in a second. This file reads the tree. The
 //! rules and their own tests are in the other files.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -14,6 +16,7 @@ use std::path::PathBuf;
 
 mod circles;
 mod pages;
+mod plain;
 mod rules;
 mod text;
 
@@ -23,6 +26,8 @@ use circles::folder_circles;
 use pages::broken_links;
 use pages::broken_mentions;
 use pages::long_page;
+use plain::long_closures_over_it;
+use plain::packed_lets;
 use rules::LAYERS;
 use rules::LINES_REPORTED;
 use rules::MODULES_REPORTED;
@@ -33,6 +38,7 @@ use rules::rpcs_not_mentioned;
 use rules::too_long;
 use rules::unfinished;
 use rules::wide_comments;
+use text::is_identifier;
 use text::lines_of_code;
 use text::without_comments_and_strings;
 use text::without_tests;
@@ -127,6 +133,23 @@ fn the_two_processes_do_not_depend_on_each_other() {
         let manifest = fs::read_to_string(root().join(package).join("Cargo.toml")).unwrap();
         assert!(!manifest.contains(other), "{package} must not depend on {other}");
     }
+}
+
+/// The chart restarts no pod for a setting of the sidecar, so core must not depend on one.
+#[test]
+fn core_reads_none_of_the_sidecars_settings() {
+    let is_in_path = |c: char| is_identifier(c) || c == '.';
+    let mut read = BTreeSet::new();
+    for (_, source) in files_ending_in("core/src", ".rs") {
+        let source = source.replace(".clone()", "").replace("settings().", "settings.");
+        for rest in source.split("settings.sidecar.").skip(1) {
+            let path = rest.split(|c| !is_in_path(c)).next().unwrap();
+            read.insert(path.trim_end_matches('.').to_owned());
+        }
+    }
+    // Only `probe ready` uses the mode, and the chart has no such probe. Core's own retention only
+    // stands in for a lost sidecar's, and a follower then keeps at least what the chart sets.
+    assert_eq!(Vec::from_iter(read), ["compaction", "health.readiness_mode", "listen"]);
 }
 
 /// Cargo finds suites by itself only in a folder named `tests`.
@@ -226,6 +249,21 @@ fn no_comment_is_wider_than_the_code() {
     let all = sources();
     let rust = all.iter().filter(|(path, _)| path.ends_with(".rs"));
     assert_none(&rust.flat_map(|(path, text)| wide_comments(path, text)).collect::<Vec<_>>());
+}
+
+#[test]
+fn each_let_has_one_binding() {
+    let all = sources();
+    let rust = all.iter().filter(|(path, _)| path.ends_with(".rs"));
+    assert_none(&rust.flat_map(|(path, text)| packed_lets(path, text)).collect::<Vec<_>>());
+}
+
+#[test]
+fn long_closures_name_their_argument() {
+    let all = sources();
+    let rust = all.iter().filter(|(path, _)| path.ends_with(".rs"));
+    let findings = rust.flat_map(|(path, text)| long_closures_over_it(path, text));
+    assert_none(&findings.collect::<Vec<_>>());
 }
 
 #[test]

@@ -28,8 +28,8 @@ impl Round {
     /// Attacks until all is done, or the round's time is over. Returns how the finished attacks
     /// ended, and the tasks of the others: their clients vanish when these are dropped.
     pub(crate) async fn begin(&self, core: &Core) -> (Vec<String>, JoinSet<String>) {
-        let attack = |it: &Attack| {
-            let attack = it.clone();
+        let attack = |attack: &Attack| {
+            let attack = attack.clone();
             let address = core.address();
             async move { format!("{attack:?}: {}", describe(attack.run(&address).await)) }
         };

@@ -131,8 +131,8 @@ async fn a_shared_clock_that_was_ahead_and_is_corrected_gives_no_old_moment() {
         sidecar = remote.sidecar(&core, &clock.with(&[])).await;
         let shown_ms = || now_ms() + 1000 * shift_s;
         let since_ms = shown_ms();
-        let is_quiet = |it: &Catalog| {
-            it.heartbeats().iter().any(|it| (since_ms..shown_ms()).contains(&it.until_ms))
+        let is_quiet = |catalog: &Catalog| {
+            catalog.heartbeats().iter().any(|it| (since_ms..shown_ms()).contains(&it.until_ms))
         };
         remote.wait_until("a heartbeat has the new time", is_quiet).await;
         for _ in 0..if shift_s == 0 { 0 } else { 20 } {

@@ -23,10 +23,10 @@ pub(crate) fn check_tables(member: &Member, history: &History) -> Verdict {
     let switch = tables.switch();
     same("whether auth is on", &switch.is_enabled, &model.is_enabled)?;
     same("the auth revision", &switch.revision, &model.revision)?;
-    let user = |it: &auth::User| User {
-        password: it.password.clone().map(|hash| hash.0),
-        roles: it.roles.clone(),
-        valid_from: it.since.max(switch.disabled_at),
+    let user = |user: &auth::User| User {
+        password: user.password.clone().map(|hash| hash.0),
+        roles: user.roles.clone(),
+        valid_from: user.since.max(switch.disabled_at),
     };
     let users: BTreeMap<_, _> =
         tables.users().map(|(name, it)| (name.to_string(), user(it))).collect();

@@ -8,7 +8,10 @@ MAKEFLAGS += --no-print-directory
 
 # The tests start the real programs from here.
 binaries = METASTORE_CORE_BIN="$$CARGO_TARGET_DIR/$(1)/metastore-core" METASTORE_SIDECAR_BIN="$$CARGO_TARGET_DIR/$(1)/metastore-sidecar"
-programs = "$$METASTORE_CORE_BIN" "$$METASTORE_SIDECAR_BIN"
+
+pytest = tests/tools/pytest
+# The Python tests that ONLY names, or else all that need not be named (tests/pytest.ini).
+selection = $(if $(ONLY),--only "$(ONLY)",-m 'not named')
 
 # Crates outside the workspace: they have dependencies that the programs do not need.
 apart = tests/clients/rust tests/fuzz
@@ -26,8 +29,11 @@ all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore
 .PHONY: test-rest test-all test-newcomer style build-static test-backups test-standby test-programs keep-backup test-dist
 .PHONY: test-hosts test-kubeadm test-platforms chaos test-long test-ageing
 
-help: ## Print this list.
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^##@ / { printf "\n%s:\n", substr($$0, 5) } \
+	  /^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
+##@ Build and run
 
 run: ## Build, start core on :2379 and the sidecar on :2381 with data in ./data; MEMBERS=3 starts a cluster, OPTIMISED=1 a faster core.
 	@if [[ "$(or $(MEMBERS),1)" == 1 ]]; then exec .ci/dev; fi; MEMBERS="$(MEMBERS)" exec .ci/cluster
@@ -40,71 +46,30 @@ build-static:
 	@.ci/need cargo c++ libclang flock
 	@unset ROCKSDB_LIB_DIR ROCKSDB_STATIC; .ci/choose-rocksdb --own; . .ci/env; . tests/framework/scripts/build.sh; build_all
 
-test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
-	@tests/run "$${ONLY-}"
+image: ## Build the images of core, of the sidecar, and of core in etcd's place, with docker, podman or buildah; ARCH=arm64 cross-compiles.
+	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \
+	for tool in docker podman buildah none; do "$$tool" info >/dev/null 2>&1 && break; done; \
+	[[ $$tool != none ]] || { echo "make image: no docker, podman or buildah works here" >&2; exit 1; }; \
+	. .ci/dist/toolchain; context=. suffix=; \
+	if [[ $$arch != "$$native_arch" ]]; then \
+	  context=$$(mktemp -d) suffix=-prebuilt; trap 'rm -rf "$$context"' EXIT; \
+	  .ci/dist/image-context "$$context"; \
+	fi; \
+	.ci/image-names | while read -r target name; do \
+	  "$$tool" build --platform "linux/$$arch" --target "$$target$$suffix" --tag "$$name" --build-arg VERSION="$$version" \
+	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" \
+	    --file Dockerfile "$$context" </dev/null; \
+	done
 
-test-long: ## Run the second tier, which is all that .ci/run leaves out; PART=faults, ageing, clients, pod or packages runs one part (needs root).
-	@tests/framework/scripts/long "$${PART-}"
-
-test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's clients and the page (some need root, Go or Node.js).
-	@tests/run "$${ONLY:---rest}"
-
-test-all: ## Run `make test` and `make test-rest`, and count the skipped tests.
-	@tests/run "$${ONLY:---all}"
-
-test-pod: build-static ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
-	@. .ci/env; \
-	export $(call binaries,optimised/debug); \
-	status=0; \
-	tests/kubernetes/chart/run --sample || status=1; \
-	tests/kubernetes/dashboard/run $(programs) || status=1; \
-	tests/kubernetes/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --jobs 3 || status=1; \
-	exit $$status
-
-test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
-	@. .ci/env; METASTORE_RELEASED_DIR="$(cache)/released" \
-	  tests/kubernetes/pod/run "$$CARGO_TARGET_DIR/optimised/debug" --all --jobs $(or $(JOBS),3) $(if $(ONLY),--only "$(ONLY)")
-
-test-chart: build ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
-	@. .ci/env; export $(call binaries,optimised/debug); tests/kubernetes/chart/run
-
-test-run: ## Follow README.md (`make run` with one member and three, a write, Ctrl-C), and the tutorial.
-	@echo "step: make run"; tests/repository/first_run.py
-	@echo "step: the tutorial"; tests/repository/tutorial.py
-
-test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
-	@tests/repository/newcomer
-
-test-dist: build-static ## Pack the debug programs, test the archive and the .deb, and replace Debian's etcd on a host with systemd.
-	@echo "step: the packages"; . .ci/env; \
-	tests/packages/run --programs "$$CARGO_TARGET_DIR/optimised/debug"
-
-test-hosts: build-static ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
-	@. .ci/env; tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --all $(if $(ONLY),--only "$(ONLY)") $(if $(DEBIAN),--release "$(DEBIAN)") || (($$? == 3))
-
-test-kubeadm: build-static ## Follow the manual on three control plane nodes of kubeadm; ONLY=a,b selects scenarios (needs root, Go and micromamba).
-	@. .ci/env; only=$(or $(ONLY),$$(tests/hosts/run --list | awk '/^kubeadm_/ { print $$1 }' | paste -sd,)); \
-	tests/hosts/run "$$CARGO_TARGET_DIR/optimised/debug" --only "$$only" || (($$? == 3))
-
-test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
-	@tests/kubernetes/pod/run --jobs 4
-	@tests/packages/run --image
-	@# A target directory of its own, because cargo builds in another checkout.
-	@. .ci/release-env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" tests/packages/run --cargo-install quick
-
-test-platforms: build ## Build the packages of both architectures, and run them under qemu-user: an old glibc and processor, and arm64.
-	@for arch in amd64 arm64; do ARCH=$$arch .ci/dist/build; done
-	@. .ci/env; tests/packages/run --platforms "$(or $(DIST),target/dist)"
-
-test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail (needs root and Go).
-	@tests/kubernetes/pod/run --cluster
-	@tests/kubernetes/pod/run --members
-	@tests/kubernetes/pod/run --moved
-	@tests/kubernetes/pod/run --accidents
-
-verify: lint test-all ## Run `make lint` and `make test-all`; change no source.
+##@ Check the sources
 
 check: tidy style ## Check layers, format and clippy's lints: the quick check before a commit.
+
+# The same test that `make test` runs, without its dependencies: the answer takes a second.
+tidy: ## Check layers, import circles, file sizes and names in documents; count lines of code (seconds).
+	@out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; \
+	CARGO_MANIFEST_DIR="$(CURDIR)/tests/repository" rustc --edition 2024 --test tests/repository/tidy/main.rs -o "$$out/tidy"; \
+	RUST_BACKTRACE=0 "$$out/tidy" --quiet
 
 style:
 	@.ci/need cargo rustfmt clippy
@@ -132,9 +97,90 @@ fix: ## Format the code and apply what clippy and ruff can repair.
 	@# This lock file has core's dependencies, too.
 	cargo update --workspace --manifest-path tests/fuzz/Cargo.toml
 
-sim: ## Simulate SEEDS (10000) lives of a member, of a cluster, and of its backups; a failure says how to replay its seed.
-	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) .ci/optimised cargo test --workspace --locked --test simulation; \
-	METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test backup_simulation
+##@ Run the tiers
+
+test: ## Run the quick tests; ONLY=suite or suite::test instead builds and runs that suite or test, quick or not.
+	@tests/run "$${ONLY-}"
+
+test-long: ## Run the second tier, which is all that .ci/run leaves out; PART=faults, ageing, clients, pod or packages runs one part (needs root).
+	@tests/framework/scripts/long "$${PART-}"
+
+test-rest: ## Run the tests and seeds that `make test` leaves out, etcd's clients and the page (some need root, Go or Node.js).
+	@tests/run "$${ONLY:---rest}"
+
+test-all: ## Run `make test` and `make test-rest`, and count the skipped tests.
+	@tests/run "$${ONLY:---all}"
+
+verify: lint test-all ## Run `make lint` and `make test-all`; change no source.
+
+##@ Run one part of a tier
+
+test-run: ## Follow README.md (`make run` with one member and three, a write, Ctrl-C), and the tutorial.
+	@$(pytest) tests/repository -v -m gate
+
+test-ageing: build ## Age a quiet and a busy member for SECONDS (540) each, and check that nothing grows; BEFORE names another core, with its sidecar beside it.
+	@. .ci/env; \
+	export $(call binaries,optimised/debug) $(if $(SECONDS),METASTORE_TESTS_SECONDS=$(SECONDS)); \
+	$(if $(BEFORE),METASTORE_CORE_BIN="$(before)" METASTORE_SIDECAR_BIN="$(dir $(before))metastore-sidecar") \
+	  cargo test --workspace --locked --test ageing -- --nocapture --ignored --test-threads 1
+
+test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core; SAMPLE=1 runs fewer cases (needs Go).
+	@. .ci/env; \
+	export $(call binaries,optimised/debug); \
+	echo "step: etcd's own tests"; \
+	tests/clients/etcd/run "$$METASTORE_CORE_BIN"
+
+test-programs: build ## Run programs that use etcd against core, such as Patroni, jetcd and CoreDNS; ONLY=a,b selects.
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	$(pytest) tests/clients/programs -v --only "$(ONLY)"
+
+test-chart: build ## Run every case of the chart's tests: both versions of Helm, and each version of Kubernetes.
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	$(pytest) tests/kubernetes/chart -q -n 2 --dist worksteal
+
+test-pod: build-static ## Test the chart and its dashboard, and run it on a real Kubernetes node with the debug programs (needs root).
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	status=0; \
+	$(pytest) tests/kubernetes/chart -q -n 2 --dist worksteal -m gate || status=1; \
+	$(pytest) tests/kubernetes/dashboard || status=1; \
+	$(pytest) tests/kubernetes/pod tests/kubernetes/apiserver -v -m 'not extended' || status=1; \
+	exit $$status
+
+test-dist: build-static ## Pack the debug programs, test the archive and the .deb, and replace Debian's etcd on a host with systemd.
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	$(pytest) tests/packages tests/hosts -v -m 'not extended'
+
+##@ Test deployments beyond the tiers
+
+test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	METASTORE_RELEASED_DIR="$(cache)/released" $(pytest) tests/kubernetes/pod -v --jobs=$(or $(JOBS),3) $(selection)
+
+test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail; ONLY=a,b selects (needs root and Go).
+	@OPTIMISED=1 $(pytest) tests/kubernetes/apiserver -v -rfEsP --dockerfile $(selection)
+
+test-hosts: build-static ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	$(pytest) tests/hosts -v $(selection) $(if $(DEBIAN),--debian "$(DEBIAN)")
+
+test-kubeadm: build-static ## Follow the manual on three control plane nodes of kubeadm; ONLY=a,b selects scenarios (needs root, Go and micromamba).
+	@. .ci/env; export $(call binaries,optimised/debug); \
+	$(pytest) tests/hosts/kubeadm -v -s --only "$(ONLY)"
+
+test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
+	@$(pytest) tests/kubernetes/pod -v -m 'not extended' --dockerfile --jobs=4
+	@$(pytest) tests/packages/test_images.py -v
+	@# A target directory of its own, because cargo builds in another checkout.
+	@. .ci/release-env; CARGO_TARGET_DIR="$$CARGO_TARGET_DIR/install" PROFILE=quick $(pytest) tests/packages/test_cargo_install.py -v
+
+test-platforms: build ## Build the packages of both architectures, and run them under qemu-user: an old glibc and processor, and arm64.
+	@for arch in amd64 arm64; do ARCH=$$arch .ci/dist/build; done
+	@. .ci/env; METASTORE_PACKAGES_DIR="$(or $(DIST),target/dist)" $(pytest) tests/packages/test_platforms.py -v
+
+test-newcomer: ## Build and test new clones from an empty cache, with make and with plain cargo, and print the times.
+	@tests/repository/newcomer
+
+##@ Test faults and upgrades beyond the tiers
 
 test-cluster: build ## Start clusters 100 times, kill all members 50 times, and repeat cuts, overload and stalls of all disks.
 	@. .ci/env; \
@@ -157,13 +203,19 @@ test-cluster: build ## Start clusters 100 times, kill all members 50 times, and 
 	echo "step: all disks stall for 30 s, ten times"; \
 	METASTORE_TESTS_ROUNDS=10 cargo test --workspace --locked --test cluster -- --nocapture outlive_a_stall; \
 	echo "step: etcdctl check perf, on three members"; \
-	python3 -B tests/clients/etcdctl/cluster.py --core "$$METASTORE_CORE_BIN" --perf
+	$(pytest) tests/clients/etcdctl --only etcdctl_perf
 
-chaos: build $(before) ## Make overlapping faults in random clusters for SECONDS (600); SEED replays one (needs root).
+test-standby: $(cache)/released/2624985/metastore-core build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, 10,000 leases, etcd 3.5, an older release.
 	@. .ci/env; \
-	export $(call binaries,optimised/debug) $(if $(SEED),METASTORE_TESTS_SEED=$(SEED)); \
-	METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_SECONDS=$(or $(SECONDS),600) \
-	  cargo test --workspace --locked --test cluster -- --nocapture --ignored random_setups
+	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
+	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: ten_thousand million etcd_3_5 any_two_steps older_release
+
+test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
+	@. .ci/env; \
+	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30); \
+	cargo test --workspace --locked --test snapshots -- --nocapture --ignored; \
+	cargo test --workspace --locked --test storage -- --nocapture checkpoint; \
+	cargo test --workspace --locked --test backups -- --nocapture --include-ignored --skip the_programs_write_the_sample
 
 test-upgrade: build $(all_before) ## Upgrade three members under load from each release, or from the core that BEFORE names.
 	@. .ci/env; \
@@ -178,61 +230,15 @@ test-migration: build ## Kill core ROUNDS (30) times while it migrates old data,
 	export $(call binaries,optimised/debug); \
 	METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30) cargo test --workspace --locked --test formats -- --nocapture during_a_migration
 
-test-standby: $(cache)/released/2624985/metastore-core build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, 10,000 leases, etcd 3.5, an older release.
+chaos: build $(before) ## Make overlapping faults in random clusters for SECONDS (600); SEED replays one (needs root).
 	@. .ci/env; \
-	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
-	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: ten_thousand million etcd_3_5 any_two_steps older_release
+	export $(call binaries,optimised/debug) $(if $(SEED),METASTORE_TESTS_SEED=$(SEED)); \
+	METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_SECONDS=$(or $(SECONDS),600) \
+	  cargo test --workspace --locked --test cluster -- --nocapture --ignored random_setups
 
-test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
-	@. .ci/env; \
-	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),30); \
-	cargo test --workspace --locked --test snapshots -- --nocapture --ignored; \
-	cargo test --workspace --locked --test storage -- --nocapture checkpoint; \
-	cargo test --workspace --locked --test backups -- --nocapture --include-ignored --skip the_programs_write_the_sample
-
-test-ageing: build ## Age a quiet and a busy member for SECONDS (540) each, and check that nothing grows; BEFORE names another core, with its sidecar beside it.
-	@. .ci/env; \
-	export $(call binaries,optimised/debug) $(if $(SECONDS),METASTORE_TESTS_SECONDS=$(SECONDS)); \
-	$(if $(BEFORE),METASTORE_CORE_BIN="$(before)" METASTORE_SIDECAR_BIN="$(dir $(before))metastore-sidecar") \
-	  cargo test --workspace --locked --test ageing -- --nocapture --ignored --test-threads 1
-
-keep-backup: build ## Let the programs write the sample of their newest backup format to tests/released. Only before it is released.
-	@. .ci/env; \
-	export $(call binaries,optimised/debug); \
-	cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
-
-keep-data: $(before) ## Let the last release write its data directories, its responses and a backup to tests/released.
-	@. .ci/env; \
-	export METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_COMMIT=$(released); \
-	cargo test --workspace --locked --test formats -- --nocapture --ignored keep::; \
-	METASTORE_CORE_BIN="$(before)" METASTORE_SIDECAR_BIN="$(dir $(before))metastore-sidecar" \
-	  cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
-
-# Only the programs stay: the target directory of a commit takes gigabytes. Up to 5a593b7, .ci/env and the profile `dev`
-# gave our archive of RocksDB and an optimised core.
-$(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
-	@echo "step: build the released commit $*"
-	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
-	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
-	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; \
-	if [[ -e .ci/programs ]]; then \
-	  . .ci/release-env; built=$$(OPTIMISED=1 .ci/programs); \
-	else \
-	  . .ci/env; built=$$CARGO_TARGET_DIR/debug; \
-	  cargo build --workspace --bin metastore-core --bin metastore-sidecar --locked; \
-	fi; \
-	mv "$$built"/metastore-{core,sidecar} "$(@D)"
-	@rm -rf "$(@D)/source" "$(@D)/target"
-
-test-etcd: build ## Run etcd's own tests of clusters, users, TLS, the gateway and locks against core; SAMPLE=1 runs fewer cases (needs Go).
-	@. .ci/env; \
-	export $(call binaries,optimised/debug); \
-	echo "step: etcd's own tests"; \
-	tests/clients/etcd/run "$$METASTORE_CORE_BIN"
-
-test-programs: build ## Run programs that use etcd against core, such as Patroni, jetcd and CoreDNS; ONLY=a,b selects.
-	@echo "step: programs that use etcd"; . .ci/env; \
-	tests/clients/programs/run "$$CARGO_TARGET_DIR/optimised/debug/metastore-core" "$(ONLY)"
+sim: ## Simulate SEEDS (10000) lives of a member, of a cluster, and of its backups; a failure says how to replay its seed.
+	@. .ci/env; METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) .ci/optimised cargo test --workspace --locked --test simulation; \
+	METASTORE_SIM_SEEDS=$(or $(SEEDS),10000) cargo test --workspace --locked --test backup_simulation
 
 crashes: build ## Kill core under load ROUNDS (200) times, and cut its power as often (needs root).
 	@. .ci/env; \
@@ -249,31 +255,42 @@ abuse: build ## Abuse a member of 512 MiB on a volume of 1 GB for SECONDS (1800)
 fuzz: ## Fuzz every decoder for SECONDS (60) each; the corpus grows in the cache, a crash says how to replay it.
 	@SECONDS_EACH=$(or $(SECONDS),60) tests/fuzz/run
 
+##@ Measure
+
 bench: ## Measure the programs of `make dist`, beside etcd (needs Go) or beside the core that BEFORE names.
 	@programs=$$(.ci/dist/compile --bin metastore-load); \
 	export METASTORE_CORE_BIN="$$programs/metastore-core" METASTORE_SIDECAR_BIN="$$programs/metastore-sidecar"; \
 	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(WITH_ETCD),--with-etcd) \
 	  $(if $(ONLY),--only "$(ONLY)") $(if $(WORK),--work "$(WORK)") $(if $(PLOT),--plot "$(PLOT)")
 
-image: ## Build the images of core, of the sidecar, and of core in etcd's place, with docker, podman or buildah; ARCH=arm64 cross-compiles.
-	@version=$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1); \
-	for tool in docker podman buildah none; do "$$tool" info >/dev/null 2>&1 && break; done; \
-	[[ $$tool != none ]] || { echo "make image: no docker, podman or buildah works here" >&2; exit 1; }; \
-	. .ci/dist/toolchain; context=. suffix=; \
-	if [[ $$arch != "$$native_arch" ]]; then \
-	  context=$$(mktemp -d) suffix=-prebuilt; trap 'rm -rf "$$context"' EXIT; \
-	  .ci/dist/image-context "$$context"; \
-	fi; \
-	.ci/image-names | while read -r target name; do \
-	  "$$tool" build --platform "linux/$$arch" --target "$$target$$suffix" --tag "$$name" --build-arg VERSION="$$version" \
-	    --build-arg REVISION="$$(git rev-parse HEAD)" --build-arg CREATED="$$(date -u +%Y-%m-%dT%H:%M:%SZ)" \
-	    --file Dockerfile "$$context" </dev/null; \
-	done
+##@ Record a release for later tests
 
-# The same test that `make test` runs, without its dependencies: the answer takes a second.
-tidy: ## Check layers, import circles, file sizes and names in documents; count lines of code (seconds).
-	@out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; \
-	CARGO_MANIFEST_DIR="$(CURDIR)/tests/repository" rustc --edition 2024 --test tests/repository/tidy/main.rs -o "$$out/tidy"; \
-	RUST_BACKTRACE=0 "$$out/tidy" --quiet
+keep-data: $(before) ## Let the last release write its data directories, its responses and a backup to tests/released.
+	@. .ci/env; \
+	export METASTORE_TESTS_BEFORE="$(before)" METASTORE_TESTS_COMMIT=$(released); \
+	cargo test --workspace --locked --test formats -- --nocapture --ignored keep::; \
+	METASTORE_CORE_BIN="$(before)" METASTORE_SIDECAR_BIN="$(dir $(before))metastore-sidecar" \
+	  cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
+
+keep-backup: build ## Let the programs write the sample of their newest backup format to tests/released. Only before it is released.
+	@. .ci/env; \
+	export $(call binaries,optimised/debug); \
+	cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
+
+# Only the programs stay: the target directory of a commit takes gigabytes. Up to 5a593b7, .ci/env and the profile `dev`
+# gave our archive of RocksDB and an optimised core.
+$(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
+	@echo "step: build the released commit $*"
+	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
+	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
+	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; \
+	if [[ -e .ci/programs ]]; then \
+	  . .ci/release-env; built=$$(OPTIMISED=1 .ci/programs); \
+	else \
+	  . .ci/env; built=$$CARGO_TARGET_DIR/debug; \
+	  cargo build --workspace --bin metastore-core --bin metastore-sidecar --locked; \
+	fi; \
+	mv "$$built"/metastore-{core,sidecar} "$(@D)"
+	@rm -rf "$(@D)/source" "$(@D)/target"
 
 include .ci/release.mk

@@ -1,6 +1,8 @@
 # The targets that .github/workflows/ci.yaml calls. .ci/release describes their variables.
 .PHONY: ci advisories dist release-packages release-images release-index release-chart
 
+##@ CI and releases
+
 ci: ## Run the gate, .ci/run; nothing may be skipped (needs root).
 	@if command -v rustup >/dev/null && ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then \
 	  rustup component add rustfmt clippy; \

@@ -32,7 +32,8 @@ summarize_steps() {
   local status=$?
   printf '\n==== Summary, with SEED=%s\n' "$SEED"
   printf '%s\n' "${step_results[@]}" "$(printf '%12d s  in all' "$SECONDS")"
-  grep -ahros '!!!! SKIPPED .* !!!!\|^skipped: .*' "$step_logs" | sed 's/!!!! SKIPPED \(.*\) !!!!/skipped: \1/' | sort -u || true
+  grep -ahros '!!!! SKIPPED .* !!!!\|^skipped: .*\|^SKIPPED .* - Skipped: .*' "$step_logs" |
+    sed 's/!!!! SKIPPED \(.*\) !!!!/skipped: \1/; s/^SKIPPED \(.*\) - Skipped: /skipped: \1: /' | sort -u || true
   if [[ -e $step_logs/failures ]]; then
     cat "$step_logs/failures"
     exit $((status ? status : 1))

@@ -147,8 +147,9 @@ jobs:
       # For the compilers, whose glibc decides on which hosts the programs run.
       - uses: mamba-org/setup-micromamba@v2
       - run: make dist
-      - run: tests/packages/run --packages target/dist
+      - run: tests/tools/pytest tests/packages/test_packages.py
         env:
+          METASTORE_PACKAGES_DIR: target/dist
           METASTORE_REQUIRE_ALL: "1"
       - uses: actions/upload-artifact@v4
         with:

@@ -6,11 +6,6 @@ import pytest
 from clients import processes
 
 
-def pytest_configure():
-    """SIGTERM acts as Ctrl-C does, so that the tests stop their processes."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-
-
 @pytest.fixture(autouse=True)
 def no_child_remains():
     """A timeout or Ctrl-C can interrupt the start of a server before the test has recorded its process."""

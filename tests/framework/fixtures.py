@@ -12,12 +12,16 @@ from framework.machine import ROOT
 COMPILE_SECONDS = 3600
 
 
-@pytest.fixture(scope="session")
-def core_binary() -> Path:
+def find_core() -> Path:
     """The core that METASTORE_CORE_BIN names. Without that variable, the checkout is compiled."""
     if named := os.environ.get("METASTORE_CORE_BIN"):
         return Path(named).absolute()
     return Path(command(ROOT / ".ci/programs", timeout=COMPILE_SECONDS).strip()) / "metastore-core"
+
+
+@pytest.fixture(scope="session")
+def core_binary() -> Path:
+    return find_core()
 
 
 @pytest.fixture(scope="session")

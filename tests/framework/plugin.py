@@ -1,6 +1,7 @@
-"""What pytest does for every suite: `--only`, and skips for what this machine cannot run."""
+"""What pytest does for every suite: `--only`, SIGTERM, and skips for what this machine cannot run."""
 
 import os
+import signal
 from collections.abc import Generator
 
 import pytest
@@ -12,7 +13,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--only", default="", help="whole names of tests without `test_`, as in ONLY=a,b@case")
 
 
-def _name(item: pytest.Item) -> str:
+def pytest_configure() -> None:
+    """SIGTERM acts as Ctrl-C does, so that the fixtures stop their processes."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def name_of(item: pytest.Item) -> str:
     """`test_install[rendered]` is `install@rendered`, and its case `default` is `install`."""
     name = item.name.removeprefix("test_").removesuffix("[default]")
     return name.replace("[", "@", 1).removesuffix("]")
@@ -24,7 +30,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     names = config.getoption("--only").replace("-", "_").replace(",", " ").split()
     if not names:
         return
-    known = {item: _name(item).replace("-", "_") for item in items}
+    known = {item: name_of(item).replace("-", "_") for item in items}
     if unknown := set(names) - set(known.values()):
         choices = ", ".join(sorted(set(known.values())))
         raise pytest.UsageError(f"there is no test {', '.join(sorted(unknown))}; choose from: {choices}")

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from framework.commands import Failed
-from framework.fixtures import core_binary
+from framework.fixtures import find_core
 from framework.machine import Unavailable
 
 from kubernetes.pod.harness import load
@@ -100,8 +100,7 @@ def run_on_a_node(session, family, items):
     say(f"Starting a node with {family}, and building its images.")
     for prepare in {wish(it, "prepare") for it in items} - {None}:
         prepare()
-    # No fixture can be requested outside a test.
-    programs = None if config.getoption("--dockerfile") else core_binary.__wrapped__().parent
+    programs = None if config.getoption("--dockerfile") else find_core().parent
     with host.running(f"pytest-{os.getpid()}", programs, family) as node:
         load.build(node.inside(load.PROGRAM))
         say(f"The node is ready after {time.monotonic() - begun:.0f} s.")

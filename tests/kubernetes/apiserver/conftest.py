@@ -1,7 +1,6 @@
 """The programs of the tests whose stores run as processes, and the logs of a failed test."""
 
 import os
-import signal
 
 import pytest
 from framework import tools
@@ -13,16 +12,14 @@ from kubernetes.apiserver.running import kubernetes_programs, scratch
 
 @pytest.fixture(scope="module")
 def environment(core_binary, etcd_tools):
-    """Names the programs in the variables that the stores read. SIGTERM stops the processes, as Ctrl-C does."""
+    """Names the programs in the variables that the stores read."""
     command(ROOT / ".ci/need", "openssl", "jq")
     kubernetes_programs()
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("METASTORE_CORE_BIN", str(core_binary))
         patch.setenv("METASTORE_ETCDCTL_DIR", str(etcd_tools))
         patch.setenv("PATH", str(tools.helm()), prepend=os.pathsep)
-        before = signal.signal(signal.SIGTERM, signal.default_int_handler)
         yield
-        signal.signal(signal.SIGTERM, before)
 
 
 @pytest.fixture(scope="module")

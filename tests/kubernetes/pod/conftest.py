@@ -3,17 +3,13 @@
 import re
 
 import pytest
+from framework.plugin import name_of
 
 from kubernetes.pod.harness.namespace import Namespace
 from kubernetes.pod.harness.release import STRICT, Release
 from kubernetes.pod.harness.table import row, table
 
 LOG_TAIL_LINES = 25
-
-
-def name_of(item):
-    """The name that `--only` accepts."""
-    return item.name.removeprefix("test_").removesuffix("[default]").replace("[", "@").removesuffix("]")
 
 
 def pytest_itemcollected(item):

@@ -54,6 +54,9 @@ fn a_run_that_passes_lists_its_skipped_tests() {
     let (code, summary) = run("step first echo '!!!! SKIPPED page: no browser !!!!'");
     assert_eq!(code, 0);
     assert!(summary.ends_with("in all\nskipped: page: no browser\n"), "{summary}");
+    let (_, summary) =
+        run("step first echo 'SKIPPED test_page.py::test_page - Skipped: no browser'");
+    assert!(summary.ends_with("skipped: test_page.py::test_page: no browser\n"), "{summary}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! the tiers.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::sync::LazyLock;
 
@@ -56,14 +57,31 @@ fn each_profile_that_the_second_tier_leaves_out_runs_in_the_gate() {
 
 #[test]
 fn each_runner_of_tests_is_called_by_the_second_tier() {
-    // `make bench` and `make fuzz` are in no tier, and the tests of the packages run the hosts.
-    let exceptions = ["bench", "fuzz", "hosts"];
-    let long = read("tests/framework/scripts/long");
-    for runner in build_script("ls tests/*/run").lines() {
-        let name = runner.split('/').nth(1).unwrap().replace("packages", "dist");
-        let is_called = long.contains(runner) || long.contains(&format!("make test-{name}\n"));
-        assert!(is_called || exceptions.contains(&&*name), "add a step for {runner}");
+    // `make bench` and `make fuzz` are in no tier, and the first steps run only in the gate.
+    let exceptions = ["tests/bench", "tests/fuzz", "tests/repository"];
+    let commands = commands_of_the_second_tier();
+    let is_called = |path: &Path| {
+        let is_named = commands.split_whitespace().any(|word| Path::new(word) == path);
+        is_named || exceptions.iter().any(|exception| Path::new(exception) == path)
+    };
+    let files = build_script("find tests -mindepth 2 -name 'test_*.py' -o -name run -type f");
+    assert!(files.lines().count() > 50, "{files}");
+    for file in files.lines() {
+        assert!(Path::new(file).ancestors().any(is_called), "no step runs {file}");
     }
+}
+
+/// The text of the second tier's script, and the recipes of the make targets that it calls.
+fn commands_of_the_second_tier() -> String {
+    let mut commands = read("tests/framework/scripts/long");
+    for rule in read("Makefile").split("\n\n") {
+        let target = rule.split(':').next().unwrap();
+        if commands.contains(&format!("\" make {target}\n")) {
+            commands.push_str(rule);
+            commands.push('\n');
+        }
+    }
+    commands
 }
 
 /// The real lists select from a package that has an empty file for each suite.

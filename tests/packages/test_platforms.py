@@ -2,7 +2,8 @@
 
 The emulator runs the other architecture's instructions, but with this machine's kernel, pages and memory ordering.
 The tests use the packages that `make dist` has compiled for both architectures, in METASTORE_PACKAGES_DIR or else in
-target/dist.
+target/dist. Each architecture restores the other's backup, a cluster of both ends with equal hashes, and the suites
+`compat` and `formats` run on arm64.
 """
 
 import contextlib

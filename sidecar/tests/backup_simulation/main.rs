@@ -6,6 +6,11 @@
 //!
 //! `METASTORE_SIM_SEEDS` sets the number of runs, and `METASTORE_SIM_SEED` replays one with a
 //! trace.
+//!
+//! The faults are crashes, wrong clocks, lost and copied volumes, forced recoveries and failing
+//! requests. Each listed moment must restore to the recorded history, or its time must be refused
+//! with a choice. In copies with lost and damaged objects, a refusal fails the seed if a plain
+//! search over the intact objects finds a way.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

@@ -1,4 +1,7 @@
 //! The data directories that released commits have written (`tests/released`) open in this version.
+//!
+//! Users and tokens stay valid, standbys go on following, and clusters keep their roles after a
+//! take-over.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

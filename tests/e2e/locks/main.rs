@@ -2,6 +2,9 @@
 //!
 //! `METASTORE_TESTS_ENDPOINT=http://127.0.0.1:2379` runs the modules `lock` and `election` against
 //! another server. They must pass against etcd too; `flaws` has what etcd gets wrong.
+//!
+//! 10,000 clients wait for one lock. Beside Go's `concurrency`, and while leaders die, a lock never
+//! has two holders.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -3,6 +3,10 @@
 //!
 //! With `METASTORE_TESTS_ETCD=1` the tests start etcd instead of core. Those of `auth::matrix`,
 //! `auth::service` and `auth::keys` must pass against it too: `is_etcd` marks each difference.
+//!
+//! The tests cover every RPC with every identity, etcd's published vulnerabilities, revoked rights,
+//! certificate chains beside etcd, restarts without a quorum, file modes, certificates that change
+//! under load, and that no log contains a secret.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -6,6 +6,9 @@
 //! [`disk`]s that lose power; [`clients`] send the requests that [`workload`] makes, and follow
 //! [`streams`] of events; each file of [`checkers`] checks one property. Real members have some of
 //! the same checkers ([`metastore_tests::checkers`]). Every third seed has users and roles.
+//!
+//! With syncs that stay slow, up to 2 s at any members, a write must succeed within 7 s, or within
+//! 20 s with an election. The leader and a lease must stay, unless a majority is far faster.
 
 #![allow(
     clippy::unwrap_used,
@@ -141,14 +144,14 @@ fn a_cluster_keeps_what_it_has_acknowledged_whatever_the_seed() {
     let applied = reports.iter().map(|report| report.applied).sum::<usize>() / reports.len();
     assert!(reports.len() < SEEDS as usize || applied > 50, "{applied} entries in a run");
     check_tally(&reports);
-    check_seen(&reports, |it| {
+    check_seen(&reports, |seen| {
         [
-            it.lost_volumes,
-            it.lost_parts,
-            it.new_members,
-            it.replaced_states,
-            it.damaged_snapshots,
-            it.full_disks,
+            seen.lost_volumes,
+            seen.lost_parts,
+            seen.new_members,
+            seen.replaced_states,
+            seen.damaged_snapshots,
+            seen.full_disks,
         ]
     });
 }
@@ -163,8 +166,8 @@ fn a_cluster_keeps_what_it_has_acknowledged_while_it_grows() {
 
 #[test]
 fn a_cluster_keeps_what_it_has_acknowledged_whatever_its_operator_does() {
-    check_seen(&clusters(Plan::Operate, 2), |it| {
-        [it.filled_vacancies, it.removals, it.lost_volumes]
+    check_seen(&clusters(Plan::Operate, 2), |seen| {
+        [seen.filled_vacancies, seen.removals, seen.lost_volumes]
     });
 }
 

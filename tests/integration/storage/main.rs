@@ -1,5 +1,8 @@
 //! Tests that read or write stored rows with core's library, mostly to put a real member into a
 //! state that no client can cause.
+//!
+//! They cover damaged files, differing rows, an unfinished delete, the files that the store
+//! rewrites to free space, and the import of a damaged database of etcd.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

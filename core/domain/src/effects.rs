@@ -87,7 +87,10 @@ pub struct Deleted {
 
 impl Deleted {
     pub fn stored_rows(&self) -> StoredRows {
-        match self.previous.map_or(0, |_first| self.count) {
+        if self.previous.is_none() {
+            return StoredRows::None;
+        }
+        match self.count {
             0 => StoredRows::None,
             1 => StoredRows::Few,
             _ => StoredRows::Many,
@@ -337,11 +340,11 @@ impl Mutation {
 
     /// The approximate size of the mutation in memory, in bytes.
     pub fn weight(&self) -> usize {
-        let version = |version: &Version| version.fields.len();
+        let fields_len = |version: &Version| version.fields.len();
         let bytes = match self {
             Self::SetValue { value, .. } => value.len(),
-            Self::SetLive { key, version: it } => key.len() + version(it),
-            Self::LogEvent(event) => event.key.len() + event.ended.as_ref().map_or(0, version),
+            Self::SetLive { key, version } => key.len() + fields_len(version),
+            Self::LogEvent(event) => event.key.len() + event.ended.as_ref().map_or(0, fields_len),
             Self::RemoveLive { key }
             | Self::LogBirth { key, .. }
             | Self::Attach { key, .. }

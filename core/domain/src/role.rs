@@ -139,7 +139,8 @@ impl TakeOver {
         before: Option<Self>,
         standby: Option<Standby>,
         revision: i64,
-        (attempt, change): (u64, &Change),
+        attempt: u64,
+        change: &Change,
     ) -> Result<Self, Rejection> {
         let following = standby.filter(|standby| standby.stopped.is_none());
         let current = |phase| before.filter(|old| old.attempt == attempt && old.phase == phase);
@@ -147,7 +148,10 @@ impl TakeOver {
             Change::Begin(source_kind) => {
                 let is_idle = before.is_none_or(|newest| newest.has_ended());
                 let is_next = attempt == Self::next_attempt(before);
-                following.filter(|_| is_idle && is_next).map(|standby| Self {
+                if !is_idle || !is_next {
+                    return Err(Rejection::OutOfOrder);
+                }
+                following.map(|standby| Self {
                     attempt,
                     phase: Phase::Fencing,
                     source_kind,
@@ -159,9 +163,12 @@ impl TakeOver {
             Change::Undo(cause) => {
                 current(Phase::Fencing).map(|old| Self { phase: Phase::Undone(cause), ..old })
             }
-            Change::Serve { revision: last } => current(Phase::Fencing)
-                .filter(|_| following.is_some() && last == revision)
-                .map(|old| Self { phase: Phase::Settling, revision, ..old }),
+            Change::Serve { revision: last } => {
+                if following.is_none() || last != revision {
+                    return Err(Rejection::OutOfOrder);
+                }
+                current(Phase::Fencing).map(|old| Self { phase: Phase::Settling, revision, ..old })
+            }
             Change::Finish { .. } => {
                 current(Phase::Settling).map(|old| Self { phase: Phase::Finished, ..old })
             }

@@ -200,7 +200,8 @@ impl<'v, V: View> Overlay<'v, V> {
         let mut changes = changes.take_while(|((id, _), _)| *id == lease);
         let pending = changes.find(|(_, is_attached)| **is_attached).map(|((_, key), _)| key);
         loop {
-            match self.base.lease_keys(lease, &from, 1)?.0.pop() {
+            let (mut keys, _has_more) = self.base.lease_keys(lease, &from, 1)?;
+            match keys.pop() {
                 Some(key) if self.attached.contains_key(&(lease, key.clone())) => {
                     from = successor(&key);
                 }
@@ -213,7 +214,9 @@ impl<'v, V: View> Overlay<'v, V> {
     fn remove(&mut self, first: &Bytes, last: &Bytes) {
         let range = KeyRange::spanning(first.clone(), last);
         let written: Vec<_> = self.pending(&range).map(|(key, _)| key.clone()).collect();
-        written.iter().for_each(|key| _ = self.live.remove(key));
+        for key in &written {
+            self.live.remove(key);
+        }
         self.removed.insert(first.clone(), successor(last));
     }
 
@@ -224,8 +227,13 @@ impl<'v, V: View> Overlay<'v, V> {
 
     /// A pending version: with its value if `detail` asks for it.
     fn detailed(&self, version: &Version, detail: Detail) -> Version {
-        let value = self.values.get(&version.modified).filter(|_| detail == Detail::Whole);
-        value.and_then(|value| version.with_value(value)).unwrap_or_else(|| version.clone())
+        if detail == Detail::Whole
+            && let Some(value) = self.values.get(&version.modified)
+            && let Some(whole) = version.with_value(value)
+        {
+            return whole;
+        }
+        version.clone()
     }
 }
 

@@ -36,6 +36,13 @@ pub struct Evictions {
     pub has_forced_one: bool,
 }
 
+/// The numbers of valid tokens.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TokenCounts {
+    pub of_user: usize,
+    pub of_cluster: usize,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Candidates {
     logins: u64,
@@ -82,13 +89,17 @@ impl Candidates {
     /// proposer has failed.
     pub(super) fn forget_chosen(&mut self) {
         self.chosen.retain(|_, chosen| {
-            chosen.retain(|_, is_overdue| !std::mem::replace(is_overdue, true));
+            chosen.retain(|_, is_overdue| {
+                let was_overdue = *is_overdue;
+                *is_overdue = true;
+                !was_overdue
+            });
             !chosen.is_empty()
         });
     }
 
-    /// Chooses tokens of `user`, which has `own` of the cluster's `all`. `long_lived` lists those
-    /// of its long-lived clients, the least recently used first.
+    /// Chooses tokens of `user`. `long_lived` lists the tokens of its long-lived clients, the least
+    /// recently used first.
     ///
     /// The order is: idle tokens of short-lived clients, idle tokens of long-lived clients, the
     /// oldest tokens of short-lived clients except the spared ones, and then those of long-lived
@@ -96,28 +107,34 @@ impl Candidates {
     pub(super) fn choose(
         &mut self,
         user: &Arc<str>,
-        (own, all): (usize, usize),
+        counts: TokenCounts,
         long_lived: impl Iterator<Item = TokenHash>,
         idle_ms: impl Fn(&TokenHash) -> i64,
     ) -> Vec<TokenHash> {
         let no_tokens = BTreeMap::new();
         let no_queue = BTreeMap::new();
         let chosen = self.chosen.get(user).unwrap_or(&no_tokens);
-        let own = own.saturating_sub(chosen.len());
-        let for_cluster = if all > ALL_MAX { own.saturating_sub(OF_USER_WHEN_FULL) } else { 0 };
-        let wanted = own.saturating_sub(OF_USER_MAX).min(DUE_MAX).max(for_cluster.min(2));
+        let kept = counts.of_user.saturating_sub(chosen.len());
+        let wanted_for_user = kept.saturating_sub(OF_USER_MAX).min(DUE_MAX);
+        let wanted_for_cluster = if counts.of_cluster > ALL_MAX {
+            kept.saturating_sub(OF_USER_WHEN_FULL).min(2)
+        } else {
+            0
+        };
+        let wanted = wanted_for_user.max(wanted_for_cluster);
         if wanted == 0 {
             return Vec::new();
         }
+
         let queue = self.short_lived.get(user).unwrap_or(&no_queue);
         let chosen_short = chosen.keys().filter(|hash| self.numbers.contains_key(*hash)).count();
-        let mut unspared = queue.len().saturating_sub(chosen_short + own / SPARED_FRACTION);
+        let mut unspared = queue.len().saturating_sub(chosen_short + kept / SPARED_FRACTION);
         let mut short =
             queue.values().copied().filter(|hash| !chosen.contains_key(hash)).peekable();
         let mut long = long_lived.filter(|hash| !chosen.contains_key(hash)).peekable();
         let is_idle = |hash: Option<&TokenHash>| hash.is_some_and(|it| idle_ms(it) > IDLE_MS);
         let next = || {
-            if is_idle(short.peek()) || unspared > 0 && !is_idle(long.peek()) {
+            if is_idle(short.peek()) || (unspared > 0 && !is_idle(long.peek())) {
                 unspared = unspared.saturating_sub(1);
                 short.next()
             } else {
@@ -125,6 +142,7 @@ impl Candidates {
             }
         };
         let due: Vec<_> = std::iter::from_fn(next).take(wanted).collect();
+
         self.chosen
             .entry(Arc::clone(user))
             .or_default()

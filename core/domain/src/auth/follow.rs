@@ -13,9 +13,9 @@ use crate::command::{SourceUser, SourceUsers};
 impl Tables {
     /// The command that makes these tables equal to the `source`'s.
     pub fn difference(&self, source: &Self) -> SourceUsers {
-        let copied = |it: &User| SourceUser {
-            password: it.password.clone(),
-            roles: it.roles.iter().cloned().collect(),
+        let copied = |user: &User| SourceUser {
+            password: user.password.clone(),
+            roles: user.roles.iter().cloned().collect(),
         };
         let user = |tables: &Self, name: &str| tables.user(name).map(copied);
         let role = |tables: &Self, name: &str| tables.role(name).map(|it| it.permissions.clone());
@@ -25,8 +25,8 @@ impl Tables {
             after_changes: self.switch().changes,
             is_enabled: source.is_enabled(),
             revision: source.switch().revision,
-            users: changed(users, |name| [user(self, name), user(source, name)]),
-            roles: changed(roles, |name| [role(self, name), role(source, name)]),
+            users: changed(users, |name| user(self, name), |name| user(source, name)),
+            roles: changed(roles, |name| role(self, name), |name| role(source, name)),
         }
     }
 }
@@ -34,11 +34,13 @@ impl Tables {
 /// The names whose old and new value differ, each once, with the new value.
 fn changed<'n, T: PartialEq>(
     names: impl Iterator<Item = &'n Arc<str>>,
-    values: impl Fn(&str) -> [Option<T>; 2],
+    old_value: impl Fn(&str) -> Option<T>,
+    new_value: impl Fn(&str) -> Option<T>,
 ) -> Vec<(String, Option<T>)> {
     let names: BTreeSet<_> = names.collect();
     let change = |name: &Arc<str>| {
-        let [old, new] = values(name);
+        let old = old_value(name);
+        let new = new_value(name);
         (old != new).then(|| (name.to_string(), new))
     };
     names.into_iter().filter_map(change).collect()
@@ -52,6 +54,7 @@ impl Auth {
         if after_changes != before.changes || revision < before.revision {
             return Err(Rejection::OutOfOrder);
         }
+
         let roles = roles.into_iter().map(|(name, permissions)| {
             Row::Role(name.into(), permissions.map(|permissions| Role { permissions }))
         });
@@ -67,6 +70,7 @@ impl Auth {
             if before.is_enabled && !is_enabled { revision } else { before.disabled_at };
         let switch = Switch { is_enabled, revision, disabled_at, changes: before.changes + 1 };
         let mut rows: Vec<_> = roles.chain(users).chain([Row::Switch(switch)]).collect();
+
         let tables = self.tables.with(&rows)?;
         if !tables.is_possible() {
             return Err(Rejection::OutOfOrder);

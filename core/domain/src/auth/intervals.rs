@@ -26,7 +26,10 @@ impl Intervals {
     pub(super) fn merge<'r>(ranges: impl Iterator<Item = &'r KeyRange>) -> Self {
         let interval = |range: &KeyRange| Interval {
             start: range.start().clone(),
-            end: range.as_single().map(|key| successor(key)).or_else(|| range.end().cloned()),
+            end: match range.as_single() {
+                Some(key) => Some(successor(key)),
+                None => range.end().cloned(),
+            },
         };
         let mut all: Vec<_> = ranges.map(interval).collect();
         all.sort_by(|a, b| a.start.cmp(&b.start));

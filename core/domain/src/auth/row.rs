@@ -73,7 +73,7 @@ impl Token {
 }
 
 impl Row {
-    /// Passes all fields to `take`, for the checksums that members compare.
+    /// Passes all fields to `sink`, for the checksums that members compare.
     pub fn feed(&self, sink: &mut dyn FnMut(&[u8])) {
         // Lengths keep the fields apart.
         let mut take = |field: &[u8]| {
@@ -89,8 +89,12 @@ impl Row {
                 take(name.as_bytes());
                 let Some(User { password, roles, since }) = user else { return };
                 take(&since.to_be_bytes());
-                password.iter().for_each(|hash| take(&hash.0));
-                roles.iter().for_each(|role| take(role.as_bytes()));
+                if let Some(hash) = password {
+                    take(&hash.0);
+                }
+                for role in roles {
+                    take(role.as_bytes());
+                }
             }
             Self::Role(name, role) => {
                 take(name.as_bytes());

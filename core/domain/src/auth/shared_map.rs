@@ -55,9 +55,13 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub(super) fn insert(&mut self, key: K, value: V) {
         let (chunk, at) = self.find(&key);
         let Some(entries) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
-            return self.chunks.push(Arc::new(vec![(key, value)]));
+            self.chunks.push(Arc::new(vec![(key, value)]));
+            return;
         };
-        let replaced = at.map_or_else(|at| at..at, |at| at..at + 1);
+        let replaced = match at {
+            Ok(found) => found..found + 1,
+            Err(gap) => gap..gap,
+        };
         entries.splice(replaced, [(key, value)]);
         if entries.len() > CHUNK_MAX {
             let upper = entries.split_off(CHUNK_MAX / 2);

@@ -112,8 +112,10 @@ impl Tables {
         let Switch { is_enabled, revision, disabled_at, .. } = self.switch;
         let exists = |role: &String| role == ROOT || self.role(role).is_some();
         let is_whole = |user: &User| user.since <= revision && user.roles.iter().all(exists);
-        (self.is_used() || self.accounts.is_empty() && self.roles.is_empty())
-            && (!is_enabled || self.account(ROOT).is_some_and(|root| root.is_root))
+        let is_empty = self.accounts.is_empty() && self.roles.is_empty();
+        let has_root = self.account(ROOT).is_some_and(|root| root.is_root);
+        (self.is_used() || is_empty)
+            && (!is_enabled || has_root)
             && disabled_at <= revision
             && self.users().all(|(_, user)| is_whole(user))
     }
@@ -159,11 +161,15 @@ impl Tables {
         let holding = |role: &String| (role.as_str().into(), Arc::clone(name));
         if let Some(old) = self.accounts.remove(name) {
             self.bytes -= self.user_bytes(name, &old.user);
-            old.user.roles.iter().for_each(|role| _ = self.holders.remove(&holding(role)));
+            for role in &old.user.roles {
+                self.holders.remove(&holding(role));
+            }
         }
         if let Some(user) = user {
             self.bytes += self.user_bytes(name, user);
-            user.roles.iter().for_each(|role| self.holders.insert(holding(role), ()));
+            for role in &user.roles {
+                self.holders.insert(holding(role), ());
+            }
             self.accounts.insert(Arc::clone(name), Account::new(user.clone(), Arc::default()));
         }
     }
@@ -171,7 +177,8 @@ impl Tables {
     fn put_role(&mut self, name: &Arc<str>, role: Option<&Role>) {
         let holders = self.holders(name).count();
         let bytes = |tables: &Self| {
-            (holders + usize::from(tables.role(name).is_some())) * tables.role_bytes(name)
+            let copies = if tables.role(name).is_some() { holders + 1 } else { holders };
+            copies * tables.role_bytes(name)
         };
         self.bytes -= bytes(self);
         match role {

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::eviction::{Candidates, Evictions};
+use super::eviction::{Candidates, Evictions, TokenCounts};
 use super::row::{RENEWALS_MAX, Row, Token};
 use crate::command::{ENDED_USER, TokenHash};
 
@@ -20,8 +20,13 @@ const ALL_MAX: usize = 100_000;
 const OF_USER_WHEN_FULL: usize = 16;
 
 /// The order in which a user's tokens give way: those of short-lived clients first, then the least
-/// recently used.
-type Rank = (bool, i64, TokenHash);
+/// recently used. The fields are compared in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_long_lived: bool,
+    used_ms: i64,
+    hash: TokenHash,
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct Tokens {
@@ -41,7 +46,7 @@ impl PartialEq for Tokens {
 impl Eq for Tokens {}
 
 fn rank(hash: TokenHash, token: &Token) -> Rank {
-    (token.renewals >= RENEWALS_MAX, token.used_ms, hash)
+    Rank { is_long_lived: token.renewals >= RENEWALS_MAX, used_ms: token.used_ms, hash }
 }
 
 impl Tokens {
@@ -64,9 +69,13 @@ impl Tokens {
     /// reached.
     pub fn evictions(&mut self, rows: &[Row]) -> Option<Evictions> {
         let Some(Row::Token(_, Some(token))) = rows.last() else { return None };
-        let ranks = self.of_user.get(&token.user).filter(|_| !token.is_ended())?;
-        let counts = (ranks.len(), self.count());
-        let long_lived = ranks.range((true, i64::MIN, [0; 32])..).map(|(_, _, hash)| *hash);
+        if token.is_ended() {
+            return None;
+        }
+        let ranks = self.of_user.get(&token.user)?;
+        let counts = TokenCounts { of_user: ranks.len(), of_cluster: self.count() };
+        let first_long_lived = Rank { is_long_lived: true, used_ms: i64::MIN, hash: [0; 32] };
+        let long_lived = ranks.range(first_long_lived..).map(|rank| rank.hash);
         let all = &self.all;
         let now_ms = self.now_ms;
         let idle_ms =
@@ -108,7 +117,7 @@ impl Tokens {
     pub(super) fn issue(&self, hash: TokenHash, user: Arc<str>, issued_at: u64) -> Vec<Row> {
         let most = if self.all.len() < ALL_MAX { OF_USER_MAX } else { OF_USER_WHEN_FULL };
         let full = self.of_user.get(&user).filter(|ranks| ranks.len() >= most);
-        let ended = full.and_then(BTreeSet::first).map(|(_, _, hash)| Row::Token(*hash, None));
+        let ended = full.and_then(BTreeSet::first).map(|rank| Row::Token(rank.hash, None));
         let token = Token { user, issued_at, used_ms: self.now_ms, renewals: 0 };
         ended.into_iter().chain([Row::Token(hash, Some(token))]).collect()
     }
@@ -136,7 +145,8 @@ impl Tokens {
 
     /// As [`Self::end`] and in the same order, but looks only at the tokens of `user`.
     pub(super) fn end_of(&self, user: &str, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
-        let hashes = self.of_user.get(user).into_iter().flatten().map(|(_, _, hash)| hash);
+        let Some(ranks) = self.of_user.get(user) else { return Vec::new() };
+        let hashes = ranks.iter().map(|rank| &rank.hash);
         let ended: BTreeSet<_> =
             hashes.filter(|hash| self.all.get(*hash).is_some_and(&has_ended)).collect();
         ended.into_iter().map(|hash| Row::Token(*hash, None)).collect()

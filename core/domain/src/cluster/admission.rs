@@ -75,26 +75,26 @@ pub enum Refusal {
 
 impl Roster {
     pub fn admit(&self, request: Request) -> Result<Admitted, Refusal> {
-        let (id, change) = match request {
+        let (id, changes) = match request {
             Request::Join(applicant) => return self.join(&applicant),
             // An earlier attempt has added it.
-            Request::Add { id, .. } if self.member(id).is_some() => (id, None),
+            Request::Add { id, .. } if self.member(id).is_some() => (id, Vec::new()),
             Request::Add { id, peer_urls, is_learner } => {
                 self.check_addition(is_learner)?;
                 let member = Member { id, peer_urls, is_learner, ..Member::default() };
-                (id, Some(MemberChange::Add(member)))
+                (id, vec![MemberChange::Add(member)])
             }
             Request::Promote { id } => {
                 self.check_promotion(id)?;
-                (id, Some(MemberChange::Promote { id }))
+                (id, vec![MemberChange::Promote { id }])
             }
             Request::Remove { id } => {
                 self.check_removal(id)?;
-                (id, Some(MemberChange::Remove { id }))
+                (id, vec![MemberChange::Remove { id }])
             }
-            Request::Update { id, peer_urls } => (id, Some(MemberChange::Update { id, peer_urls })),
+            Request::Update { id, peer_urls } => (id, vec![MemberChange::Update { id, peer_urls }]),
         };
-        Ok(Admitted { id, changes: change.into_iter().collect(), replaces: false })
+        Ok(Admitted { id, changes, replaces: false })
     }
 
     fn check_addition(&self, is_learner: bool) -> Result<(), Refusal> {
@@ -126,7 +126,8 @@ impl Roster {
     fn check_removal(&self, id: u64) -> Result<(), Refusal> {
         let member = self.member(id).ok_or(Refusal::NotFound)?;
         if !member.is_learner {
-            self.check_started(0, usize::from(member.has_started()))?;
+            let removed_started = usize::from(member.has_started());
+            self.check_started(0, removed_started)?;
             self.check_connected(0, |it| !it.is_learner && it.id != id)?;
         }
         if id == self.leader { Err(Refusal::RemovesLeader) } else { Ok(()) }
@@ -168,7 +169,7 @@ impl Roster {
         if listed.is_empty() {
             self.check_growth(is_wanted)?;
         }
-        if let Some(alive) = listed.iter().find(|it| self.is_here(it)) {
+        if let Some(alive) = listed.iter().find(|it| self.is_connected(it)) {
             return Err(Refusal::Alive(alive.name.clone()));
         }
         self.check_connected(0, |it| !it.is_learner)?;
@@ -180,8 +181,10 @@ impl Roster {
 
     /// New members join one at a time: each costs the leader a snapshot.
     fn check_growth(&self, is_wanted: bool) -> Result<(), Refusal> {
+        if !is_wanted {
+            return Err(Refusal::NotAnnounced);
+        }
         match self.members.iter().find(|it| it.is_joining) {
-            _ if !is_wanted => Err(Refusal::NotAnnounced),
             Some(joining) => Err(Refusal::Busy(joining.peer_urls.join(","))),
             None if self.voters().count() >= VOTERS_MAX => Err(Refusal::TooManyVoters),
             None => Ok(()),
@@ -197,7 +200,7 @@ impl Roster {
         votes: impl Fn(&Member) -> bool,
     ) -> Result<(), Refusal> {
         let voters: Vec<_> = self.members.iter().filter(|it| votes(it)).collect();
-        let connected = voters.iter().filter(|it| self.is_here(it)).count();
+        let connected = voters.iter().filter(|it| self.is_connected(it)).count();
         if connected > (voters.len() + absent) / 2 { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
@@ -210,7 +213,7 @@ impl Roster {
         if started > voters / 2 || is_second { Ok(()) } else { Err(Refusal::TooFewStarted) }
     }
 
-    fn is_here(&self, member: &Member) -> bool {
+    fn is_connected(&self, member: &Member) -> bool {
         member.id == self.leader || self.connected.contains(&member.id)
     }
 
@@ -228,8 +231,10 @@ impl Applicant {
     /// directory.
     pub fn announced<'m>(&self, members: &'m [Member]) -> Option<&'m Member> {
         let bound_to = |incarnation| {
-            members.iter().find(|it| {
-                it.is_at(&self.peer_urls) && !it.has_started() && it.incarnation == incarnation
+            members.iter().find(|member| {
+                member.is_at(&self.peer_urls)
+                    && !member.has_started()
+                    && member.incarnation == incarnation
             })
         };
         bound_to(self.incarnation).or_else(|| bound_to(0))

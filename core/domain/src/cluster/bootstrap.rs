@@ -82,12 +82,15 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
         return BootstrapStep::Wait(Reason::Silent("this member".to_owned()));
     };
     let responses = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
-    let same = |it: &&Candidate| it.environment == me.environment;
+    let has_same_environment = |other: &Candidate| other.environment == me.environment;
+
     let mut begun = responses().filter(|it| it.cluster_id != 0).peekable();
     if begun.peek().is_some() {
-        let is_mine = !me.agreed.is_empty() && begun.any(|it| it.agreed == me.agreed && same(&it));
+        let is_mine = !me.agreed.is_empty()
+            && begun.any(|it| it.agreed == me.agreed && has_same_environment(it));
         return if is_mine { BootstrapStep::Begin(me.agreed.clone()) } else { BootstrapStep::Join };
     }
+
     // A member that answers at two listed URLs must not count as two members.
     let mut seen: BTreeMap<u64, &String> = BTreeMap::new();
     for (name, candidate) in members {
@@ -96,6 +99,7 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
             return BootstrapStep::Wait(Reason::Same(first.clone(), name.clone()));
         }
     }
+
     let lists = || responses().map(|it| &it.agreed).filter(|list| !list.is_empty());
     // Agree even if the settings differ now: they were equal when the list was made.
     if me.agreed.is_empty()
@@ -103,35 +107,38 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
     {
         return BootstrapStep::Agree(list.clone());
     }
-    if let Some(other) = responses().find(|it| !same(it)) {
+    if let Some(other) = responses().find(|it| !has_same_environment(it)) {
         return BootstrapStep::Wait(Reason::Differs(other.name.clone()));
     }
+
     // A member that is silent may have data.
     let all_respond = members.iter().all(|(_, candidate)| candidate.is_some());
     if me.agreed.is_empty() && all_respond && lists().next().is_some() {
         return BootstrapStep::Wait(Reason::Lost(me.name.clone()));
     }
-    let names = |is: &dyn Fn(&Option<Candidate>) -> bool| {
-        let names =
-            members.iter().filter(|(_, candidate)| is(candidate)).map(|(name, _)| name.as_str());
-        names.collect::<Vec<_>>().join(", ")
+    let names_where = |test: &dyn Fn(&Option<Candidate>) -> bool| {
+        let matching = members.iter().filter(|(_, candidate)| test(candidate));
+        matching.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
     };
-    let silent = names(&Option::is_none);
+    let silent = names_where(&Option::is_none);
     if !silent.is_empty() {
         return BootstrapStep::Wait(Reason::Silent(silent));
     }
+
     if me.agreed.is_empty() && members.len() > VOTERS_MAX {
         return BootstrapStep::Wait(Reason::TooMany(members.len()));
     }
     if me.agreed.is_empty() {
         return BootstrapStep::Agree(responses().map(|it| it.incarnation).collect());
     }
+
     let lost =
         responses().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
     if let Some((lost, _)) = lost {
         return BootstrapStep::Wait(Reason::Lost(lost.name.clone()));
     }
-    let unconfirmed = names(&|it| it.as_ref().is_some_and(|it| it.agreed != me.agreed));
+    let unconfirmed =
+        names_where(&|response| response.as_ref().is_some_and(|it| it.agreed != me.agreed));
     if unconfirmed.is_empty() {
         return BootstrapStep::Begin(me.agreed.clone());
     }

@@ -40,11 +40,9 @@ pub struct Membership {
 impl Membership {
     /// The ids of the members that vote, and of the learners.
     pub fn roles(&self) -> (Vec<u64>, Vec<u64>) {
-        let of = |is_learner| {
-            let members = self.members.values().filter(|member| member.is_learner == is_learner);
-            members.map(|member| member.id).collect()
-        };
-        (of(false), of(true))
+        let voters = self.members.values().filter(|member| !member.is_learner);
+        let learners = self.members.values().filter(|member| member.is_learner);
+        (voters.map(|member| member.id).collect(), learners.map(|member| member.id).collect())
     }
 
     /// Makes the change, or says why not. Returns the member as it is now; `None`: it is gone.
@@ -109,7 +107,9 @@ impl Membership {
             }
             MemberChange::Take { id, incarnation } => {
                 let member = self.known(id)?;
-                if member.has_started() || ![0, incarnation].contains(&member.incarnation) {
+                let is_bound_to_other =
+                    member.incarnation != 0 && member.incarnation != incarnation;
+                if member.has_started() || is_bound_to_other {
                     return Err(Rejection::MemberExists);
                 }
                 member.incarnation = incarnation;

@@ -18,7 +18,7 @@ pub struct Facts {
     pub limit: Duration,
     /// Whether the pod has been outdated since then; `None`: the StatefulSet is not read yet.
     pub is_outdated: Option<bool>,
-    /// Or the StatefulSet is deleted.
+    /// The pod is scaled away, or the StatefulSet is deleted.
     pub is_scaled_away: bool,
     pub is_voter: bool,
     pub leaderless_for: Duration,
@@ -47,30 +47,37 @@ pub fn decide(facts: &Facts) -> Decision {
         None | Some(false) => return Decision::Stop,
         Some(true) => {}
     }
+
     // An upgrade must not wait for a test that the older release did not have to pass.
-    let tested = |voter: &Voter| match voter.is_older {
-        true => Voter { is_stalled: false, unlinked: Vec::new(), ..voter.clone() },
-        false => voter.clone(),
+    let tested = |voter: &Voter| {
+        if voter.is_older {
+            Voter { is_stalled: false, unlinked: Vec::new(), ..voter.clone() }
+        } else {
+            voter.clone()
+        }
     };
     let others: Vec<_> = others.iter().map(tested).collect();
     let absent = absent(&others, |voter| is_available(voter, elapsed));
     // Two voters can never spare one, so it is enough that the other one is there.
     let can_spare = are_quorum(others.len(), absent.len()) || absent.is_empty();
-    match (can_spare, leaderless_for.is_zero()) {
-        (true, true) => Decision::Stop,
-        _ if elapsed >= limit => Decision::TimedOut,
-        (_, false) => Decision::WaitForLeader,
-        (false, true) => {
-            Decision::WaitForVoters(absent.into_iter().map(|(name, _)| name).collect())
-        }
+    let has_leader = leaderless_for.is_zero();
+    if can_spare && has_leader {
+        Decision::Stop
+    } else if elapsed >= limit {
+        Decision::TimedOut
+    } else if !has_leader {
+        Decision::WaitForLeader
+    } else {
+        Decision::WaitForVoters(absent.into_iter().map(|(name, _)| name).collect())
     }
 }
 
 /// A member whose node died just before the rollout has said nothing since the hook began.
 fn is_available(voter: &Voter, elapsed: Duration) -> bool {
-    let Some(said_at) = elapsed.checked_sub(voter.age).filter(|_| voter.age < FRESH) else {
+    if voter.age >= FRESH {
         return false;
-    };
+    }
+    let Some(said_at) = elapsed.checked_sub(voter.age) else { return false };
     match voter.availability {
         Availability::Available => true,
         // By then it no longer counts on this member.

@@ -64,29 +64,33 @@ pub enum DiscoveryStep {
 
 /// The next step of the pod `own`, which has agreed to the list `agreed` if that is not empty.
 pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> DiscoveryStep {
-    let those = |is: &dyn Fn(u32, &Sibling) -> bool| -> Vec<u32> {
-        siblings.iter().filter(|(at, it)| is(**at, it)).map(|(at, _)| *at).collect()
+    let ordinals_where = |test: &dyn Fn(u32, &Sibling) -> bool| -> Vec<u32> {
+        let matching = siblings.iter().filter(|(ordinal, sibling)| test(**ordinal, sibling));
+        matching.map(|(ordinal, _)| *ordinal).collect()
     };
-    let members = those(&|_, it| matches!(it, Sibling::Member { .. }));
-    let partners =
-        those(&|_, it| matches!(it, Sibling::Member { agreed: its, .. } if its == agreed));
+    let members = ordinals_where(&|_, it| matches!(it, Sibling::Member { .. }));
+    let partners = ordinals_where(&|_, sibling| match sibling {
+        Sibling::Member { agreed: theirs, .. } => theirs == agreed,
+        _ => false,
+    });
     if !agreed.is_empty() && (members.is_empty() || !partners.is_empty()) {
         return DiscoveryStep::Resume;
     }
     if !members.is_empty() {
         return DiscoveryStep::Join(members);
     }
+
     let (count, is_certain) = match replicas {
         Replicas::Known(count) => (*count, true),
         Replicas::Configured(count) => (*count, false),
         Replicas::Unknown(why) => return DiscoveryStep::WaitForReplicas(why.clone()),
     };
     let first = first_pods(count);
-    let silent = those(&|at, it| match it {
+    let silent = ordinals_where(&|ordinal, sibling| match sibling {
         Sibling::Empty | Sibling::Member { .. } => false,
         Sibling::Starting | Sibling::Unreachable(_) => true,
-        Sibling::Unresolved(_) => at < count || !is_certain,
-        Sibling::Absent => at < first,
+        Sibling::Unresolved(_) => ordinal < count || !is_certain,
+        Sibling::Absent => ordinal < first,
     });
     if !silent.is_empty() {
         return DiscoveryStep::WaitFor(silent);

@@ -24,7 +24,7 @@ impl Stall {
     /// `applied` is the newest entry that any member has applied.
     pub fn record(&mut self, log_end: LogEnd, applied: u64, now_ms: i64) {
         let lacks_entries = (1..applied).contains(&log_end.index);
-        let unchanged_since = self.since_ms.filter(|_| log_end == self.log_end);
+        let unchanged_since = if log_end == self.log_end { self.since_ms } else { None };
         *self = Self {
             log_end,
             since_ms: lacks_entries.then(|| unchanged_since.unwrap_or(now_ms)),
@@ -35,8 +35,12 @@ impl Stall {
     /// For how long the member has lacked entries and received none. Only the time between its
     /// reports counts, so a member that is down is not stalled.
     pub fn duration_ms(&self, now_ms: i64) -> u64 {
-        let since_ms = self.since_ms.filter(|_| now_ms - self.reported_ms < REPORT_AGE_MAX_MS);
-        since_ms.map_or(0, |since_ms| self.reported_ms.abs_diff(since_ms))
+        match self.since_ms {
+            Some(since_ms) if now_ms - self.reported_ms < REPORT_AGE_MAX_MS => {
+                self.reported_ms.abs_diff(since_ms)
+            }
+            Some(_) | None => 0,
+        }
     }
 }
 

@@ -72,9 +72,10 @@ pub(super) fn absent(
     let mut counted = Vec::new();
     let mut absent = Vec::new();
     for voter in others {
-        match is_available(voter) && !voter.is_stalled {
-            true => counted.push(voter),
-            false => absent.push(voter),
+        if is_available(voter) && !voter.is_stalled {
+            counted.push(voter);
+        } else {
+            absent.push(voter);
         }
     }
     while let Some(voter) = least_linked(&counted) {
@@ -176,6 +177,7 @@ pub fn check(facts: &Facts) -> Check {
     let election_max = LEADERLESS_MAX.max(longest_timeout.saturating_mul(ELECTION_TIMEOUTS_MAX));
     let others: Vec<_> = others.iter().map(|voter| witnessed(voter, others)).collect();
     let absent = absent(&others, is_available);
+
     // A member also receives no entries during an election, which may need its vote.
     let is_bypassed = stalled_for >= LEADERLESS_MAX && progress_age < FRESH;
     let outcome = if !is_voter {
@@ -193,12 +195,18 @@ pub fn check(facts: &Facts) -> Check {
     } else {
         Outcome::Needed
     };
-    let relies_on_others = matches!(outcome, Outcome::Spare | Outcome::TooFewVoters);
-    let counted = others.iter().filter(|voter| relies_on_others && is_available(voter));
-    let ages = counted.map(|voter| voter.age.max(voter.links_age));
-    // The entry was applied before the statement that reported it.
-    let of_progress = (is_voter && is_bypassed).then(|| progress_age + FRESH);
-    Check { outcome, absent, age: ages.chain(of_progress).max().unwrap_or_default() }
+
+    let mut age = Duration::ZERO;
+    if matches!(outcome, Outcome::Spare | Outcome::TooFewVoters) {
+        for voter in others.iter().filter(|voter| is_available(voter)) {
+            age = age.max(voter.age).max(voter.links_age);
+        }
+    }
+    if is_voter && is_bypassed {
+        // The entry was applied before the statement that reported it.
+        age = age.max(progress_age + FRESH);
+    }
+    Check { outcome, absent, age }
 }
 
 #[cfg(test)]

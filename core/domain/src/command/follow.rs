@@ -123,9 +123,9 @@ impl Follow {
     /// The number of keys, leases, users and roles that it names.
     pub(super) fn items(&self) -> usize {
         match self {
-            Self::Revision(it) => it.changes.len(),
+            Self::Revision(revision) => revision.changes.len(),
             Self::Leases { granted, ended } => granted.len() + ended.len(),
-            Self::Users(it) => it.users.len() + it.roles.len(),
+            Self::Users(source) => source.users.len() + source.roles.len(),
             Self::TakeOver { change: Change::Finish { leases, .. }, .. } => leases.len(),
             Self::Compact { .. }
             | Self::Compared(_)
@@ -139,10 +139,11 @@ impl Follow {
     pub fn bytes(&self) -> usize {
         const ITEM_BYTES: usize = 128;
         match self {
-            Self::Revision(it) => it.changes.iter().map(KeyChange::bytes).sum(),
+            Self::Revision(revision) => revision.changes.iter().map(KeyChange::bytes).sum(),
             Self::Leases { .. } | Self::TakeOver { .. } => self.items() * size_of::<(i64, i64)>(),
-            Self::Users(it) => {
-                let permissions = it.roles.iter().filter_map(|(_, role)| role.as_ref()).flatten();
+            Self::Users(source) => {
+                let permissions =
+                    source.roles.iter().filter_map(|(_, role)| role.as_ref()).flatten();
                 let keys = |it: &Permission| it.range.start().len() + it.range.wire_end().len();
                 permissions.map(|it| ITEM_BYTES + keys(it)).sum::<usize>()
                     + self.items() * ITEM_BYTES

@@ -334,13 +334,14 @@ impl Command {
         self.entry_bytes() + self.sum(row_bytes)
     }
 
-    fn sum(&self, of: PutBytes) -> u64 {
+    fn sum(&self, put_bytes: PutBytes) -> u64 {
         match self {
-            Self::Put(put) => of(&put.key, &put.value),
-            Self::Follow(follow) => {
-                follow.puts().map(|it| of(&it.key, it.value.as_deref().unwrap_or_default())).sum()
-            }
-            Self::Txn(txn) => txn.sum(of),
+            Self::Put(put) => put_bytes(&put.key, &put.value),
+            Self::Follow(follow) => follow
+                .puts()
+                .map(|put| put_bytes(&put.key, put.value.as_deref().unwrap_or_default()))
+                .sum(),
+            Self::Txn(txn) => txn.sum(put_bytes),
             Self::LeaseGrant { .. } => 64,
             _ => 0,
         }
@@ -366,7 +367,9 @@ impl Compare {
     /// so when a revision or a version is compared with a number below 1: live keys have 1 or more.
     pub fn is_alike_for_all(&self) -> bool {
         let is_known = match self.operand {
-            Operand::Version(it) | Operand::Create(it) | Operand::Modified(it) => it < 1,
+            Operand::Version(number) | Operand::Create(number) | Operand::Modified(number) => {
+                number < 1
+            }
             Operand::Value(_) | Operand::Lease(_) => false,
             Operand::Unknown => true,
         };
@@ -434,10 +437,10 @@ impl Txn {
         self.success.iter().chain(&self.failure).for_each(|it| it.visit_puts(visit));
     }
 
-    /// Whether `is` holds for an operation of either branch, nested ones included.
-    pub fn any(&self, is: &dyn Fn(&Operation) -> bool) -> bool {
+    /// Whether `test` holds for an operation of either branch, nested ones included.
+    pub fn any(&self, test: &dyn Fn(&Operation) -> bool) -> bool {
         self.success.iter().chain(&self.failure).any(|operation| {
-            is(operation) || matches!(operation, Operation::Txn(nested) if nested.any(is))
+            test(operation) || matches!(operation, Operation::Txn(nested) if nested.any(test))
         })
     }
 
@@ -457,13 +460,13 @@ impl Txn {
     }
 
     /// The sum over the puts of the larger branch.
-    fn sum(&self, of: PutBytes) -> u64 {
+    fn sum(&self, put_bytes: PutBytes) -> u64 {
         let branch = |operations: &[Operation]| {
             operations
                 .iter()
                 .map(|operation| match operation {
-                    Operation::Put(put) => of(&put.key, &put.value),
-                    Operation::Txn(nested) => nested.sum(of),
+                    Operation::Put(put) => put_bytes(&put.key, &put.value),
+                    Operation::Txn(nested) => nested.sum(put_bytes),
                     Operation::Range(_) | Operation::DeleteRange(_) => 0,
                 })
                 .sum::<u64>()

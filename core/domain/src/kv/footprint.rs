@@ -21,7 +21,7 @@ impl Footprint {
         self.spans.extend(spans.into_iter().map(|(first, last)| (detached(first), detached(last))));
         self.spans.sort();
         self.join(|last, next| next <= last);
-        while self.spans.len() > SPANS_MAX || self.spans.len() > 1 && self.bytes() > BYTES_MAX {
+        while self.spans.len() > SPANS_MAX || (self.spans.len() > 1 && self.bytes() > BYTES_MAX) {
             self.halve();
         }
     }

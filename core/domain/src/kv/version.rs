@@ -79,7 +79,7 @@ pub struct Fields<'a> {
 impl Version {
     pub fn encode(create: i64, modified: Revision, version: i64, value: &[u8], lease: i64) -> Self {
         let mut out = BytesMut::with_capacity(value.len() + 36);
-        put_fields(&mut out, [create, modified.main, version], value, lease);
+        put_fields(&mut out, create, modified.main, version, value, lease);
         Self { modified, fields: out.freeze() }
     }
 
@@ -129,7 +129,11 @@ impl Version {
     pub fn put_with_value(&self, out: &mut BytesMut, value: &[u8]) -> Option<()> {
         let Fields { create, modified, version, apart, lease, .. } = self.fields();
         let found = Apart { len: value.len(), crc: crc32c::crc32c(value) };
-        (apart == Some(found)).then(|| put_fields(out, [create, modified, version], value, lease))
+        if apart != Some(found) {
+            return None;
+        }
+        put_fields(out, create, modified, version, value, lease);
+        Some(())
     }
 
     pub fn is_whole(&self) -> bool {
@@ -170,9 +174,10 @@ impl RowRef<'_> {
         if self.is_whole() {
             return self.fields.len();
         }
-        self.fields()
-            .apart
-            .map_or(self.fields.len(), |apart| self.fields.len() - CRC_LEN + apart.len)
+        match self.fields().apart {
+            Some(apart) => self.fields.len() - CRC_LEN + apart.len,
+            None => self.fields.len(),
+        }
     }
 
     /// If the value lies apart: the fields before it, its length and checksum, and the fields after
@@ -229,7 +234,14 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn put_fields(out: &mut BytesMut, [create, modified, version]: [i64; 3], value: &[u8], lease: i64) {
+fn put_fields(
+    out: &mut BytesMut,
+    create: i64,
+    modified: i64,
+    version: i64,
+    value: &[u8],
+    lease: i64,
+) {
     put_number(out, CREATE_TAG, create);
     put_number(out, MODIFIED_TAG, modified);
     put_number(out, VERSION_TAG, version);

@@ -25,6 +25,7 @@ pub struct Checkpointed;
 #[derive(Debug, Default)]
 pub struct Deadlines {
     running: BTreeMap<i64, Running>,
+    /// The deadline and the id of each lease.
     order: BTreeSet<(i64, i64)>,
     /// The lease at which the next search for checkpoints begins.
     search_from: i64,
@@ -35,8 +36,11 @@ impl Deadlines {
     /// passed is kept, so the lease keeps its position in the order of expiry.
     pub fn start(&mut self, id: i64, ttl: i64, now: i64) {
         let ttl_ms = ttl.saturating_mul(1000);
-        let before = self.running.get(&id).filter(|_| ttl == 0).map(|running| running.deadline);
-        let deadline = before.unwrap_or(i64::MAX).min(now.saturating_add(ttl_ms));
+        let after_ttl = now.saturating_add(ttl_ms);
+        let deadline = match self.running.get(&id) {
+            Some(running) if ttl == 0 => running.deadline.min(after_ttl),
+            Some(_) | None => after_ttl,
+        };
         self.stop(id);
         let running =
             Running { ttl_ms, deadline, left_ms: 0, has_checkpoint: false, noted_at: now };
@@ -144,7 +148,9 @@ impl Deadlines {
         let all: Vec<_> = self.running.iter().map(|(id, running)| (*id, *running)).collect();
         for (id, before) in all {
             self.start(id, before.ttl_ms / 1000, now.saturating_add(grace_ms));
-            if let Some(running) = self.running.get_mut(&id).filter(|_| before.left_ms > 0) {
+            if before.left_ms > 0
+                && let Some(running) = self.running.get_mut(&id)
+            {
                 self.order.remove(&(running.deadline, id));
                 running.deadline = now.saturating_add(grace_ms).saturating_add(before.left_ms);
                 running.left_ms = before.left_ms;

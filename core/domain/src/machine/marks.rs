@@ -71,9 +71,12 @@ impl Marks {
         let newest = times.last().copied().unwrap_or_default();
         let mut kept = None;
         self.drop_where(mutations, |at, _| {
-            let goes = kept.zip(after.next()).is_some_and(|(kept, next)| {
-                next.saturating_sub(kept) <= newest.saturating_sub(next) / parts
-            });
+            let goes = match (kept, after.next()) {
+                (Some(kept), Some(next)) => {
+                    next.saturating_sub(kept) <= newest.saturating_sub(next) / parts
+                }
+                _ => false,
+            };
             if !goes {
                 kept = Some(at);
             }

@@ -64,6 +64,7 @@ impl Machine {
     ) -> Result<Effects, Fault> {
         let mut change = Change::default();
         let level = self.level();
+
         // The rights may have changed since the command was proposed.
         let first_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
         let allowed = self.auth.tables.check(caller, &command, &first_key)?;
@@ -72,6 +73,7 @@ impl Machine {
             Ok(()) => self.decide(overlay, command, &mut change)?,
             Err(rejection) => Err(rejection),
         };
+
         if change.is_spilled || !change.events.is_empty() {
             self.revision += 1;
             self.marks.note(proposed_at, self.revision, &mut change.mutations);
@@ -87,12 +89,16 @@ impl Machine {
     /// The lowest feature level that this state requires. No command lowers it.
     pub fn level(&self) -> u32 {
         let has_asked = self.take_over.is_some_and(|it| it.source_kind == SourceKind::Metastore);
-        match (self.standby, self.auth.tables.is_used()) {
-            _ if self.hand_over.is_some() || has_asked => LEVEL_HAND_OVER,
-            _ if self.take_over.is_some() => LEVEL_TAKE_OVER,
-            (Some(_), _) => LEVEL_STANDBY,
-            (None, true) => LEVEL_AUTH,
-            (None, false) => LEVEL_FIRST,
+        if self.hand_over.is_some() || has_asked {
+            LEVEL_HAND_OVER
+        } else if self.take_over.is_some() {
+            LEVEL_TAKE_OVER
+        } else if self.standby.is_some() {
+            LEVEL_STANDBY
+        } else if self.auth.tables.is_used() {
+            LEVEL_AUTH
+        } else {
+            LEVEL_FIRST
         }
     }
 
@@ -159,7 +165,7 @@ impl Machine {
                 change.mutations.push(Mutation::SetLease { id, ttl });
                 Response::LeaseGrant { id, ttl }
             }),
-            Command::LeaseRevoke { id, limit } => self.revoke(overlay, (id, limit), change)?,
+            Command::LeaseRevoke { id, limit } => self.revoke(overlay, id, limit, change)?,
             Command::LeaseCheckpoint(leases) => {
                 for (id, left) in leases {
                     if let Some(ttl) = self.leases.checkpoint(id, left) {
@@ -179,10 +185,14 @@ impl Machine {
             Command::PublishMember { id, name, client_urls } => {
                 Ok(self.publish(id, name, client_urls, change))
             }
-            Command::ChangeMember(it) => self.change_member(it, change),
-            Command::Auth(it) => store(self.auth.change(it).map_err(Rejection::Auth), change),
-            Command::Tokens(it) => self.change_tokens(it, change),
-            Command::Follow(it) => self.follow(overlay, it, change)?.map(|_| Response::Follow),
+            Command::ChangeMember(member) => self.change_member(member, change),
+            Command::Auth(auth) => {
+                store_auth_rows(self.auth.change(auth).map_err(Rejection::Auth), change)
+            }
+            Command::Tokens(tokens) => self.change_tokens(tokens, change),
+            Command::Follow(follow) => {
+                self.follow(overlay, follow, change)?.map(|_| Response::Follow)
+            }
         })
     }
 
@@ -195,22 +205,27 @@ impl Machine {
     ) -> Result<Result<Response, Rejection>, Fault> {
         let Some(before) = self.standby.filter(|it| it.stopped.is_none()) else {
             return Ok(match command {
-                Follow::TakeOver { attempt, change: it } => self.take_over((attempt, &it), change),
+                Follow::TakeOver { attempt, change: step } => {
+                    self.take_over(attempt, &step, change)
+                }
                 Follow::HandOver(claim) => self.hand_over(&claim, change),
-                Follow::Users(it) if self.is_settling() => store(self.auth.follow(*it), change),
+                Follow::Users(users) if self.is_settling() => {
+                    store_auth_rows(self.auth.follow(*users), change)
+                }
                 _ => Err(Rejection::OutOfOrder),
             });
         };
+
         let mut standby = before;
         let mut outcome = Ok(Response::Follow);
         match command {
-            Follow::Revision(it) if it.number != self.revision + 1 => {
+            Follow::Revision(revision) if revision.number != self.revision + 1 => {
                 outcome = Err(Rejection::OutOfOrder);
             }
-            Follow::Revision(it) if standby::revision::follows(overlay, &it)? => {
-                let leases = standby::leases::add_named(&mut self.leases, &it);
+            Follow::Revision(revision) if standby::revision::follows(overlay, &revision)? => {
+                let leases = standby::leases::add_named(&mut self.leases, &revision);
                 self.write(overlay, change, |writer, _| {
-                    standby::revision::write(writer, it.changes)
+                    standby::revision::write(writer, revision.changes)
                 })?;
                 change.mutations.extend(leases);
             }
@@ -223,16 +238,17 @@ impl Machine {
                 change.mutations =
                     standby::leases::update(&mut self.leases, overlay, granted, ended)?;
             }
-            Follow::Users(users) => outcome = store(self.auth.follow(*users), change),
+            Follow::Users(users) => outcome = store_auth_rows(self.auth.follow(*users), change),
             Follow::Compared(comparison) => standby.comparison = Some(comparison),
             Follow::Stop { revision, reason } if revision == self.revision => {
                 standby.stopped = Some(reason);
             }
             Follow::Stop { .. } | Follow::HandOver(_) => outcome = Err(Rejection::OutOfOrder),
-            Follow::TakeOver { attempt, change: it } => {
-                outcome = self.take_over((attempt, &it), change);
+            Follow::TakeOver { attempt, change: step } => {
+                outcome = self.take_over(attempt, &step, change);
             }
         }
+
         if standby != before {
             self.standby = Some(standby);
             change.mutations.push(Mutation::SetStandby(self.standby));
@@ -242,17 +258,19 @@ impl Machine {
 
     fn take_over(
         &mut self,
-        command: (u64, &role::Change),
+        attempt: u64,
+        step: &role::Change,
         change: &mut Change,
     ) -> Result<Response, Rejection> {
-        let after = TakeOver::after(self.take_over, self.standby, self.revision, command)?;
-        if let (_, role::Change::Finish { leases, may_renew }) = command {
+        let after = TakeOver::after(self.take_over, self.standby, self.revision, attempt, step)?;
+        if let role::Change::Finish { leases, may_renew } = step {
             change.mutations = standby::leases::extend(&mut self.leases, leases);
             if *may_renew {
                 change.mutations.extend(standby::leases::double(&mut self.leases));
             }
         }
-        if self.standby.take_if(|_| after.serves()).is_some() {
+        if after.serves() && self.standby.is_some() {
+            self.standby = None;
             change.mutations.push(Mutation::SetStandby(None));
         }
         self.take_over = Some(after);
@@ -263,7 +281,10 @@ impl Machine {
     fn hand_over(&mut self, claim: &Claim, change: &mut Change) -> Result<Response, Rejection> {
         let is_primary = self.standby.is_none() && !self.is_settling();
         let fits = claim.can_catch_up(self.compacted, self.revision, self.auth.tables.brief());
-        let after = HandOver::after(self.hand_over, claim).filter(|_| is_primary && fits);
+        if !is_primary || !fits {
+            return Err(Rejection::OutOfOrder);
+        }
+        let after = HandOver::after(self.hand_over, claim);
         self.hand_over = Some(after.ok_or(Rejection::OutOfOrder)?);
         let source_bump = self.take_over.and_then(|it| it.source_bump);
         self.standby = Some(Standby { source_bump, ..Standby::of(claim.successor.cluster_id) });
@@ -281,7 +302,8 @@ impl Machine {
         let is_login = matches!(tokens, TokenChange::Issue { .. });
         let rows = self.auth.change_tokens(tokens)?;
         let evictions = if is_login { self.auth.tokens.evictions(&rows) } else { None };
-        store(Ok(rows), change).map(|stored| evictions.map_or(stored, Response::Evictions))
+        let response = store_auth_rows(Ok(rows), change)?;
+        Ok(evictions.map_or(response, Response::Evictions))
     }
 
     fn raise(&mut self, alarm: Alarm, change: &mut Change) -> Response {
@@ -318,8 +340,9 @@ impl Machine {
             MemberChange::Remove { id } => Some(*id),
             _ => None,
         };
-        let now = self.membership.change(member)?;
-        change.mutations.extend(now.map(Mutation::SetMember));
+        if let Some(changed) = self.membership.change(member)? {
+            change.mutations.push(Mutation::SetMember(changed));
+        }
         if let Some(id) = removed {
             change.mutations.push(Mutation::RemoveMember { id });
             if self.alarms.forget(id) {
@@ -364,7 +387,8 @@ impl Machine {
     fn revoke<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
-        (id, limit): (i64, i64),
+        id: i64,
+        limit: i64,
         change: &mut Change,
     ) -> Result<Result<Response, Rejection>, Fault> {
         if !self.leases.contains(id) {
@@ -373,18 +397,21 @@ impl Machine {
         let most = usize::try_from(limit).ok().filter(|most| *most > 0).unwrap_or(usize::MAX);
         let is_over =
             self.write(overlay, change, |writer, _| mvcc::delete::of_lease(writer, id, most))?;
-        change.mutations.push(if is_over {
+        if is_over {
             self.leases.remove(id);
-            Mutation::RemoveLease { id }
+            change.mutations.push(Mutation::RemoveLease { id });
         } else {
             self.leases.set_ending(id);
-            Mutation::SetLease { id, ttl: 0 }
-        });
+            change.mutations.push(Mutation::SetLease { id, ttl: 0 });
+        }
         Ok(Ok(Response::LeaseRevoke))
     }
 }
 
-fn store(rows: Result<Vec<Row>, Rejection>, change: &mut Change) -> Result<Response, Rejection> {
+fn store_auth_rows(
+    rows: Result<Vec<Row>, Rejection>,
+    change: &mut Change,
+) -> Result<Response, Rejection> {
     change.mutations.extend(rows?.into_iter().map(|row| Mutation::Auth(Box::new(row))));
     Ok(Response::Auth)
 }

@@ -31,15 +31,22 @@ pub fn range<V: View>(
     let keys_max = writer.keys_per_part();
     let (mut rows, mut rest) = read_part(writer.view(), &delete.range, keys_max)?;
     let mut count = rows.len() as i64;
-    let Some(first) = rows.first().map(|kv| kv.key.clone()).filter(|_| rest.is_some()) else {
-        for kv in rows {
-            writer.remove(kv.key, kv.version);
+    let first = match rows.first() {
+        Some(kv) if rest.is_some() => kv.key.clone(),
+        // All keys fit in one part, so each is removed by a mutation of its own.
+        Some(_) | None => {
+            for kv in rows {
+                writer.remove(kv.key, kv.version);
+            }
+            return Ok(Deleted { count, previous });
         }
-        return Ok(Deleted { count, previous });
     };
+
     let mut last = first.clone();
     loop {
-        last = rows.last().map_or(last, |kv| kv.key.clone());
+        if let Some(kv) = rows.last() {
+            last = kv.key.clone();
+        }
         record_ends(writer, rows);
         let Some(range) = rest else { break };
         writer.spill()?;
@@ -70,6 +77,7 @@ pub fn of_lease<V: View>(
         }
         return Ok(true);
     }
+
     let mut span = None;
     let mut left = most;
     loop {
@@ -154,7 +162,7 @@ fn read_neighbours(
         found.push(row.to_owned());
         ControlFlow::Continue(())
     })?;
-    Ok(Some(found).filter(|found| found.len() == keys.len()))
+    Ok((found.len() == keys.len()).then_some(found))
 }
 
 fn remove_if_live<V: View>(writer: &mut Writer<'_, '_, V>, key: Bytes) -> Result<(), Fault> {

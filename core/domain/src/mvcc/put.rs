@@ -50,7 +50,10 @@ pub fn write<V: View>(writer: &mut Writer<'_, '_, V>, put: Put) -> Result<Option
         _ => None,
     };
     let previous = if put.prev_kv { old.clone() } else { None };
-    let value = kept.as_ref().map_or(put.value.as_ref(), |version| version.fields().value);
+    let value: &[u8] = match &kept {
+        Some(version) => version.fields().value,
+        None => &put.value,
+    };
     let Fields { create, version, lease, .. } =
         old.as_ref().map(Version::fields).unwrap_or_default();
     let lease = if put.ignore_lease { lease } else { put.lease };

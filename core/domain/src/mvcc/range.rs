@@ -89,6 +89,7 @@ pub fn arrange(
     let mut count = 0;
     let mut passed = 0;
     let mut bytes = 0;
+    // The heap keeps the first `limit` rows so far, and has the last of them on top.
     let mut first = BinaryHeap::new();
     view.scan_at(Order::Ascending, &query.range, at, detail, &mut |row| {
         count += 1;
@@ -112,6 +113,7 @@ pub fn arrange(
     if bytes > bytes_max {
         return Ok(None);
     }
+
     let mut kvs: Vec<_> = first.into_sorted_vec().into_iter().map(|sorted| sorted.kv).collect();
     if query.keys_only && by_value {
         kvs = kvs.iter().map(with_lease_only).collect();

@@ -56,12 +56,10 @@ pub struct Change {
 
 impl Change {
     fn extend_footprint(&mut self) {
-        self.footprint.add(self.mutations.iter().filter_map(|mutation| {
-            if let Mutation::SetLive { key, .. } | Mutation::RemoveLive { key } = mutation {
-                return Some((key, key));
-            }
-            let Mutation::RemoveLiveRange { first, last } = mutation else { return None };
-            Some((first, last))
+        self.footprint.add(self.mutations.iter().filter_map(|mutation| match mutation {
+            Mutation::SetLive { key, .. } | Mutation::RemoveLive { key } => Some((key, key)),
+            Mutation::RemoveLiveRange { first, last } => Some((first, last)),
+            _ => None,
         }));
     }
 }
@@ -78,8 +76,15 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         at: Revision,
     ) -> Self {
         let Revision { main, sub } = at;
-        let (change, first_events) = Default::default();
-        Self { overlay, totals, main, sub, ending_lease: 0, change, first_events }
+        Self {
+            overlay,
+            totals,
+            main,
+            sub,
+            ending_lease: 0,
+            change: Change::default(),
+            first_events: FirstEvents::default(),
+        }
     }
 
     /// The rows as reads inside the transaction see them: with its earlier writes.
@@ -126,7 +131,8 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         self.record_end(key.clone(), old);
         if self.ending_lease != 0 && self.overlay.spill().is_some() {
             // Nothing reads the key again, and the overlay would keep all keys of the lease.
-            return self.change.mutations.push(Mutation::RemoveLive { key });
+            self.change.mutations.push(Mutation::RemoveLive { key });
+            return;
         }
         self.record(Mutation::RemoveLive { key });
     }

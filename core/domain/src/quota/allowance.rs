@@ -36,9 +36,16 @@ impl Allowance {
     /// To be called after each change of the prefix, and before each decision.
     pub fn observe(&mut self, limit: i64, used: Amount) -> Ceiling {
         let Amount { keys, bytes } = used;
-        let first = Excess { bytes, base_bytes: bytes, most_keys: keys, freed_bytes: 0 };
-        self.0 = (bytes > limit).then(|| self.0.map_or(first, |excess| excess.after(limit, used)));
-        Ceiling::above(limit, self.0.map_or(limit, |excess| excess.base_bytes))
+        if bytes <= limit {
+            self.0 = None;
+            return Ceiling::above(limit, limit);
+        }
+        let excess = match self.0 {
+            Some(excess) => excess.after(limit, used),
+            None => Excess { bytes, base_bytes: bytes, most_keys: keys, freed_bytes: 0 },
+        };
+        self.0 = Some(excess);
+        Ceiling::above(limit, excess.base_bytes)
     }
 }
 

@@ -25,7 +25,8 @@ impl Amount {
             return Some((key, Self::of_row(version.as_row_of(key))));
         }
         let Mutation::LogEvent(event) = mutation else { return None };
-        Some((&event.key, -Self::of_row(event.ended.as_ref()?.as_row_of(&event.key))))
+        let ended = event.ended.as_ref()?.as_row_of(&event.key);
+        Some((&event.key, -Self::of_row(ended)))
     }
 
     /// The larger keys and the larger bytes of the two.

@@ -51,9 +51,11 @@ impl Balance {
         let is_above = limit.bytes.is_some_and(|limit| self.used.bytes > limit);
         let growth = if is_above { Growth { total: growth.added, ..growth } } else { growth };
         let within_limit = self.within_limit(limit, growth);
-        match ceiling.filter(|_| growth.added.keys == 0) {
-            Some(ceiling) => within_limit.min(self.within_ceiling(ceiling, growth.added.bytes)),
-            None => within_limit,
+        match ceiling {
+            Some(ceiling) if growth.added.keys == 0 => {
+                within_limit.min(self.within_ceiling(ceiling, growth.added.bytes))
+            }
+            Some(_) | None => within_limit,
         }
     }
 
@@ -73,8 +75,8 @@ impl Balance {
         }
         // A proposal in flight may free the same space, so that counts only without reservations.
         let contested = Limit {
-            keys: limit.keys.filter(|_| self.reserved.keys > 0),
-            bytes: limit.bytes.filter(|_| self.reserved.bytes > 0),
+            keys: if self.reserved.keys > 0 { limit.keys } else { None },
+            bytes: if self.reserved.bytes > 0 { limit.bytes } else { None },
         };
         if contested.allows(self.used + self.reserved, growth.added) {
             Verdict::Fits

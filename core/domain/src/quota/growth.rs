@@ -52,14 +52,14 @@ pub fn growth_in<T>(
     command: &Command,
     prefixes: &Prefixes<T>,
 ) -> Result<ByPrefix<Growth>, Fault> {
-    let put;
-    let branches: [&[Operation]; 2] = if let Command::Txn(txn) = command {
-        [&txn.success, &txn.failure]
-    } else if let Command::Put(it) = command {
-        put = [Operation::Put(it.clone())];
-        [&put, &[]]
-    } else {
-        return Ok(ByPrefix::new());
+    let only_put;
+    let branches: [&[Operation]; 2] = match command {
+        Command::Txn(txn) => [&txn.success, &txn.failure],
+        Command::Put(put) => {
+            only_put = [Operation::Put(put.clone())];
+            [&only_put, &[]]
+        }
+        _ => return Ok(ByPrefix::new()),
     };
     let mut larger = ByPrefix::<Growth>::new();
     for branch in branches {
@@ -68,8 +68,8 @@ pub fn growth_in<T>(
             if added.is_empty() { ByPrefix::new() } else { deleted(view, branch, prefixes)? };
         for (position, mut growth) in added {
             growth.total -= deleted.get(&position).copied().unwrap_or_default();
-            let it = larger.entry(position).or_default();
-            *it = it.max(growth);
+            let largest = larger.entry(position).or_default();
+            *largest = largest.max(growth);
         }
     }
     Ok(larger)
@@ -105,8 +105,8 @@ fn of_puts<T>(
                 let mut larger = ByPrefix::<Growth>::new();
                 for branch in [&nested.success, &nested.failure] {
                     for (position, growth) in of_puts(view, branch, prefixes)? {
-                        let it = larger.entry(position).or_default();
-                        *it = it.max(growth);
+                        let largest = larger.entry(position).or_default();
+                        *largest = largest.max(growth);
                     }
                 }
                 larger.into_iter().for_each(|(position, growth)| add(position, growth));
@@ -148,9 +148,13 @@ fn deleted<T>(
     let mut left = DELETED_KEYS_MAX;
     // As in etcd, a range without an end may contain a put. That is counted as an overwrite.
     let mut written = BTreeSet::new();
-    branch.iter().for_each(|it| it.visit_puts(&mut |put| _ = written.insert(put.key.clone())));
     for operation in branch {
-        if let (Operation::DeleteRange(delete), 1..) = (operation, left) {
+        operation.visit_puts(&mut |put| _ = written.insert(put.key.clone()));
+    }
+    for operation in branch {
+        if left > 0
+            && let Operation::DeleteRange(delete) = operation
+        {
             view.scan(&delete.range, Detail::Heads, &mut |row| {
                 if !written.contains(row.key) && seen.insert(row.modified) {
                     for at in prefixes.positions(row.key) {

@@ -72,9 +72,9 @@ impl Assembler {
 
     /// Takes an event. Returns the part before it, if that is complete.
     pub fn push(&mut self, revision: i64, change: KeyChange) -> Result<Option<Part>, Gap> {
-        let expected = self.revision + i64::from(!self.changes.is_empty());
+        let expected = if self.changes.is_empty() { self.revision } else { self.revision + 1 };
         let part = if revision == self.revision {
-            (self.bytes >= self.part_bytes).then(|| self.take(false))
+            if self.bytes >= self.part_bytes { Some(self.take_part()) } else { None }
         } else if revision == expected {
             self.end()
         } else {
@@ -87,14 +87,17 @@ impl Assembler {
 
     /// A response has ended. Without fragments, no revision continues in the next one.
     pub fn end(&mut self) -> Option<Part> {
-        let part = (!self.changes.is_empty()).then(|| self.take(true))?;
+        if self.changes.is_empty() {
+            return None;
+        }
+        let part = Part { is_last: true, ..self.take_part() };
         self.revision += 1;
         Some(part)
     }
 
-    fn take(&mut self, is_last: bool) -> Part {
+    fn take_part(&mut self) -> Part {
         self.bytes = 0;
-        Part { revision: self.revision, changes: std::mem::take(&mut self.changes), is_last }
+        Part { revision: self.revision, changes: std::mem::take(&mut self.changes), is_last: false }
     }
 }
 

@@ -42,7 +42,9 @@ impl Condenser {
     /// Adds the next puts and single deletes. `view` has the keys before the revision.
     pub fn add(&mut self, view: &impl View, mut part: &[KeyChange]) -> Result<(), Fault> {
         self.compare_with_lease(view, part)?;
-        while let Some((change, rest)) = part.split_first().filter(|_| self.changes.is_some()) {
+        while self.changes.is_some()
+            && let Some((change, rest)) = part.split_first()
+        {
             let extended = self.extend_range(view, part)?;
             if extended > 0 {
                 part = part.get(extended..).unwrap_or_default();
@@ -77,7 +79,10 @@ impl Condenser {
 
     fn compare_with_lease(&mut self, view: &impl View, part: &[KeyChange]) -> Result<(), Fault> {
         if let (Leased::NoChangeYet, Some(first)) = (&self.leased, part.first()) {
-            let version = deleted(first).map(|key| view.live(key)).transpose()?.flatten();
+            let version = match deleted(first) {
+                Some(key) => view.live(key)?,
+                None => None,
+            };
             self.leased = match version.map_or(0, |version| version.fields().lease) {
                 0 => Leased::No,
                 lease => Leased::Yes { lease, count: 0, next: Bytes::new() },
@@ -87,9 +92,13 @@ impl Condenser {
             && !part.is_empty()
         {
             let (keys, _has_more) = view.lease_keys(*lease, next, part.len())?;
-            match keys.last().filter(|_| keys.iter().map(Some).eq(part.iter().map(deleted))) {
-                Some(last) => (*count, *next) = (*count + keys.len() as i64, successor(last)),
-                None => self.leased = Leased::No,
+            let deletes_these_keys = keys.iter().map(Some).eq(part.iter().map(deleted));
+            match keys.last() {
+                Some(last) if deletes_these_keys => {
+                    *count += keys.len() as i64;
+                    *next = successor(last);
+                }
+                Some(_) | None => self.leased = Leased::No,
             }
         }
         Ok(())
@@ -104,9 +113,11 @@ impl Condenser {
             KeyChange::DeleteRange { first, last } => (first, last),
             KeyChange::Put(_) | KeyChange::DeleteLeased { .. } => return Ok(0),
         };
-        let written = self.written.range::<Bytes, _>(last..).next();
+
+        // The range must end before the next key that this revision has put.
+        let next_put = self.written.range::<Bytes, _>(last..).next();
         let keys = part.iter().map_while(deleted);
-        let mut keys = keys.take_while(|key| written.is_none_or(|put| *key < put)).peekable();
+        let mut keys = keys.take_while(|key| next_put.is_none_or(|put| *key < put)).peekable();
         let mut count = 0;
         let mut end = None;
         if keys.peek().is_some_and(|key| *key > last) {
@@ -123,6 +134,7 @@ impl Condenser {
                 }
             })?;
         }
+
         if let Some(last) = end.cloned() {
             let range = KeyChange::DeleteRange { first: first.clone(), last };
             self.bytes_left = (self.bytes_left + change.bytes()).saturating_sub(range.bytes());
@@ -139,8 +151,11 @@ impl Condenser {
         // After a delete in this revision the version is 1.
         let is_first_write = self.written.insert(put.key.clone()) && put.version > 1;
         let old = if is_first_write { view.live(&put.key)? } else { None };
-        let old = old.map(|version| view.whole(version)).transpose()?.map(|old| old.value());
-        let value = put.value.clone().filter(|new| Some(new) != old.as_ref());
+        let old_value = match old {
+            Some(version) => Some(view.whole(version)?.value()),
+            None => None,
+        };
+        let value = put.value.clone().filter(|new| Some(new) != old_value.as_ref());
         Ok(SourcePut { value, ..put.clone() })
     }
 }

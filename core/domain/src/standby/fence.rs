@@ -15,6 +15,7 @@ pub struct Attempt {
     may_raise: bool,
     /// This leader has begun, and has removed no member yet.
     is_intact: bool,
+    /// The source's revision that was copied, and how.
     copied: Option<(i64, Copied)>,
     undoing: Option<Cause>,
     has_cleared: bool,
@@ -246,8 +247,11 @@ impl SourceState {
     pub fn fenced_by(&self) -> Option<u64> {
         let voters = || self.members.iter().filter(|member| !member.is_learner);
         let mut others = voters().filter(|voter| voter.id != self.reporter);
-        let votes = voters().any(|voter| voter.id == self.reporter);
-        others.next().filter(|_| votes && others.next().is_none())?.added_by
+        let is_reporter_voter = voters().any(|voter| voter.id == self.reporter);
+        match (others.next(), others.next()) {
+            (Some(only_other), None) if is_reporter_voter => only_other.added_by,
+            _ => None,
+        }
     }
 
     fn other_standby(&self, own: u64) -> Option<u64> {
@@ -281,7 +285,9 @@ impl SourceState {
         if found.is_empty() && self.leader != self.reporter {
             found.push(Obstacle::NoLeader);
         }
-        found.extend(self.has_other_alarm(own).then_some(Obstacle::OtherAlarm));
+        if self.has_other_alarm(own) {
+            found.push(Obstacle::OtherAlarm);
+        }
         found
     }
 }

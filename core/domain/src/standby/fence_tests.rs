@@ -162,33 +162,33 @@ impl World {
             add(0, &|it| it.step(index, false));
             add(1, &|it| it.step(index, true));
             // A crash, or a change of leader.
-            add(1, &|it| {
-                let crashed = &mut it.standbys[index];
+            add(1, &|world| {
+                let crashed = &mut world.standbys[index];
                 crashed.attempt = Attempt::resumed(crashed.id);
                 crashed.pending = None;
             });
             let Some((step, _)) = standby.pending else { continue };
             // The response is lost, or the request, or the source refuses.
-            add(1, &|it| {
-                it.advance(index, false);
-                it.standbys[index].attempt.record(step, Outcome::Unknown);
+            add(1, &|world| {
+                world.advance(index, false);
+                world.standbys[index].attempt.record(step, Outcome::Unknown);
             });
             for outcome in [Outcome::Unknown, Outcome::Refused] {
-                add(1, &|it| {
-                    it.standbys[index].pending = None;
-                    it.standbys[index].attempt.record(step, outcome);
+                add(1, &|world| {
+                    world.standbys[index].pending = None;
+                    world.standbys[index].attempt.record(step, outcome);
                 });
             }
         }
         for &id in self.etcd.voters.iter().filter(|id| !STANDBYS.contains(id)) {
             let runs = self.etcd.running.contains(&id);
-            add(runs.into(), &|it| {
+            add(runs.into(), &|world| {
                 if runs {
-                    it.etcd.running.remove(&id)
+                    world.etcd.running.remove(&id)
                 } else {
-                    it.etcd.running.insert(id)
+                    world.etcd.running.insert(id)
                 };
-                it.etcd.leader *= u64::from(it.etcd.leader != id);
+                world.etcd.leader *= u64::from(world.etcd.leader != id);
             });
         }
         if self.etcd.commits(self.etcd.leader) {

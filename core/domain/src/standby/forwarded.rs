@@ -14,6 +14,7 @@ const UNANSWERED_MAX: usize = 1 << 16;
 
 #[derive(Debug, Default)]
 pub struct Forwarded {
+    /// A bit for each forwarded revision, by the revision divided by 64.
     words: BTreeMap<i64, u64>,
     /// When the source had which revision, about once per second, oldest first.
     samples: VecDeque<Sample>,
@@ -44,14 +45,19 @@ impl Forwarded {
     pub fn note_source_revision(&mut self, now_ms: i64, revision: i64) {
         self.samples.push_back(Sample { at_ms: now_ms, revision, unanswered: BTreeSet::new() });
         // The newest sample before the window stays, and marks its beginning.
-        while self.samples.get(1).is_some_and(|next| {
-            next.at_ms <= now_ms - WINDOW_MS
-                || next.revision < revision.saturating_sub(REVISIONS_MAX)
-        }) || self.samples.iter().map(|sample| sample.unanswered.len()).sum::<usize>()
-            >= UNANSWERED_MAX
+        let is_before_window = |sample: &Sample| {
+            sample.at_ms <= now_ms - WINDOW_MS
+                || sample.revision < revision.saturating_sub(REVISIONS_MAX)
+        };
+        while self.samples.get(1).is_some_and(is_before_window)
+            || self.unanswered_count() >= UNANSWERED_MAX
         {
             self.samples.pop_front();
         }
+    }
+
+    fn unanswered_count(&self) -> usize {
+        self.samples.iter().map(|sample| sample.unanswered.len()).sum()
     }
 
     pub fn note_write(&mut self, revision: i64) {
@@ -62,8 +68,8 @@ impl Forwarded {
     }
 
     pub fn note_unanswered(&mut self, key_hash: u32) {
-        if let Some(newest) =
-            self.samples.back_mut().filter(|sample| sample.unanswered.len() < UNANSWERED_MAX)
+        if let Some(newest) = self.samples.back_mut()
+            && newest.unanswered.len() < UNANSWERED_MAX
         {
             newest.unanswered.insert(key_hash);
         }
@@ -72,10 +78,13 @@ impl Forwarded {
     pub fn record(&self, now_ms: i64) -> Record {
         let Some(first) = self.samples.front() else { return Record::default() };
         let is_full = self.words.len() == WORDS_MAX;
-        let dropped = self.words.keys().next().filter(|_| is_full).map(|word| (word << 6) - 1);
+        let dropped_until = match self.words.keys().next() {
+            Some(first_word) if is_full => (first_word << 6) - 1,
+            Some(_) | None => 0,
+        };
         let unanswered = self.samples.iter().flat_map(|sample| &sample.unanswered);
         Record {
-            after: first.revision.max(dropped.unwrap_or(0)),
+            after: first.revision.max(dropped_until),
             age_ms: now_ms - first.at_ms,
             words: self.words.clone(),
             unanswered: unanswered.copied().collect(),

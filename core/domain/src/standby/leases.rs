@@ -18,8 +18,12 @@ pub(crate) fn add_named(leases: &mut Leases, revision: &SourceRevision) -> Vec<M
     let known: BTreeMap<_, _> = revision.leases.iter().copied().collect();
     let mut mutations = Vec::new();
     for id in revision.changes.iter().filter_map(KeyChange::as_put).map(|put| put.lease) {
-        if !leases.contains(id) {
-            mutations.extend(set(leases, id, known.get(&id).copied().unwrap_or(UNKNOWN_TTL)));
+        if leases.contains(id) {
+            continue;
+        }
+        let ttl = known.get(&id).copied().unwrap_or(UNKNOWN_TTL);
+        if let Some(mutation) = set(leases, id, ttl) {
+            mutations.push(mutation);
         }
     }
     mutations
@@ -46,7 +50,8 @@ pub(crate) fn update<V: View>(
 /// since the source's snapshot, so none is added or shortened.
 pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutation> {
     let raise = |&(id, ttl): &(i64, i64)| {
-        leases.ttl(id).filter(|own| (1..ttl).contains(own)).and_then(|_| set(leases, id, ttl))
+        let is_shorter = leases.ttl(id).is_some_and(|current| (1..ttl).contains(&current));
+        if is_shorter { set(leases, id, ttl) } else { None }
     };
     granted.iter().filter_map(raise).collect()
 }

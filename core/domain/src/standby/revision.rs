@@ -14,9 +14,13 @@ use crate::{Fault, KeyRange, View};
 /// key. This comes before the first write, because a write cannot be taken back.
 pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<bool, Fault> {
     if let [KeyChange::DeleteLeased { lease, count }] = revision.changes[..] {
-        let first = view.lease_keys(lease, &[], 1)?.0.pop();
-        return Ok(count > 0 && first.map(|key| view.live(&key)).transpose()?.flatten().is_some());
+        let (mut keys, _has_more) = view.lease_keys(lease, &[], 1)?;
+        return match keys.pop() {
+            Some(first) if count > 0 => Ok(view.live(&first)?.is_some()),
+            Some(_) | None => Ok(false),
+        };
     }
+
     // The revision of creation and the version of the keys that earlier changes have written.
     let mut written = BTreeMap::new();
     let mut removed = Spans::default();

@@ -47,7 +47,7 @@ pub fn holds(view: &impl View, compare: &Compare) -> Result<bool, Fault> {
 }
 
 /// The number of rows that the conditions may read. Counting stops when it is more than `most`.
-pub fn rows(rows: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64, Fault> {
+pub fn rows(view: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64, Fault> {
     let mut seen = 0;
     for compare in compares {
         if seen > most {
@@ -55,10 +55,10 @@ pub fn rows(rows: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64
         }
         seen += RANGE_ROWS;
         if !matches!(compare.operand, Operand::Value(_)) {
-            seen += rows.count(&compare.range, At::Now)?;
+            seen += view.count(&compare.range, At::Now)?;
             continue;
         }
-        rows.scan_at(Order::Ascending, &compare.range, At::Now, Detail::Heads, &mut |row| {
+        view.scan_at(Order::Ascending, &compare.range, At::Now, Detail::Heads, &mut |row| {
             let apart_bytes = row.fields().apart.map_or(0, |apart| apart.len);
             seen += 1 + (apart_bytes / ROW_BYTES) as i64;
             if seen > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -105,9 +105,12 @@ impl Bursts {
     pub fn add(&mut self, deletion: &Deletion, time_ms: Option<i64>) {
         let Deletion { ref key, revision, kind, has_lease } = *deletion;
         if has_lease && !self.include_leased {
-            self.leased += u64::from(kind != DeletionKind::Marked);
+            if kind != DeletionKind::Marked {
+                self.leased += 1;
+            }
             return;
         }
+
         let moment = Moment { revision, time_ms };
         let is_continued = self.newest.back().is_some_and(|last| self.continues(last, moment));
         let marked_at = self.forget(key);
@@ -122,6 +125,7 @@ impl Bursts {
         if kind == DeletionKind::Finalized && marked_at.is_some() {
             return;
         }
+
         // Pods are deleted all the time, and would hide the start of an accident in their burst.
         let is_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource(key));
         if !is_continued || (is_container && !self.was_container_last) {
@@ -131,10 +135,13 @@ impl Bursts {
         if kind == DeletionKind::Marked {
             self.remember(key, revision);
         }
+
         let Some(burst) = self.newest.back_mut() else { return };
         burst.last = moment;
         burst.count += 1;
-        burst.terminating += u64::from(kind == DeletionKind::Marked);
+        if kind == DeletionKind::Marked {
+            burst.terminating += 1;
+        }
         if burst.keys.len() < KEYS_NAMED {
             burst.keys.push(shown(key));
         }
@@ -148,10 +155,12 @@ impl Bursts {
     fn continues(&self, burst: &Burst, next: Moment) -> bool {
         let pause = if burst.terminating > 0 { PAUSE_WHILE_TERMINATING } else { PAUSE };
         let is_near = next.revision - burst.last.revision <= pause.revisions;
-        match next.time_ms.zip(burst.last.time_ms).map(|(next, last)| next.abs_diff(last)) {
-            None => is_near,
-            Some(ms) => ms <= pause.ms + self.time_error_ms && (is_near || self.time_error_ms == 0),
-        }
+        let (Some(next_ms), Some(last_ms)) = (next.time_ms, burst.last.time_ms) else {
+            return is_near;
+        };
+        let is_soon = next_ms.abs_diff(last_ms) <= pause.ms + self.time_error_ms;
+        let are_times_exact = self.time_error_ms == 0;
+        is_soon && (is_near || are_times_exact)
     }
 
     fn begin(&mut self, first: Moment) {

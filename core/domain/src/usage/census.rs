@@ -232,7 +232,8 @@ impl Sketch {
 
     fn drop_lighter_half(&mut self) {
         let mut bounds: Vec<_> = self.sums.values().map(|it| it.counted + it.error).collect();
-        self.dropped = *bounds.select_nth_unstable(CAPACITY / 2).1;
+        let (_lighter, median, _heavier) = bounds.select_nth_unstable(CAPACITY / 2);
+        self.dropped = *median;
         self.sums.retain(|_, it| it.counted + it.error > self.dropped);
     }
 

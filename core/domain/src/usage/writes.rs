@@ -61,7 +61,8 @@ impl WriteSample {
 
     /// The time that the rates cover: 60 to 70 seconds, or less after a start.
     pub fn window_ms(&self, now_ms: i64) -> i64 {
-        (now_ms - self.since_ms.max((now_ms / PERIOD_MS - PERIODS) * PERIOD_MS)).max(1000)
+        let oldest_period_ms = (now_ms / PERIOD_MS - PERIODS) * PERIOD_MS;
+        (now_ms - self.since_ms.max(oldest_period_ms)).max(1000)
     }
 
     fn current(&self, now_ms: i64) -> impl Iterator<Item = &Reservoir> {

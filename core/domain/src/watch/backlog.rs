@@ -87,17 +87,17 @@ impl Backlog {
         let mut merged: Option<(CohortId, Cohort)> = None;
         while let Some((&at, &id)) = by_next.range(from..=next).next() {
             by_next.remove(&at);
-            let Some(cohort) = self.cohorts.remove(&id) else { continue };
-            let mut other = (id, cohort);
-            let Some(largest) = &mut merged else {
-                merged = Some(other);
+            let Some(mut other) = self.cohorts.remove(&id) else { continue };
+            let Some((largest_id, largest)) = &mut merged else {
+                merged = Some((id, other));
                 continue;
             };
-            if other.1.watchers.len() > largest.1.watchers.len() {
+            if other.watchers.len() > largest.watchers.len() {
+                *largest_id = id;
                 std::mem::swap(largest, &mut other);
             }
-            self.cohort_of.extend(other.1.watchers.iter().map(|watcher| (*watcher, largest.0)));
-            largest.1.watchers.extend(other.1.watchers);
+            self.cohort_of.extend(other.watchers.iter().map(|watcher| (*watcher, *largest_id)));
+            largest.watchers.extend(other.watchers);
         }
         if let Some((id, cohort)) = merged {
             by_next.insert(next, id);

@@ -37,8 +37,10 @@ impl Pending<'_> {
     /// Includes a previous value that has not been read from the store yet.
     fn bytes(&self, event: &Event) -> usize {
         let written = event.version.as_ref().map_or(0, |version| version.fields.len());
-        let previous = event.previous.as_ref().filter(|_| self.prev_kv);
-        let previous = previous.map_or(0, |version| event.key.len() + version.whole_len());
+        let previous = match &event.previous {
+            Some(version) if self.prev_kv => event.key.len() + version.whole_len(),
+            Some(_) | None => 0,
+        };
         OVERHEAD_BYTES + event.key.len() + written + previous
     }
 
@@ -56,21 +58,32 @@ pub struct Run {
     pub events: Range<usize>,
 }
 
+/// The next event of a watcher. The fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Head {
+    revision: i64,
+    watcher: usize,
+    index: usize,
+}
+
 /// Orders the events of `watchers` by revision, and stops when `space` is used up.
 pub fn interleave(watchers: &[Pending<'_>], space: &mut usize) -> Vec<Run> {
     let head = |watcher: usize, index| {
-        Some(Reverse((watchers.get(watcher)?.revision_at(index)?, watcher, index)))
+        let revision = watchers.get(watcher)?.revision_at(index)?;
+        Some(Reverse(Head { revision, watcher, index }))
     };
     let mut heads: BinaryHeap<_> = (0..watchers.len()).filter_map(|it| head(it, 0)).collect();
     let mut runs = Vec::new();
     while *space > 0
-        && let Some(Reverse((_, watcher, from))) = heads.pop()
+        && let Some(Reverse(Head { watcher, index: from, .. })) = heads.pop()
         && let Some(pending) = watchers.get(watcher)
     {
-        let until = heads.peek().map_or(i64::MAX, |Reverse((revision, ..))| *revision);
+        let until = heads.peek().map_or(i64::MAX, |Reverse(next)| next.revision);
         let end = pending.take(from, until, space);
         runs.push(Run { watcher, events: from..end });
-        heads.extend(head(watcher, end));
+        if let Some(next) = head(watcher, end) {
+            heads.push(next);
+        }
     }
     runs
 }

@@ -27,7 +27,8 @@ struct Node {
 impl RangeIndex {
     pub(super) fn add(&mut self, range: KeyRange, id: GroupId) {
         let Some(node) = &mut self.0 else {
-            let (left, right) = Default::default();
+            let left = Self::default();
+            let right = Self::default();
             let greatest_end = range.end().cloned();
             self.0 = Some(Box::new(Node { range, id, left, right, height: 1, greatest_end }));
             return;
@@ -60,7 +61,9 @@ impl RangeIndex {
         }
         node.left.find(key, found);
         if node.range.start().as_ref() <= key {
-            found.extend(node.range.contains(key).then_some(node.id));
+            if node.range.contains(key) {
+                found.push(node.id);
+            }
             node.right.find(key, found);
         }
     }
@@ -132,10 +135,13 @@ fn right(node: &mut Node) -> &mut RangeIndex {
 impl Node {
     fn update(&mut self) {
         self.height = 1 + self.left.height().max(self.right.height());
-        let children = self.left.0.iter().chain(&self.right.0);
-        let greatest = children.fold(self.range.end(), |end, child| {
-            end.zip(child.greatest_end.as_ref()).map(|(a, b)| a.max(b))
-        });
+        let mut greatest = self.range.end();
+        for child in self.left.0.iter().chain(&self.right.0) {
+            greatest = match (greatest, &child.greatest_end) {
+                (Some(end), Some(child_end)) => Some(end.max(child_end)),
+                _ => None,
+            };
+        }
         if greatest != self.greatest_end.as_ref() {
             self.greatest_end = greatest.cloned();
         }

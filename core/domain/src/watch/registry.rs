@@ -88,7 +88,9 @@ impl Registry {
     /// Replaces `found` by the groups whose range contains `key`.
     pub fn find(&self, key: &[u8], found: &mut Vec<GroupId>) {
         found.clear();
-        found.extend(self.by_key.get(key).into_iter().flatten());
+        if let Some(groups) = self.by_key.get(key) {
+            found.extend(groups);
+        }
         self.ranges.find(key, found);
     }
 }

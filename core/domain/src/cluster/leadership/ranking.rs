@@ -28,8 +28,10 @@ impl Speed {
     }
 
     pub fn is_more_throttled(self, other: Self) -> bool {
-        let both = self.throttled_permille.zip(other.throttled_permille);
-        both.is_some_and(|(own, other)| own >= THROTTLED_PERMILLE.max(other.saturating_mul(FAR)))
+        match (self.throttled_permille, other.throttled_permille) {
+            (Some(own), Some(other)) => own >= THROTTLED_PERMILLE.max(other.saturating_mul(FAR)),
+            _ => false,
+        }
     }
 
     /// Members that are equally slow are not degraded, because no transfer would help.

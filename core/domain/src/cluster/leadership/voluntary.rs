@@ -81,8 +81,10 @@ impl Policy {
         let due = self.for_slowness(facts, now_ms).or_else(|| self.for_priority(facts, now_ms));
         let Some(transfer) = due else { return Decision::Stay };
         let remaining_ms = facts.backoff.remaining_ms(now_ms, self.minute_ms);
-        let backoff = (remaining_ms > 0).then_some(Obstacle::Backoff { remaining_ms });
-        match backoff.or(facts.work) {
+        if remaining_ms > 0 {
+            return Decision::Postpone(transfer, Obstacle::Backoff { remaining_ms });
+        }
+        match facts.work {
             Some(obstacle) => Decision::Postpone(transfer, obstacle),
             None => Decision::Transfer(transfer),
         }
@@ -108,8 +110,10 @@ impl Policy {
             // Throttling also pauses syncs, so it is the likelier cause if both figures are high.
             let reason = if facts.speed.is_more_throttled(other) {
                 Reason::CpuThrottled
+            } else if facts.speed.has_slower_disk(other) {
+                Reason::SlowDisk
             } else {
-                facts.speed.has_slower_disk(other).then_some(Reason::SlowDisk)?
+                return None;
             };
             Some(Transfer { to: candidate.id, reason })
         })

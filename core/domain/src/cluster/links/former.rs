@@ -45,8 +45,8 @@ pub fn former_urls(start: &Start<'_>) -> FormerUrls {
     let Start { id, list, advertised, last_former_urls, .. } = *start;
     // A pod's settings follow its StatefulSet, and it may have joined a cluster of copies.
     let has_known_url = shares_place(start.last_advertised, advertised)
-        || !start.is_pod
-            && (shares_place(start.aliases, list.urls_of(id)) || names_own_cluster(start));
+        || (!start.is_pod
+            && (shares_place(start.aliases, list.urls_of(id)) || names_own_cluster(start)));
     if !has_known_url && list.members.is_empty() {
         return FormerUrls::All;
     }
@@ -55,13 +55,14 @@ pub fn former_urls(start: &Start<'_>) -> FormerUrls {
             list.members.values().flat_map(|it| it.listed.clone()).collect(),
         );
     }
+
     // Earlier releases did not store the directory's own URL. But copies that have published their
     // URLs have another member to dial.
     let mut others = list.members.iter().filter(|(other, _)| **other != id);
     let has_member_to_dial = others
         .any(|(_, it)| !it.configured.is_empty() || !shares_place(&it.listed, last_former_urls));
     let is_back = shares_place(advertised, last_former_urls)
-        || !list.members.is_empty() && !has_member_to_dial;
+        || (!list.members.is_empty() && !has_member_to_dial);
     FormerUrls::Listed(if is_back { Vec::new() } else { last_former_urls.to_vec() })
 }
 
@@ -70,8 +71,8 @@ pub fn former_urls(start: &Start<'_>) -> FormerUrls {
 fn names_own_cluster(start: &Start<'_>) -> bool {
     let mut others = start.list.members.iter().filter(|(id, _)| **id != start.id);
     shares_place(start.advertised, start.first_urls)
-        || others.any(|(_, it)| {
-            shares_place(&it.configured, &it.listed)
-                || shares_place(&it.configured, start.first_urls)
+        || others.any(|(_, entry)| {
+            shares_place(&entry.configured, &entry.listed)
+                || shares_place(&entry.configured, start.first_urls)
         })
 }

@@ -140,15 +140,14 @@ impl View {
         let agrees = |(id, entry): (&u64, &Entry)| {
             let own: &[String] = if *id == self.own.id { &self.own.advertised } else { &[] };
             let known = [&self.listed_urls(*id), &entry.configured, own].concat();
-            found
-                .list
-                .members
-                .get(id)
-                .map_or(*id != self.own.id, |it| shares_place(&it.listed, &known))
+            match found.list.members.get(id) {
+                Some(theirs) => shares_place(&theirs.listed, &known),
+                None => *id != self.own.id,
+            }
         };
         let is_listed = is_among(url, found.list.urls_of(found.id));
-        let is_member =
-            found.list.members.is_empty() || is_listed && self.own.list.members.iter().all(agrees);
+        let is_member = found.list.members.is_empty()
+            || (is_listed && self.own.list.members.iter().all(agrees));
         if is_member { Ok(()) } else { Err(Refusal::OtherCluster) }
     }
 
@@ -184,14 +183,15 @@ impl View {
         if found.keeps_urls && !self.has_missed_move(found) {
             return Err(Refusal::NotMoved);
         }
-        if found.log_end.1 < acknowledged {
+        let (_last_term, last_index) = found.log_end;
+        if last_index < acknowledged {
             return Err(Refusal::Outdated);
         }
         if found.log_end > self.own.log_end {
             return Err(Refusal::OtherCluster);
         }
         let mut links = self.others.iter().filter_map(|it| it.members.get(&found.id));
-        if links.any(|it| ![0, found.boot].contains(&it.linked_boot)) {
+        if links.any(|it| it.linked_boot != 0 && it.linked_boot != found.boot) {
             return Err(Refusal::StillRuns);
         }
         // Once it is the member, it trusts the processes at the URLs of its list and its settings.

@@ -123,12 +123,12 @@ impl World {
     fn connect(&self, rules: Rules, is_reversed: bool) -> Links {
         type Inputs = (Vec<Option<Directory>>, Rules, bool);
         thread_local!(static KNOWN: RefCell<HashMap<Inputs, Links>> = RefCell::default());
-        let relevant = |it: &Directory| {
-            it.process.map(|_| Directory {
+        let relevant = |directory: &Directory| {
+            directory.process.map(|_| Directory {
                 is_of_cluster: true,
                 is_complete: true,
                 advertised: 0,
-                ..*it
+                ..*directory
             })
         };
         let inputs = (self.directories.iter().map(relevant).collect(), rules, is_reversed);

@@ -38,21 +38,11 @@ impl Facts {
         let disk = &mut self.disk;
         match step {
             StartStep::KeepDamaged => disk.rejoin = None,
-            StartStep::SetAside(_) => {
-                let Disk { is_restoring, has_guard, has_etcd_data, request, .. } = *disk;
-                let is_joining = true;
-                let is_promoted = disk.rejoin == Some(Rejoin::Promoted);
-                *disk = Disk {
-                    is_restoring,
-                    has_guard,
-                    has_etcd_data,
-                    request,
-                    is_joining,
-                    to_promote: if is_promoted { ToPromote::Aside } else { ToPromote::Nowhere },
-                    ..Disk::default()
-                };
+            StartStep::SetAside(_) => *disk = after_setting_aside(disk),
+            StartStep::DiscardUnfinished => {
+                disk.data = Data::None;
+                disk.is_restored = false;
             }
-            StartStep::DiscardUnfinished => (disk.data, disk.is_restored) = (Data::None, false),
             StartStep::FinishCreation => disk.is_creating = false,
             StartStep::Migrate => disk.data = Data::Member,
             StartStep::Guard => disk.has_guard = true,
@@ -64,7 +54,10 @@ impl Facts {
                 disk.is_restoring = false;
                 disk.omits_peers = false;
             }
-            StartStep::Agree(list) => (disk.agreed, disk.has_agreed_names) = (list.clone(), true),
+            StartStep::Agree(list) => {
+                disk.agreed = list.clone();
+                disk.has_agreed_names = true;
+            }
             StartStep::MarkJoining => disk.is_joining = true,
             StartStep::BeginPromotion => disk.rejoin = Some(Rejoin::Promoted),
             StartStep::Join(_)
@@ -99,5 +92,19 @@ impl Facts {
             }
             _ => {}
         }
+    }
+}
+
+fn after_setting_aside(disk: &Disk) -> Disk {
+    let Disk { is_restoring, has_guard, has_etcd_data, request, .. } = *disk;
+    let is_promoted = disk.rejoin == Some(Rejoin::Promoted);
+    Disk {
+        is_restoring,
+        has_guard,
+        has_etcd_data,
+        request,
+        is_joining: true,
+        to_promote: if is_promoted { ToPromote::Aside } else { ToPromote::Nowhere },
+        ..Disk::default()
     }
 }

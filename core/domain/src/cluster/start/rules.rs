@@ -61,7 +61,8 @@ fn make_readable(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     }
 }
 
-/// Only beside data: release c39ef61 refuses an empty directory with an unknown file.
+/// The guard is only created beside data, because release c39ef61 refuses an empty directory with
+/// an unknown file.
 fn guard(Facts { disk, known, .. }: &Facts) -> Option<StartStep> {
     let is_due = disk.data == Data::Member && !disk.has_guard;
     (is_due && !known.has_tried_guard).then_some(StartStep::Guard)
@@ -133,7 +134,10 @@ fn find_cluster(facts: &Facts) -> Option<StartStep> {
         let is_due = facts.wishes.pod.is_some() && !facts.known.has_checked_cluster;
         return is_due.then_some(StartStep::CheckCluster);
     }
-    Some(without_data(facts)).filter(|step| !matches!(step, StartStep::Create(_)))
+    match without_data(facts) {
+        StartStep::Create(_) => None,
+        step => Some(step),
+    }
 }
 
 fn without_data(facts: &Facts) -> StartStep {
@@ -165,7 +169,8 @@ fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
 
 fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
     let Some(Listed { own, members }) = &known.listed else { return StartStep::AskListed };
-    let has_cluster = members.iter().flat_map(|(_, it)| it).any(|it| it.cluster_id != 0);
+    let has_cluster =
+        members.iter().filter_map(|(_, response)| response.as_ref()).any(|it| it.cluster_id != 0);
     match bootstrap::next(*own, members) {
         bootstrap::BootstrapStep::Wait(reason) => StartStep::Wait(Wait::Bootstrap(reason)),
         bootstrap::BootstrapStep::Join => StartStep::Join(Vec::new()),
@@ -216,7 +221,7 @@ fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
     }
 }
 
-/// Before a forced recovery: the snapshot has the members that the recovery removes.
+/// This precedes a forced recovery, because the snapshot has the members that the recovery removes.
 fn install(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     (disk.data == Data::Member && disk.has_snapshot).then_some(StartStep::Install)
 }
@@ -225,13 +230,13 @@ fn force(facts: &Facts) -> Option<StartStep> {
     (facts.is_forcing() && !facts.known.has_forced).then_some(StartStep::Force)
 }
 
-/// After a forced recovery, because without it the markers still apply.
+/// This follows a forced recovery, because without it the markers still apply.
 fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     (disk.differs || disk.is_damaged || disk.is_duplicate).then_some(StartStep::ClearMarkers)
 }
 
-/// After the recovery, so that a crash repeats it, and before the member serves, so that no later
-/// start does.
+/// This follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
+/// later start repeats it.
 fn record(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if wishes.force > disk.forced {
         Some(StartStep::RecordForce)
@@ -244,8 +249,8 @@ fn record(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     }
 }
 
-/// Last, so that data which differs or is incomplete is never promoted. The new cluster has another
-/// id, so the setting works once.
+/// This rule is the last, so that data which differs or is incomplete is never promoted. The new
+/// cluster has another id, so the setting works once.
 fn begin_promotion(facts: &Facts) -> Option<StartStep> {
     let is_due = facts.disk.has_served() && to_promote(facts) == ToPromote::InUse;
     is_due.then_some(StartStep::BeginPromotion)

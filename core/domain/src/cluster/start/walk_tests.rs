@@ -164,11 +164,11 @@ fn interrupted(before: &World, step: &StartStep, done: &World) -> Vec<World> {
         | StartStep::Copy
         | StartStep::Promote => vec![
             with(before, &|it| it.is_restoring |= is_restoring),
-            with(before, &|it| {
-                it.data = Data::Unfinished;
-                it.is_creating = true;
-                it.is_restoring = is_restoring;
-                it.is_restored = is_restoring;
+            with(before, &|disk| {
+                disk.data = Data::Unfinished;
+                disk.is_creating = true;
+                disk.is_restoring = is_restoring;
+                disk.is_restored = is_restoring;
             }),
             with(done, &|it| (it.is_creating, it.is_restoring) = (true, is_restoring)),
         ],
@@ -257,14 +257,14 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
     if disk.data == Data::Member && !disk.is_creating {
         changes.push(|it| it.disk.data = Data::Unusable);
         // The operator deletes `IDENTITY`, `state/` and `log/`.
-        changes.push(|it| {
-            it.disk.data = Data::None;
-            it.disk.is_restored = false;
-            it.disk.omits_peers = false;
-            if it.disk.to_promote == ToPromote::InUse {
-                it.disk.to_promote = ToPromote::Nowhere;
+        changes.push(|world| {
+            world.disk.data = Data::None;
+            world.disk.is_restored = false;
+            world.disk.omits_peers = false;
+            if world.disk.to_promote == ToPromote::InUse {
+                world.disk.to_promote = ToPromote::Nowhere;
             }
-            *it = World { disk: it.disk.clone(), ..World::default() };
+            *world = World { disk: world.disk.clone(), ..World::default() };
         });
     }
     if is_pod && disk.data == Data::Unusable && !disk.is_setting_aside {
@@ -308,10 +308,10 @@ fn all_wishes(is_pod: bool) -> Vec<Wishes> {
             all.push(Wishes { force, force_needs_data, only_joins, follows, lists_others, pod });
         }
     }
-    let others = all.iter().filter(|it| it.force < 2).flat_map(|&it| {
-        let promoting = it.pod.filter(|pod| it.only_joins && !pod.restores);
+    let others = all.iter().filter(|it| it.force < 2).flat_map(|&wishes| {
+        let promoting = wishes.pod.filter(|pod| wishes.only_joins && !pod.restores);
         let pod = promoting.map(|pod| Pod { promotes: true, ..pod });
-        [Some(Wishes { follows: true, ..it }), pod.map(|_| Wishes { pod, ..it })]
+        [Some(Wishes { follows: true, ..wishes }), pod.map(|_| Wishes { pod, ..wishes })]
     });
     all.extend(Vec::from_iter(others.flatten()));
     all

@@ -39,10 +39,12 @@ pub fn resign(place: &Place) -> Txn {
 /// Deletes the key, if it still has this place and one of `ahead` exists. No call can have been
 /// told that such a key holds the lock.
 pub fn withdraw(place: &Place, ahead: &[Place]) -> Txn {
-    let nothing = Txn { compare: Vec::new(), success: Vec::new(), failure: Vec::new() };
-    let or_else =
-        |other, older| when(older, Operation::Txn(resign(place)), vec![Operation::Txn(other)]);
-    ahead.iter().fold(nothing, or_else)
+    // Each place ahead wraps the transaction so far, which becomes its failure branch.
+    let mut txn = Txn { compare: Vec::new(), success: Vec::new(), failure: Vec::new() };
+    for older in ahead {
+        txn = when(older, Operation::Txn(resign(place)), vec![Operation::Txn(txn)]);
+    }
+    txn
 }
 
 pub fn delete(key: Bytes) -> DeleteRange {

@@ -43,11 +43,18 @@ enum State {
 /// What happens while the store is read.
 #[derive(Debug, Default)]
 struct Backlog {
-    /// Revision, key, and create revision; `None` for a delete.
-    changes: Vec<(i64, Bytes, Option<i64>)>,
+    changes: Vec<Change>,
     bytes: usize,
     /// Changes up to this revision are missing.
     gap: i64,
+}
+
+#[derive(Debug)]
+struct Change {
+    at: i64,
+    key: Bytes,
+    /// The key's create revision; `None` for a delete.
+    create: Option<i64>,
 }
 
 /// What an observer is told next.
@@ -78,8 +85,10 @@ impl Mirror {
     /// before it began, or are the present one.
     pub fn news(&self, seen: i64, floor: i64) -> Option<News> {
         let is_new = |kv: &&KeyValue| kv.version.modified.main > seen.max(floor);
-        let leads = || self.queue.first().filter(|_| self.changed_at > seen).cloned();
-        self.recent.iter().find(is_new).cloned().map(News::Put).or_else(|| leads().map(News::Leads))
+        if let Some(kv) = self.recent.iter().find(is_new) {
+            return Some(News::Put(kv.clone()));
+        }
+        if self.changed_at > seen { self.queue.first().cloned().map(News::Leads) } else { None }
     }
 
     /// Must be called before the store is read: the changes from then on are kept.
@@ -100,7 +109,7 @@ impl Mirror {
         self.first_since = revision;
         self.changed_at = revision;
         self.queue.trim(bytes_max);
-        for (at, key, create) in backlog.changes {
+        for Change { at, key, create } in backlog.changes {
             self.change(at, &key, create, bytes_max);
         }
         if self.queue.is_exhausted() {
@@ -138,7 +147,9 @@ impl Mirror {
         let has_changed = self.change(at, key, create, bytes_max);
         if self.queue.is_exhausted() {
             self.invalidate();
-        } else if let Some(version) = event.version.as_ref().filter(|_| has_changed && is_observed)
+        } else if has_changed
+            && is_observed
+            && let Some(version) = &event.version
         {
             self.remember(key, version);
         }
@@ -149,13 +160,13 @@ impl Mirror {
         if at <= self.read_at {
             return false;
         }
-        let is_first = |queue: &Queue| queue.first().is_some_and(|first| first.key == key);
-        let was_first = is_first(&self.queue);
+        let leads = |queue: &Queue| queue.first().is_some_and(|first| first.key == key);
+        let was_first = leads(&self.queue);
         match create {
             Some(create) => self.queue.insert(key, create, bytes_max),
             None => self.queue.remove(key),
         }
-        let is_first = is_first(&self.queue);
+        let is_first = leads(&self.queue);
         if was_first != is_first {
             self.first_since = at;
         }
@@ -187,7 +198,7 @@ impl Mirror {
 impl Backlog {
     fn push(&mut self, at: i64, key: &Bytes, create: Option<i64>) {
         self.bytes += key.len() + OVERHEAD_BYTES;
-        self.changes.push((at, detached(key), create));
+        self.changes.push(Change { at, key: detached(key), create });
         if self.bytes > BACKLOG_BYTES_MAX {
             *self = Self { gap: at, ..Self::default() };
         }

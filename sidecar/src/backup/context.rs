@@ -43,7 +43,11 @@ impl RetentionGate {
     /// the gate was closed before or meanwhile.
     pub(super) fn pass<T>(&self, retention: impl FnOnce() -> T) -> Option<T> {
         let _running = self.running.lock();
-        (!self.is_closed()).then(retention).filter(|_| !self.is_closed())
+        if self.is_closed() {
+            return None;
+        }
+        let result = retention();
+        if self.is_closed() { None } else { Some(result) }
     }
 
     pub(super) fn is_closed(&self) -> bool {

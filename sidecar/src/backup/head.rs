@@ -1,4 +1,4 @@
-//! The newest that the object store has of a timeline.
+//! The newest objects of a timeline in the object store.
 
 use metastore_backups::{
     Archive, BackupName, ErrorKind, Heartbeat, Id, Manifest, Position, Recipients, Result,
@@ -10,15 +10,16 @@ const AHEAD_MAX_MS: i64 = 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// Of the timeline, by index.
+    /// The backups of the timeline, ordered by index.
     pub backups: Vec<BackupName>,
     pub segment: Option<SegmentName>,
     pub heartbeat: Option<Heartbeat>,
-    /// `None`: there is no backup, or the manifest that the log would follow is damaged.
+    /// The entry after which the next segment begins. `None` if there is no backup, or if the
+    /// manifest that the log would follow is damaged.
     pub tip: Option<Tip>,
     /// The last backup. It may be ahead of the log.
     pub last: Option<Tip>,
-    /// Of all timelines.
+    /// The newest of all timelines in the object store, which may be another than this one.
     pub newest_timeline: Option<Id>,
 }
 
@@ -27,9 +28,9 @@ pub struct Head {
 pub struct Tip {
     pub timeline: Id,
     pub position: Position,
-    /// Only of a backup. The checksum of an entry covers its term, but a backup may lack it.
+    /// Set only for a backup. The checksum of an entry covers its term, but a backup may lack it.
     pub term: Option<u64>,
-    /// Only of a backup that ends with an empty entry.
+    /// Set only for a backup that ends with an empty entry.
     pub last_with_data: Option<Position>,
     pub revision: i64,
     /// The number of the next segment.
@@ -37,15 +38,17 @@ pub struct Tip {
 }
 
 impl Head {
-    /// Of `timeline`, or of the newest one. `before` keeps the listings short.
+    /// Reads the head of `timeline`, or else of the newest timeline. `before` is the result of an
+    /// earlier call, and keeps the listings short.
     pub fn read(archive: &Archive, timeline: Option<Id>, before: &Self) -> Result<Self> {
         let mut backups = archive.backups()?;
         archive.read_clock();
         let newest_timeline = backups.last().map(|it| it.timeline);
         backups.retain(|it| Some(it.timeline) == timeline.or(newest_timeline));
-        let Some((first, last)) = backups.first().zip(backups.last()) else {
+        let (Some(first), Some(last)) = (backups.first(), backups.last()) else {
             return Ok(Self { newest_timeline, ..Self::default() });
         };
+
         let segment = archive.last_segment(first.timeline, before.segment)?;
         let now_ms = archive.clocks().now().other_ms();
         let known = before.heartbeat.filter(|it| is_past(it.until_ms, now_ms));
@@ -55,9 +58,9 @@ impl Head {
             None if before.backups.first() == Some(first) && before.segment.is_none() => before.tip,
             None => Tip::read(archive, first)?,
         };
-        let last = match before.last.filter(|_| before.backups.last() == Some(last)) {
-            Some(known) => Some(known),
-            None => Tip::read(archive, last)?,
+        let last = match before.last {
+            Some(known) if before.backups.last() == Some(last) => Some(known),
+            _ => Tip::read(archive, last)?,
         };
         Ok(Self { backups, segment, heartbeat, tip, last, newest_timeline })
     }
@@ -67,7 +70,9 @@ impl Head {
     }
 
     pub fn revision(&self) -> i64 {
-        self.tip.into_iter().chain(self.last).map(|it| it.revision).max().unwrap_or_default()
+        let of_log = self.tip.map(|it| it.revision);
+        let of_last_backup = self.last.map(|it| it.revision);
+        of_log.max(of_last_backup).unwrap_or_default()
     }
 
     /// `now_ms` is by the object store's clock, as the times of backups are.
@@ -113,17 +118,18 @@ impl Tip {
     }
 
     fn read(archive: &Archive, name: &BackupName) -> Result<Option<Self>> {
-        let of = |manifest: Manifest| Self {
+        let manifest: Manifest = match archive.manifest(name) {
+            Ok(manifest) => manifest,
+            Err(error) if error.kind == ErrorKind::Damaged => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Self {
             timeline: name.timeline,
             position: manifest.position(),
             term: Some(manifest.term),
             last_with_data: manifest.last_with_data,
             revision: name.revision,
             next_number: 0,
-        };
-        match archive.manifest(name) {
-            Err(error) if error.kind == ErrorKind::Damaged => Ok(None),
-            manifest => manifest.map(of).map(Some),
-        }
+        }))
     }
 }

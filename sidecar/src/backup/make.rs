@@ -10,7 +10,7 @@ use metastore_messages::admin::HeldCheckpoint;
 use metastore_settings::BackupSettings;
 
 use super::head::Head;
-use super::member::Member;
+use super::member::{Consistency, Member};
 use super::relation::{Relation, entry, relation};
 use super::state::LACKS_RECIPIENTS;
 
@@ -39,9 +39,22 @@ pub struct Job<'a> {
     pub is_full: bool,
 }
 
+/// How a [`Job`] has ended.
+pub struct Outcome {
+    pub manifest: Result<Manifest>,
+    /// A failed backup may have uploaded some, too.
+    pub uploaded_bytes: u64,
+}
+
+/// The timeline in which a backup is stored.
+struct Placement {
+    timeline: Id,
+    /// The object store has another history than the member.
+    is_fork: bool,
+}
+
 impl Job<'_> {
-    /// Also returns the uploaded bytes, which a failed backup has too.
-    pub fn run(self) -> (Result<Manifest>, u64) {
+    pub fn run(self) -> Outcome {
         let mut uploaded_bytes = 0;
         loop {
             let body_bytes_max = self.archive.body_bytes_max();
@@ -52,9 +65,10 @@ impl Job<'_> {
                 uploaded_bytes += upload.uploaded_bytes();
                 made
             });
-            // Otherwise a proxy has refused a piece, and smaller ones may pass.
-            if made.is_ok() || self.archive.body_bytes_max() == body_bytes_max {
-                return (made, uploaded_bytes);
+            // The limit shrinks when a proxy refuses a piece, and smaller ones may pass.
+            let may_retry = made.is_err() && self.archive.body_bytes_max() != body_bytes_max;
+            if !may_retry {
+                return Outcome { manifest: made, uploaded_bytes };
             }
         }
     }
@@ -65,17 +79,20 @@ impl Job<'_> {
         if self.is_full || damage.is_some() {
             upload.reuse_nothing();
         }
+
         self.archive.read_clock();
         let before = self.archive.clocks().now();
-        let is_current = self.member.read_log(u64::MAX, true)?.is_linearized();
+        let is_current = self.member.read_log(u64::MAX, Consistency::Linearizable)?.is_linearized();
         let checkpoint = self.member.checkpoint(&mut || upload.renew())?;
         let time = is_current.then(|| self.time_of(checkpoint.held(), before));
+
         let head = Head::read(self.archive, self.timeline, &self.head)?;
         if !head.accepts(&self.settings.recipients) {
             return Err(Error::new(ErrorKind::Usage, LACKS_RECIPIENTS));
         }
-        let (timeline, is_fork) = self.timeline(&head, is_current)?;
+        let Placement { timeline, is_fork } = self.placement(&head, is_current)?;
         let manifest = self.describe(checkpoint.held(), timeline, time)?;
+
         for file in &checkpoint.held().files {
             let end_hash = hex(&file.end_hash);
             if !upload.reuse(&file.name, file.bytes, &end_hash) {
@@ -83,6 +100,7 @@ impl Job<'_> {
             }
         }
         upload.flush()?;
+
         self.check_unchanged(&head, timeline)?;
         checkpoint.check()?;
         drop(checkpoint);
@@ -93,7 +111,8 @@ impl Job<'_> {
         Ok(manifest)
     }
 
-    /// By core's clock. The other clock is the object store's, which showed `before` just earlier.
+    /// The time of the checkpoint, by core's clock and by that of the object store. `before` was
+    /// read just before the checkpoint was made.
     fn time_of(&self, held: &HeldCheckpoint, before: Reading) -> Reading {
         let after = self.archive.clocks().now();
         let store_ms = held.unix_ms.saturating_add(after.skew_ms);
@@ -103,10 +122,11 @@ impl Job<'_> {
     /// Fails if another history has taken the place of this backup during the upload.
     fn check_unchanged(&self, before: &Head, timeline: Id) -> Result<()> {
         let head = Head::read(self.archive, before.timeline(), before)?;
-        let is_taken = match before.timeline() == Some(timeline) {
-            true => relation(self.member, &head)? == Relation::Differs,
+        let is_taken = if before.timeline() == Some(timeline) {
+            relation(self.member, &head)? == Relation::Differs
+        } else {
             // The other timeline may have later writes, which this one would hide.
-            false => head.newest_timeline != before.newest_timeline,
+            head.newest_timeline != before.newest_timeline
         };
         if is_taken {
             Err(unavailable("another backup was stored meanwhile: try again"))
@@ -159,12 +179,16 @@ impl Job<'_> {
         })
     }
 
-    /// `None` if the log does not have it any more. The store has an entry a moment before core
-    /// counts it as applied.
+    /// The entry at `index`, or `None` if the log no longer has it. It waits, because the store has
+    /// an entry a moment before core counts it as applied.
     fn applied_entry(&self, index: u64) -> Result<Option<Entry>> {
         let applied = self.wait_for(|| {
-            let read = self.member.read_log(index, false)?;
-            Ok((read.applied_index >= index).then(|| read.entries.into_iter().next().map(entry)))
+            let read = self.member.read_log(index, Consistency::Local)?;
+            if read.applied_index < index {
+                return Ok(None);
+            }
+            let found = read.entries.into_iter().next().map(entry);
+            Ok(Some(found))
         })?;
         let behind = "core has not applied the newest entry of its checkpoint: try again";
         applied.ok_or_else(|| unavailable(behind))
@@ -182,16 +206,21 @@ impl Job<'_> {
         Ok(None)
     }
 
-    /// That of `head` if the member's log continues it, and otherwise a new one. Also returns
-    /// whether `head` is of another history.
-    fn timeline(&self, head: &Head, is_current: bool) -> Result<(Id, bool)> {
+    /// The timeline of `head` if the member's log continues it, and otherwise a new one.
+    fn placement(&self, head: &Head, is_current: bool) -> Result<Placement> {
         let mut is_fork = false;
-        if let Some(tip) = head.tip.filter(|_| self.settings.stores_log()) {
-            let known =
-                || Ok(Some(relation(self.member, head)?).filter(|it| *it != Relation::Behind));
+        if let Some(tip) = head.tip
+            && self.settings.stores_log()
+        {
+            let caught_up = self.wait_for(|| match relation(self.member, head)? {
+                Relation::Behind => Ok(None),
+                known => Ok(Some(known)),
+            })?;
             let lags = "this member lags behind the stored log: back up another one";
-            match self.wait_for(known)?.ok_or_else(|| unavailable(lags))? {
-                Relation::Continues => return Ok((tip.timeline, false)),
+            match caught_up.ok_or_else(|| unavailable(lags))? {
+                Relation::Continues => {
+                    return Ok(Placement { timeline: tip.timeline, is_fork: false });
+                }
                 relation => is_fork = relation == Relation::Differs,
             }
         }
@@ -202,9 +231,10 @@ impl Job<'_> {
                 another member, or set another METASTORE_BACKUP_URL",
             ));
         }
-        Ok((next_timeline(head.newest_timeline, self.tag), is_fork))
+        Ok(Placement { timeline: next_timeline(head.newest_timeline, self.tag), is_fork })
     }
 
+    /// Repeats `attempt` until it returns `Some`, or [`CATCH_UP_WITHIN`] has passed.
     fn wait_for<T>(&self, attempt: impl Fn() -> Result<Option<T>>) -> Result<Option<T>> {
         let clocks = self.archive.clocks();
         let started = self.archive.clocks().monotonic();

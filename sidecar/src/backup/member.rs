@@ -5,10 +5,18 @@ use std::io::Read;
 use metastore_backups::Result;
 use metastore_messages::admin::{HeldCheckpoint, ReadLogResponse};
 
+/// How current a read of the log must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consistency {
+    /// The member responds with what it has applied so far.
+    Local,
+    /// The member first tries to apply every acknowledged write.
+    Linearizable,
+}
+
 /// The log of a member.
 pub trait Log {
-    /// With `linearizable`, the member first tries to apply every acknowledged write.
-    fn read_log(&self, from_index: u64, linearizable: bool) -> Result<ReadLogResponse>;
+    fn read_log(&self, from_index: u64, consistency: Consistency) -> Result<ReadLogResponse>;
 }
 
 pub trait Member: Log + Send + Sync {

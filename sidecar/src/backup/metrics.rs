@@ -11,8 +11,11 @@ use crate::metrics::families::{BACKUP_PREFIX, VALID};
 pub struct BackupMetrics {
     enabled: Gauge,
     is_uploader: Gauge,
-    /// Without labels. They are absent until the object store was read, and 0 if it has none.
-    times: [GaugeVec; 3],
+    // The three times are vectors without labels, so that they can be absent until the object
+    // store was read. A time that the object store lacks is 0.
+    backup_time: GaugeVec,
+    log_time: GaugeVec,
+    verified_time: GaugeVec,
     failures: IntCounterVec,
     pub(super) uploaded_bytes: IntCounter,
 }
@@ -21,7 +24,7 @@ impl Default for BackupMetrics {
     fn default() -> Self {
         let opts = |name: &str, help: &str| Opts::new(format!("{BACKUP_PREFIX}{name}"), help);
         let gauge = |name, help| Gauge::with_opts(opts(name, help)).expect(VALID);
-        let time = |(name, help)| {
+        let time = |name, help| {
             GaugeVec::new(opts(&format!("{name}_timestamp_seconds"), help), &[]).expect(VALID)
         };
         let failures = opts("failures_total", "Failed attempts of this member, by kind.");
@@ -36,29 +39,34 @@ impl Default for BackupMetrics {
                 "is_uploader",
                 "Whether this member uploads the log, or without a log the backups.",
             ),
-            times: [
-                ("last_success", "The time of the newest backup; 0 if there is none."),
-                ("log_last_success", "The time until which every write is stored."),
-                ("last_verified", "When `metastore-core verify` last succeeded; 0 if never."),
-            ]
-            .map(time),
+            backup_time: time("last_success", "The time of the newest backup; 0 if there is none."),
+            log_time: time("log_last_success", "The time until which every write is stored."),
+            verified_time: time(
+                "last_verified",
+                "When `metastore-core verify` last succeeded; 0 if never.",
+            ),
             failures,
             uploaded_bytes: IntCounter::with_opts(uploaded).expect(VALID),
         }
     }
 }
 
+fn set_time(gauge: &GaugeVec, unix_ms: Option<i64>) {
+    gauge.with_label_values::<&str>(&[]).set(unix_ms.unwrap_or(0) as f64 / 1000.0);
+}
+
 impl BackupMetrics {
     /// The collectors, for the caller to register once.
     pub fn families(&self) -> Vec<Box<dyn Collector>> {
-        let mut all: Vec<Box<dyn Collector>> = vec![
+        vec![
             Box::new(self.enabled.clone()),
             Box::new(self.is_uploader.clone()),
             Box::new(self.failures.clone()),
             Box::new(self.uploaded_bytes.clone()),
-        ];
-        all.extend(self.times.iter().map(|time| Box::new(time.clone()) as Box<dyn Collector>));
-        all
+            Box::new(self.backup_time.clone()),
+            Box::new(self.log_time.clone()),
+            Box::new(self.verified_time.clone()),
+        ]
     }
 
     pub(super) fn count_failure(&self, step: BackupStep) {
@@ -68,9 +76,10 @@ impl BackupMetrics {
     pub(super) fn show(&self, state: &BackupState) {
         self.enabled.set(u8::from(state.url.is_some()).into());
         self.is_uploader.set(u8::from(state.is_uploader).into());
-        let times = [state.backup_ms, state.log_ms, state.verified_ms];
-        for (gauge, unix_ms) in self.times.iter().zip(times).filter(|_| state.is_listed) {
-            gauge.with_label_values::<&str>(&[]).set(unix_ms.unwrap_or(0) as f64 / 1000.0);
+        if state.is_listed {
+            set_time(&self.backup_time, state.backup_ms);
+            set_time(&self.log_time, state.log_ms);
+            set_time(&self.verified_time, state.verified_ms);
         }
     }
 }

@@ -42,17 +42,27 @@ pub struct Own {
     pub has_leader: bool,
     /// It votes, has a leader, and does not lag: its data is the cluster's.
     pub is_current: bool,
-    /// The ids and names of the voters, by name. A scale-down removes the last ones.
-    pub voters: Vec<(u64, String)>,
+    /// The voters, ordered by name. A scale-down removes the last ones.
+    pub voters: Vec<Voter>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Voter {
+    pub id: u64,
+    pub name: String,
 }
 
 impl Own {
     /// `None` while core has no open store.
     pub fn of(response: &ObserveResponse) -> Option<Self> {
-        let (process, consensus) = response.process.as_ref().zip(response.consensus.as_ref())?;
+        let process = response.process.as_ref()?;
+        let consensus = response.consensus.as_ref()?;
         let is_open = matches!(process.phase(), Phase::Serving | Phase::Draining);
+        if !is_open || consensus.cluster_id == 0 {
+            return None;
+        }
         let voters = voters(&consensus.members);
-        (is_open && consensus.cluster_id != 0).then(|| Self {
+        Some(Self {
             cluster_id: consensus.cluster_id,
             id: consensus.member_id,
             boot_id: process.boot_id,
@@ -64,19 +74,21 @@ impl Own {
             is_current: consensus.leader_id != 0
                 && consensus.role() != Role::Learner
                 && lag_behind_leader(response) <= LAG_MAX,
-            voters: voters.map(|member| (member.id, member.name.clone())).collect(),
+            voters: voters.map(|it| Voter { id: it.id, name: it.name.clone() }).collect(),
         })
     }
 
-    /// How long this member leaves due work to others; the uploader gets `grace`.
+    /// How long this member leaves due work to others: `grace` for an uploader that is a voter, and
+    /// `stagger` for each other voter that comes before this one.
     fn delay(&self, uploader: Option<u64>, grace: Duration, stagger: Duration) -> Duration {
         if uploader == Some(self.id) {
             return Duration::ZERO;
         }
-        let ids = || self.voters.iter().map(|(id, _)| *id);
-        let rank = ids().filter(|id| Some(*id) != uploader).take_while(|id| *id != self.id).count();
-        let stagger = stagger * u32::try_from(rank.min(RANK_MAX)).unwrap_or_default();
-        if ids().any(|id| Some(id) == uploader) { grace + stagger } else { stagger }
+        let others = self.voters.iter().filter(|voter| Some(voter.id) != uploader);
+        let rank = others.take_while(|voter| voter.id != self.id).count();
+        let for_others = stagger * u32::try_from(rank.min(RANK_MAX)).unwrap_or_default();
+        let is_uploader_a_voter = self.voters.iter().any(|voter| Some(voter.id) == uploader);
+        if is_uploader_a_voter { grace + for_others } else { for_others }
     }
 
     /// The age at which this member stores what the uploader has not.
@@ -90,6 +102,7 @@ impl Own {
 pub struct Waits {
     /// Applied indexes that are not stored, and when each was first seen.
     log: VecDeque<(u64, Instant)>,
+    /// Since when a backup is due.
     backup: Option<Instant>,
     /// The last sign that another process uploads a backup.
     upload: Option<Instant>,
@@ -110,12 +123,19 @@ impl Waits {
     }
 
     pub fn note_backup(&mut self, is_due: bool, now: Instant) {
-        self.backup = is_due.then(|| self.backup.unwrap_or(now));
+        if !is_due {
+            self.backup = None;
+        } else if self.backup.is_none() {
+            self.backup = Some(now);
+        }
     }
 
     pub fn note_upload(&mut self, now: Instant) {
         self.upload = Some(now);
-        self.backup = self.backup.map(|_| now);
+        // The wait for a due backup begins again.
+        if self.backup.is_some() {
+            self.backup = Some(now);
+        }
     }
 
     pub fn has_unstored_log(&self) -> bool {
@@ -160,7 +180,7 @@ mod tests {
 
     /// One of the members 1, 2 and 3, which has applied index 100.
     fn own(id: u64) -> Own {
-        let voters = (1..=3).map(|id| (id, format!("m{id}"))).collect();
+        let voters = (1..=3).map(|id| Voter { id, name: format!("m{id}") }).collect();
         Own {
             id,
             applied_index: 100,

@@ -4,7 +4,7 @@ use metastore_backups::{Entry, Id, Position, Result};
 use metastore_messages::admin::LogEntry;
 
 use super::head::{Head, Tip};
-use super::member::Log;
+use super::member::{Consistency, Log};
 
 /// How a member's log relates to a stored entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,27 +31,34 @@ pub(super) struct Following {
     pub is_linearized: bool,
 }
 
+/// How the member's log relates to `head`.
+///
 /// The last backup counts too: it may be ahead of the stored log, and of another history.
 pub(super) fn relation(log: &dyn Log, head: &Head) -> Result<Relation> {
     let Some(tip) = head.tip else { return Ok(Relation::Gone) };
     let to_log = relation_to(log, tip)?;
-    match head.last.filter(|last| to_log == Relation::Continues && *last != tip) {
-        Some(last) => Ok(match relation_to(log, last)? {
+    if to_log == Relation::Continues
+        && let Some(last) = head.last
+        && last != tip
+    {
+        return Ok(match relation_to(log, last)? {
             Relation::Gone => Relation::Continues,
-            relation => relation,
-        }),
-        None => Ok(to_log),
+            to_backup => to_backup,
+        });
     }
+    Ok(to_log)
 }
 
 fn relation_to(log: &dyn Log, tip: Tip) -> Result<Relation> {
-    let relation = read_after(log, tip.position, tip.term, false)?.relation;
-    match tip.last_with_data.filter(|_| relation == Relation::Continues) {
-        Some(last) if read_after(log, last, None, false)?.relation == Relation::Differs => {
-            Ok(Relation::Differs)
-        }
-        _ => Ok(relation),
+    let relation = read_after(log, tip.position, tip.term, Consistency::Local)?.relation;
+    // An empty entry does not tell two histories apart, so the last one with data is compared, too.
+    if relation == Relation::Continues
+        && let Some(with_data) = tip.last_with_data
+        && read_after(log, with_data, None, Consistency::Local)?.relation == Relation::Differs
+    {
+        return Ok(Relation::Differs);
     }
+    Ok(relation)
 }
 
 /// Compares the entry at `position` with the member's, and reads those after it.
@@ -59,16 +66,18 @@ pub(super) fn read_after(
     log: &dyn Log,
     position: Position,
     term: Option<u64>,
-    linearizable: bool,
+    consistency: Consistency,
 ) -> Result<Following> {
     let is_other_term = |own: u64| term.is_some_and(|term| term != own);
-    let mut response = log.read_log(position.index, linearizable)?;
-    if response.applied_index < position.index && !linearizable {
-        response = log.read_log(position.index, true)?;
+    let mut response = log.read_log(position.index, consistency)?;
+    if response.applied_index < position.index && consistency == Consistency::Local {
+        response = log.read_log(position.index, Consistency::Linearizable)?;
     }
     let applied_index = response.applied_index;
     let is_linearized = response.is_linearized();
-    let own = (!response.entries.is_empty()).then(|| entry(response.entries.remove(0)));
+
+    let own =
+        if response.entries.is_empty() { None } else { Some(entry(response.entries.remove(0))) };
     let relation = match &own {
         Some(own) if is_other_term(own.term) || !position.agrees_with(own.position().checksum) => {
             Relation::Differs
@@ -81,20 +90,21 @@ pub(super) fn read_after(
         None if position.checksum == Id(0) => Relation::Continues,
         None => Relation::Gone,
     };
-    let with =
+
+    let following =
         |relation, entries| Ok(Following { relation, entries, applied_index, is_linearized });
     if relation != Relation::Continues {
-        return with(relation, Vec::new());
+        return following(relation, Vec::new());
     }
     if response.entries.is_empty() && applied_index > position.index {
-        response = log.read_log(position.index + 1, false)?;
+        response = log.read_log(position.index + 1, Consistency::Local)?;
         if response.entries.is_empty() {
-            return with(Relation::Gone, Vec::new());
+            return following(Relation::Gone, Vec::new());
         } else if is_other_term(response.previous_term) {
-            return with(Relation::Differs, Vec::new());
+            return following(Relation::Differs, Vec::new());
         }
     }
-    with(relation, response.entries.into_iter().map(entry).collect())
+    following(relation, response.entries.into_iter().map(entry).collect())
 }
 
 /// Copies the data, because a part of a response would keep its whole buffer in memory.

@@ -7,7 +7,7 @@ use tracing::{debug, info};
 
 use super::context::Context;
 use super::head::Head;
-use super::make::Job;
+use super::make::{Job, Outcome};
 use super::policy::Own;
 use super::state::BackupStep;
 
@@ -18,8 +18,10 @@ pub struct Backup {
     pub(super) head: Head,
     /// The timeline to continue, if that is not the newest one.
     pub(super) timeline: Option<Id>,
+    /// Whether retention runs after the backup.
     pub(super) prunes: bool,
-    /// A full object store needs that. It also deletes the pieces of the failed attempt.
+    /// Whether retention also runs if the backup fails. That frees space in a full object store,
+    /// and deletes the pieces of the failed attempt.
     pub(super) prunes_after_failure: bool,
 }
 
@@ -41,9 +43,9 @@ impl Backup {
             timeline: self.timeline,
             is_full: false,
         };
-        let (made, uploaded_bytes) = job.run();
+        let Outcome { manifest, uploaded_bytes } = job.run();
         report.metrics.uploaded_bytes.inc_by(uploaded_bytes);
-        let stored = report.record(BackupStep::Backup, made);
+        let stored = report.record(BackupStep::Backup, manifest);
         if let Some(manifest) = &stored {
             let BackupName { revision, timeline, .. } = manifest.name;
             let bytes = manifest.bytes();

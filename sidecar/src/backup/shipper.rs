@@ -6,7 +6,7 @@
 use metastore_backups::{Entry, Id, Reading, Result, Segment};
 
 use super::head::Tip;
-use super::member::Log;
+use super::member::{Consistency, Log};
 use super::relation::{Relation, read_after};
 
 /// What an entry takes in memory besides its data.
@@ -21,6 +21,14 @@ pub(super) struct Shipper {
     complete_ms: i64,
     /// The entries up to this index were made before that time; 0 if the clocks disagreed.
     older_index: u64,
+}
+
+/// How far [`Shipper::fill`] reads: what the member had applied at the first response.
+#[derive(Clone, Copy)]
+struct Goal {
+    index: u64,
+    /// `index` includes every write that was acknowledged before the call.
+    is_linearized: bool,
 }
 
 impl Shipper {
@@ -78,12 +86,16 @@ impl Shipper {
         bytes_max: u64,
         now: Option<Reading>,
     ) -> Result<Relation> {
-        let mut goal = None;
+        let mut goal: Option<Goal> = None;
         while self.bytes < bytes_max {
-            let linearizable = now.is_some() && goal.is_none();
+            let consistency = if now.is_some() && goal.is_none() {
+                Consistency::Linearizable
+            } else {
+                Consistency::Local
+            };
             let following = match self.entries.last() {
-                Some(last) => read_after(log, last.position(), None, linearizable)?,
-                None => read_after(log, self.tip.position, self.tip.term, linearizable)?,
+                Some(last) => read_after(log, last.position(), None, consistency)?,
+                None => read_after(log, self.tip.position, self.tip.term, consistency)?,
             };
             if following.relation != Relation::Continues {
                 if self.entries.is_empty() {
@@ -97,12 +109,15 @@ impl Shipper {
                 goal = None;
                 continue;
             }
+
             self.bytes += following.entries.iter().map(size).sum::<u64>();
             self.entries.extend(following.entries);
-            let (index, is_linearized) =
-                *goal.get_or_insert((following.applied_index, following.is_linearized));
+            let Goal { index, is_linearized } = *goal.get_or_insert(Goal {
+                index: following.applied_index,
+                is_linearized: following.is_linearized,
+            });
             if self.last_index() >= index {
-                if let Some(now) = now.filter(|_| is_linearized) {
+                if is_linearized && let Some(now) = now {
                     self.complete_ms = now.earliest_ms();
                     self.older_index = if now.skew_ms == 0 { index } else { 0 };
                 }
@@ -171,7 +186,7 @@ mod tests {
     }
 
     impl Log for FakeLog {
-        fn read_log(&self, from: u64, _linearizable: bool) -> Result<ReadLogResponse> {
+        fn read_log(&self, from: u64, _: Consistency) -> Result<ReadLogResponse> {
             Ok(ReadLogResponse {
                 entries: (from..from + 2).map_while(|index| self.at(index)).collect(),
                 is_gone: from < 10,

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::member::{Checkpoint, Log, Member};
+use super::member::{Checkpoint, Consistency, Log, Member};
 use super::policy::Own;
 use crate::admin::client::{CoreError, SocketCore, within};
 
@@ -39,6 +39,7 @@ pub struct SocketMember {
     runtime: Runtime,
 }
 
+/// A checkpoint that core holds while the call that has made it stays open.
 struct Stream {
     held: HeldCheckpoint,
     /// Why core has ended it.
@@ -60,7 +61,10 @@ impl Checkpoint for Stream {
     }
 
     fn check(&self) -> Result<()> {
-        self.ended.get().cloned().map_or(Ok(()), Err)
+        match self.ended.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -118,7 +122,8 @@ impl Member for SocketMember {
 }
 
 impl Log for SocketMember {
-    fn read_log(&self, from_index: u64, linearizable: bool) -> Result<ReadLogResponse> {
+    fn read_log(&self, from_index: u64, consistency: Consistency) -> Result<ReadLogResponse> {
+        let linearizable = consistency == Consistency::Linearizable;
         let read = || {
             let mut client = self.client.clone();
             let call = client.read_log(ReadLogRequest { from_index, linearizable });
@@ -128,7 +133,9 @@ impl Log for SocketMember {
         if !linearizable || response.is_linearized.is_some() {
             return Ok(response);
         }
-        // An earlier release of core only knows whether it has a leader, and how far that is.
+
+        // An earlier release of core cannot linearize the read. It only reports whether it has a
+        // leader, and that leader's commit index, so this waits until core has applied that index.
         let Some(own) = Own::of(&self.observe()?).filter(|own| own.is_current) else {
             return Ok(response);
         };

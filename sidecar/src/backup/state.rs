@@ -57,7 +57,7 @@ pub struct BackupState {
     pub interval: Duration,
     /// Zero: no log is stored.
     pub log_interval: Duration,
-    /// Of the last backup, or else by the settings.
+    /// Whether the last backup is encrypted. Without a backup, the settings decide.
     pub is_encrypted: bool,
     /// This sidecar stores nothing, because it would not encrypt it.
     pub lacks_recipients: bool,
@@ -125,7 +125,7 @@ impl BackupState {
         }
     }
 
-    /// By the later one of the two clocks.
+    /// The age of `unix_ms` by this host's clock or the object store's, whichever is ahead.
     pub fn age(&self, unix_ms: i64, now_ms: i64) -> Duration {
         age(unix_ms, now_ms.saturating_add(self.skew_ms.max(0)))
     }
@@ -139,21 +139,29 @@ impl BackupState {
     /// What is wrong with the settings or the clock, one sentence each.
     pub fn advice(&self) -> impl Iterator<Item = String> + use<> {
         let skew = skew_warning(self.skew_ms).map(|(reason, remedy)| format!("{reason}: {remedy}"));
-        let plain = self.lacks_recipients.then(|| LACKS_RECIPIENTS.to_owned());
-        let plain = plain.or_else(|| self.is_mixed.then(|| MIXED.to_owned()));
-        plain.into_iter().chain(skew)
+        let encryption = if self.lacks_recipients {
+            Some(LACKS_RECIPIENTS.to_owned())
+        } else if self.is_mixed {
+            Some(MIXED.to_owned())
+        } else {
+            None
+        };
+        encryption.into_iter().chain(skew)
     }
 }
 
 /// The reason and the remedy, if the object store's clock is this far ahead of this host's.
 pub fn skew_warning(skew_ms: i64) -> Option<(String, &'static str)> {
+    if skew_ms == 0 {
+        return None;
+    }
     let reason = format!(
         "the clock of this host is {} {} that of the object store, so a restore may refuse the \
         times of new writes",
         duration(Duration::from_millis(skew_ms.unsigned_abs())),
         if skew_ms > 0 { "behind" } else { "ahead of" }
     );
-    (skew_ms != 0).then_some((reason, "synchronize both clocks"))
+    Some((reason, "synchronize both clocks"))
 }
 
 /// Zero for a time in the future.

@@ -9,13 +9,13 @@ use super::task::Urgency;
 /// How long an exiting sidecar waits until a core that stops takes no more writes.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Of the sidecar.
+/// The phase of the sidecar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Running,
     /// Core may stop at any moment.
     Stopping,
-    /// Since this time.
+    /// The sidecar has been exiting for this long.
     Exiting(Duration),
 }
 
@@ -29,11 +29,12 @@ pub(super) struct Round {
     pub exits: bool,
 }
 
-/// `core` is its last response. `is_released`: the round before this one has released it.
+/// `core` is core's last response. `is_released` says whether the previous round has released core.
 pub(super) fn round(phase: Phase, core: KeepLogResponse, is_released: bool) -> Round {
     let takes_writes = core.is_draining && !core.is_waiting;
     let exits = matches!(phase, Phase::Exiting(time) if !takes_writes || time > DRAIN_DEADLINE);
-    let urgency = if exits || core.is_waiting && !is_released {
+    let is_core_held = core.is_waiting && !is_released;
+    let urgency = if exits || is_core_held {
         Urgency::Now
     } else if phase == Phase::Running && !core.is_waiting {
         Urgency::Scheduled

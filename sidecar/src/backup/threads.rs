@@ -46,6 +46,7 @@ impl Backups {
         let (publish, state) = watch::channel(BackupState::new(&settings.backup));
         let metrics = BackupMetrics::default();
         let report = Reporter { state: publish, metrics: metrics.clone() };
+        // This sets the metrics from the first state.
         report.update(|_| {});
         let (phase, phases) = watch::channel(Phase::Running);
         let (done, flushed) = oneshot::channel();
@@ -119,13 +120,18 @@ impl Main {
     /// Returns when the sidecar exits.
     fn supervise(&self) {
         while !self.is_exiting() {
-            match catch_unwind(AssertUnwindSafe(|| self.run())).unwrap_or_else(|_| Err(panicked()))
-            {
-                Ok(()) => return,
-                failed => _ = self.report.record(BackupStep::List, failed),
+            let ended = catch_unwind(AssertUnwindSafe(|| self.run()));
+            let result = ended.unwrap_or_else(|_| Err(panicked()));
+            if result.is_ok() {
+                return;
             }
-            let ticks = 0..RESTART.as_millis() / TICK.as_millis();
-            ticks.take_while(|_| !self.is_exiting()).for_each(|_| sleep(TICK));
+            self.report.record(BackupStep::List, result);
+            for _ in 0..RESTART.as_millis() / TICK.as_millis() {
+                if self.is_exiting() {
+                    break;
+                }
+                sleep(TICK);
+            }
         }
     }
 
@@ -157,6 +163,7 @@ impl Main {
             }
             let Round { urgency, releases_core, exits } =
                 stop::round(phase, *keeper.response.borrow(), keeper.is_done.load(Relaxed));
+
             // What was read from a core that has stopped is still stored.
             let stale = last.take().map(|own| Own { is_current: false, ..own });
             last = self.own().or(stale);
@@ -169,6 +176,7 @@ impl Main {
             if has_more {
                 continue;
             }
+
             keeper.is_done.store(releases_core, Relaxed);
             if urgency == Urgency::Now {
                 keeper.report();
@@ -183,7 +191,10 @@ impl Main {
 
     fn own(&self) -> Option<Own> {
         let observation = self.observed.borrow();
-        observation.response().filter(|_| observation.silence.is_none()).and_then(Own::of)
+        if observation.silence.is_some() {
+            return None;
+        }
+        Own::of(observation.response()?)
     }
 }
 
@@ -205,15 +216,27 @@ impl Runner {
         }
         let new = || Task::new(Arc::clone(context), repository.archive(own.cluster_id));
         let task = task.get_or_insert_with(new);
-        let failed = |error| context.report.record::<()>(BackupStep::Backup, Err(error)).is_some();
+        let record_failure = |error| {
+            context.report.record::<()>(BackupStep::Backup, Err(error));
+        };
+
         if let Some(thread) = backup.take_if(|thread| thread.is_finished()) {
-            task.backup_ended(thread.join().unwrap_or_else(|_| failed(panicked())));
+            let has_succeeded = thread.join().unwrap_or_else(|_| {
+                record_failure(panicked());
+                false
+            });
+            task.backup_ended(has_succeeded);
         }
+
         let next = task.step(own, urgency);
-        match next.backup.map(|job| spawn("backup-upload", move || job.run())) {
-            Some(Ok(thread)) => *backup = Some(thread),
-            Some(Err(error)) => task.backup_ended(failed(error)),
-            None => {}
+        if let Some(job) = next.backup {
+            match spawn("backup-upload", move || job.run()) {
+                Ok(thread) => *backup = Some(thread),
+                Err(error) => {
+                    record_failure(error);
+                    task.backup_ended(false);
+                }
+            }
         }
         next.has_more
     }
@@ -235,10 +258,13 @@ impl Keeper {
         context: &Arc<Context>,
         clocks: &Arc<Clocks>,
     ) -> Result<Arc<Self>> {
-        let context = Arc::clone(context);
-        let clocks = Arc::clone(clocks);
-        let (is_done, response) = Default::default();
-        let keeper = Arc::new(Self { member, context, clocks, is_done, response });
+        let keeper = Arc::new(Self {
+            member,
+            context: Arc::clone(context),
+            clocks: Arc::clone(clocks),
+            is_done: AtomicBool::new(false),
+            response: watch::Sender::default(),
+        });
         let weak = Arc::downgrade(&keeper);
         spawn("backup-keep-log", move || {
             while let Some(keeper) = weak.upgrade() {
@@ -261,8 +287,9 @@ impl Keeper {
             store_unix_ms: self.clocks.store_ms().unwrap_or_default(),
             is_done: Some(self.is_done.load(Relaxed)),
         });
-        let failed =
-            |error: &_| debug!(%error, "the sidecar cannot tell core which entries to keep");
-        self.response.send_replace(response.inspect_err(failed).unwrap_or_default());
+        if let Err(error) = &response {
+            debug!(%error, "the sidecar cannot tell core which entries to keep");
+        }
+        self.response.send_replace(response.unwrap_or_default());
     }
 }

@@ -24,12 +24,18 @@ pub(super) struct Timelines {
     changed: Option<Instant>,
     /// The member's own timeline, while a rival has the newest one.
     older: Option<Head>,
-    /// Core's boot id, and the timeline that its log last continued.
-    followed: Option<(u64, Id)>,
+    followed: Option<Followed>,
     /// When a rival was last seen.
     pub(super) rivalled: Option<Instant>,
-    /// Of the member's log to [`Self::head`]. `None`: core could not be asked yet.
+    /// How the member's log relates to [`Self::head`]. `None`: core could not be asked yet.
     pub(super) relation: Option<Relation>,
+}
+
+/// The timeline that the log of one process of core last continued.
+#[derive(Clone, Copy, Debug)]
+struct Followed {
+    boot_id: u64,
+    timeline: Id,
 }
 
 impl Timelines {
@@ -43,7 +49,8 @@ impl Timelines {
 
     /// The timeline that the member stays with, while a rival writes to the newest one.
     pub(super) fn stays_with(&self, context: &Context, now: Instant) -> Option<Id> {
-        self.older.as_ref()?.timeline().filter(|_| self.is_active(context, now))
+        let timeline = self.older.as_ref()?.timeline()?;
+        self.is_active(context, now).then_some(timeline)
     }
 
     pub(super) fn is_overtaken(&self) -> bool {
@@ -64,12 +71,25 @@ impl Timelines {
     }
 
     fn followed(&self, own: &Own) -> Option<Id> {
-        self.followed.filter(|(boot_id, _)| *boot_id == own.boot_id).map(|(_, timeline)| timeline)
+        self.followed.filter(|it| it.boot_id == own.boot_id).map(|it| it.timeline)
     }
 
+    /// Whether the newest timeline has changed recently.
     fn is_active(&self, context: &Context, now: Instant) -> bool {
         let silence = context.settings.log_interval.saturating_mul(3).max(SILENT_AFTER);
         self.changed.is_some_and(|at| now - at < silence)
+    }
+
+    /// Whether a copy of this member, which has the same id, writes the newest timeline. The copy's
+    /// first backup may be of the history that both share.
+    fn is_newest_of_a_copy(&self, context: &Context, own: &Own) -> bool {
+        let is_started_by_a_copy = self.newest.backups.first().is_some_and(|first| {
+            first.member.0 == own.id && !is_started_with(first.timeline, context.tag)
+        });
+        // If other members of this cluster continue that timeline, it is the cluster's.
+        is_started_by_a_copy
+            && self.newest.uploader() == Some(own.id)
+            && self.newest.heartbeat.is_none_or(|it| it.member.0 == own.id)
     }
 
     /// Lists the object store, and compares it with the member's log.
@@ -88,22 +108,19 @@ impl Timelines {
         if !context.settings.stores_log() {
             return Ok(());
         }
-        let compare = |head: &Head| {
-            // Probes and warnings report a core that does not respond.
-            let failed = |error: &_| debug!(%error, "the sidecar cannot read core's log");
-            relation(&*context.member, head).inspect_err(failed).ok()
+
+        let compare = |head: &Head| match relation(&*context.member, head) {
+            Ok(relation) => Some(relation),
+            Err(error) => {
+                // Probes and warnings report a core that does not respond.
+                debug!(%error, "the sidecar cannot read core's log");
+                None
+            }
         };
         let Some(to_newest) = compare(&self.newest) else { return Ok(()) };
         let followed = self.followed(own);
         let older = followed.filter(|it| Some(*it) < self.newest.timeline());
-        // A copy has this member's id. Its first backup may be of the history that both share.
-        let is_of_a_copy = self.newest.backups.first().is_some_and(|first| {
-            first.member.0 == own.id && !is_started_with(first.timeline, context.tag)
-        });
-        // If other members of this cluster continue that timeline, it is the cluster's.
-        let is_of_a_copy = is_of_a_copy
-            && self.newest.uploader() == Some(own.id)
-            && self.newest.heartbeat.is_none_or(|it| it.member.0 == own.id);
+        let is_of_a_copy = self.is_newest_of_a_copy(context, own);
         let is_rival = match to_newest {
             Relation::Differs => followed.is_some(),
             Relation::Continues => older.is_some() && is_of_a_copy && self.is_active(context, now),
@@ -112,12 +129,21 @@ impl Timelines {
         if is_rival {
             self.rivalled = Some(now);
         }
-        let known = self.older.clone().unwrap_or_default();
-        let read = |timeline| Head::read(archive, Some(timeline), &known);
-        self.older = older.filter(|_| is_rival).map(read).transpose()?;
-        self.relation = self.older.as_ref().map_or(Some(to_newest), compare);
+
+        self.older = match older {
+            Some(timeline) if is_rival => {
+                let known = self.older.clone().unwrap_or_default();
+                Some(Head::read(archive, Some(timeline), &known)?)
+            }
+            _ => None,
+        };
+        self.relation = match &self.older {
+            Some(older) => compare(older),
+            None => Some(to_newest),
+        };
         if self.relation == Some(Relation::Continues) {
-            self.followed = self.head().timeline().map(|timeline| (own.boot_id, timeline));
+            self.followed =
+                self.head().timeline().map(|timeline| Followed { boot_id: own.boot_id, timeline });
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use metastore_messages::words::bytes;
 use metastore_settings::Settings;
 
 use crate::backup::head::Head;
-use crate::backup::make::Job;
+use crate::backup::make::{Job, Outcome};
 use crate::backup::policy::Own;
 use crate::backup::socket::SocketMember;
 use crate::cli::process::with_repository;
@@ -29,10 +29,12 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
         let created = create_for_owner(&directory, &settings.admin.socket);
         created.map_err(|error| Error::local("create", &directory, &error))?;
     }
-    match archive.location().directory().is_some_and(|it| is_private_to_another_user(&it)) {
-        true => open_umask(),
-        false => restrict_umask(),
+    if archive.location().directory().is_some_and(|it| is_private_to_another_user(&it)) {
+        open_umask();
+    } else {
+        restrict_umask();
     }
+
     let job = Job {
         member: &member,
         member_name: &own.name,
@@ -45,14 +47,14 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
         timeline: None,
         is_full,
     };
-    let (made, uploaded) = job.run();
-    let manifest = made?;
+    let Outcome { manifest, uploaded_bytes } = job.run();
+    let manifest = manifest?;
     Ok(format!(
         "stored the backup of {} (revision {}) in {}: {}; uploaded {} with the manifest\n",
         shown_time(manifest.name.unix_ms),
         manifest.name.revision,
         archive.location(),
         bytes(manifest.bytes()),
-        bytes(uploaded),
+        bytes(uploaded_bytes),
     ))
 }

@@ -209,8 +209,9 @@ fn newest() {
 
 fn a_revision(span: Span) {
     let revision = with(|world| world.rng.random_range(span.first_revision..=span.last_revision));
-    let is_listed = |it: &Span| {
-        it.timeline == span.timeline && (it.first_revision..=it.last_revision).contains(&revision)
+    let is_listed = |listed: &Span| {
+        listed.timeline == span.timeline
+            && (listed.first_revision..=listed.last_revision).contains(&revision)
     };
     match restore(&source(Some(span.timeline)), Until::Revision(revision)) {
         Ok((store, _)) => {

@@ -181,8 +181,10 @@ impl Search<'_> {
         };
         let way = |manifest: Manifest| {
             let mut last = manifest.name.index;
-            let is_next = |it: &SegmentName, last: u64| {
-                it.first <= last + 1 && last < it.last && self.intact.contains_key(&it.path())
+            let is_next = |segment: &SegmentName, last: u64| {
+                segment.first <= last + 1
+                    && last < segment.last
+                    && self.intact.contains_key(&segment.path())
             };
             while let Some(next) = segments.iter().find(|it| is_next(it, last)) {
                 last = next.last;

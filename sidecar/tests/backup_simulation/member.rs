@@ -6,8 +6,8 @@ use std::io::{Cursor, Read};
 use metastore_backups::{Entry, Error, ErrorKind, Reading, Result};
 use metastore_messages::admin::{CheckpointFile, HeldCheckpoint, LogEntry, ReadLogResponse};
 use metastore_messages::replicated::Envelope;
-use metastore_sidecar::backup::member::{Checkpoint, Log, Member};
-use metastore_sidecar::backup::policy::Own;
+use metastore_sidecar::backup::member::{Checkpoint, Consistency, Log, Member};
+use metastore_sidecar::backup::policy::{Own, Voter};
 use prost::Message;
 use rand::Rng;
 
@@ -85,7 +85,7 @@ impl World {
         let pod = &self.pods[at];
         let has_leader = self.has_leader(at);
         let log = &self.clusters[pod.cluster].log;
-        let voter = |it: usize| (self.pods[it].id, format!("m{it}"));
+        let voter = |it: usize| Voter { id: self.pods[it].id, name: format!("m{it}") };
         Own {
             cluster_id: CLUSTER_ID,
             id: pod.id,
@@ -113,7 +113,8 @@ fn unless_down(world: &World, pod: usize, process: usize) -> Result<()> {
 }
 
 impl Log for Core {
-    fn read_log(&self, from_index: u64, linearizable: bool) -> Result<ReadLogResponse> {
+    fn read_log(&self, from_index: u64, consistency: Consistency) -> Result<ReadLogResponse> {
+        let linearizable = consistency == Consistency::Linearizable;
         with(|world| {
             unless_down(world, self.pod, self.process)?;
             let is_linearized = linearizable && world.has_leader(self.pod);

@@ -6,24 +6,36 @@ use std::sync::atomic::Ordering;
 use metastore_backups::{Heartbeat, Id, SEGMENT_BYTES, STEP_BACK_MS};
 use tracing::debug;
 
-use super::state::{Task, Urgency};
+use super::state::{Label, Task, Urgency};
 use crate::backup::context::Context;
 use crate::backup::head::Tip;
+use crate::backup::member::Consistency;
 use crate::backup::policy::Own;
 use crate::backup::state::{BackupStep, age};
 
+/// Why a member reads its log.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// It fills the next segment.
+    Upload,
+    /// It reads only enough to know whether there is something to store.
+    Watch,
+}
+
 impl Task {
-    /// A member that does not upload reads only enough to know whether there is something to store.
-    pub(super) fn read_log(&mut self, is_uploading: bool, linearizable: bool) {
+    pub(super) fn read_log(&mut self, purpose: Purpose, consistency: Consistency) {
         if !self.continues() {
             return;
         }
-        let bytes_max = match (is_uploading, self.shipper.has_data()) {
-            (true, _) => SEGMENT_BYTES,
-            (false, false) => SEGMENT_BYTES / 1024,
-            (false, true) => 0,
+        let bytes_max = match purpose {
+            Purpose::Upload => SEGMENT_BYTES,
+            Purpose::Watch if self.shipper.has_data() => 0,
+            Purpose::Watch => SEGMENT_BYTES / 1024,
         };
-        let now = linearizable.then(|| self.archive.clocks().now());
+        let now = match consistency {
+            Consistency::Linearizable => Some(self.archive.clocks().now()),
+            Consistency::Local => None,
+        };
         match self.shipper.fill(&*self.context.member, bytes_max, now) {
             Ok(relation) => self.timelines.relation = Some(relation),
             Err(error) => debug!(%error, "the sidecar cannot read core's log"),
@@ -32,72 +44,83 @@ impl Task {
 
     /// A new timeline needs the entries after its checkpoint, so core keeps all until it begins.
     pub(super) fn keep_log(&self) {
-        if self.continues() && self.running != Some(true) {
+        let may_start_timeline = self.running.is_some_and(|backup| backup.may_start_timeline);
+        if self.continues() && !may_start_timeline {
             self.context.keep_from.store(self.shipper.tip().position.index, Ordering::Relaxed);
         }
     }
 
-    /// Stores a segment or a heartbeat if that is due. Returns whether another segment is.
+    /// Stores a segment or a heartbeat if that is due. Returns whether another segment is due.
+    /// `is_fresh` says that this step has just listed the object store.
     pub(super) fn log(&mut self, own: &Own, urgency: Urgency, is_fresh: bool) -> bool {
         let is_turn = self.is_log_turn(own) || urgency == Urgency::Now;
         if is_turn && (urgency == Urgency::Soon || own.applied_index > self.shipper.last_index()) {
-            self.read_log(true, false);
+            self.read_log(Purpose::Upload, Consistency::Local);
         }
+
         let is_late = self.is_older(self.shipped, self.context.settings.log_interval);
         let is_due = if self.shipper.has_data() {
             let has_failed =
                 self.context.report.state.borrow().failures.contains_key(&BackupStep::Log);
             let is_full = self.shipper.has(self.archive.body_bytes_max());
-            is_turn && (is_late || urgency != Urgency::Scheduled || is_full && !has_failed)
+            is_turn && (is_late || urgency != Urgency::Scheduled || (is_full && !has_failed))
         } else {
-            urgency == Urgency::Now || is_late && self.is_heartbeat_turn(own, is_fresh)
+            urgency == Urgency::Now || (is_late && self.is_heartbeat_turn(own, is_fresh))
         };
         if !is_due || !self.continues() {
             return false;
         }
+
         let started = self.now();
         // Another member may have stored these entries meanwhile.
-        if !is_fresh && !self.refresh(own) || self.is_unencrypted() {
+        let is_fresh = is_fresh || self.refresh(own);
+        if !is_fresh || self.is_unencrypted() {
             self.shipped = Some(started);
             return false;
         }
-        let is_turn = match self.shipper.has_data() {
-            true => self.is_log_turn(own),
-            false => self.is_heartbeat_turn(own, true),
+        let is_still_turn = if self.shipper.has_data() {
+            self.is_log_turn(own)
+        } else {
+            self.is_heartbeat_turn(own, is_fresh)
         };
-        if !is_turn && urgency != Urgency::Now {
+        if !is_still_turn && urgency != Urgency::Now {
             return false;
         }
+
         self.shipped = Some(started);
-        self.read_log(true, true);
+        self.read_log(Purpose::Upload, Consistency::Linearizable);
         self.continues() && self.store(own, urgency)
     }
 
     pub(super) fn is_log_turn(&mut self, own: &Own) -> bool {
         let interval = self.context.settings.log_interval;
         let now = self.now();
-        let settled = match self.shipper.has_data() {
-            true => self.shipper.tip().position.index,
-            false => self.shipper.last_index(),
+        let settled = if self.shipper.has_data() {
+            self.shipper.tip().position.index
+        } else {
+            self.shipper.last_index()
         };
         self.waits.note_log(own, settled, interval, now);
         self.waits.stores_log(own, self.head().uploader(), interval, now)
     }
 
-    /// That of the uploader, or of the member that has stepped in for it.
+    /// Whether this member stores the next heartbeat: it is the uploader, has already stepped in
+    /// for the uploader, or steps in now.
     fn is_heartbeat_turn(&self, own: &Own, is_fresh: bool) -> bool {
         let head = self.head();
         let now = self.archive.clocks().now();
         let delay = own.log_delay(head.uploader(), self.context.settings.log_interval);
         let last_ms = head.logged_ms(now.other_ms()).max(head.backups.first().map(|it| it.unix_ms));
-        let is_own =
-            |it: Heartbeat| it.member.0 == own.id && it.index == self.shipper.tip().position.index;
-        own.has_leader
-            && (head.uploader() == Some(own.id)
-                || head.heartbeat.is_some_and(is_own)
-                || is_fresh && last_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay))
+        let tip_index = self.shipper.tip().position.index;
+
+        let is_uploader = head.uploader() == Some(own.id);
+        let has_stepped_in =
+            head.heartbeat.is_some_and(|it| it.member.0 == own.id && it.index == tip_index);
+        let is_overdue = is_fresh && last_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
+        own.has_leader && (is_uploader || has_stepped_in || is_overdue)
     }
 
+    /// Stores a segment, or else a heartbeat. Returns whether another segment is due.
     fn store(&mut self, own: &Own, urgency: Urgency) -> bool {
         let context = Arc::clone(&self.context);
         let bytes_max = self.archive.body_bytes_max();
@@ -115,6 +138,7 @@ impl Task {
         let Some((name, bytes)) = report.record(BackupStep::Log, stored) else { return false };
         debug!(first = name.first, last = name.last, bytes, "a log segment is stored");
         report.metrics.uploaded_bytes.inc_by(bytes);
+
         let was_full = self.shipper.has(bytes_max);
         let head = self.timelines.head_mut();
         head.segment = Some(name);
@@ -122,7 +146,7 @@ impl Task {
         self.shipper.advance(Tip::of(&name));
         self.keep_log();
         self.publish(own);
-        was_full || urgency != Urgency::Scheduled && self.shipper.has_data()
+        was_full || (urgency != Urgency::Scheduled && self.shipper.has_data())
     }
 
     fn store_heartbeat(&mut self, own: &Own) {
@@ -141,8 +165,8 @@ impl Task {
         let old = self.heartbeat.filter(|old| old.timeline == timeline && !went_back);
         let stored = self.archive.put_heartbeat(&new, old);
         if self.context.report.record(BackupStep::Log, stored).is_some() {
-            self.heartbeat = Some(new).filter(|_| !went_back);
-            self.labelled = Some((new, self.head().segment));
+            self.heartbeat = if went_back { None } else { Some(new) };
+            self.labelled = Some(Label { heartbeat: new, after: self.head().segment });
             self.publish(own);
         }
     }
@@ -150,8 +174,13 @@ impl Task {
     /// The time of this process's last heartbeat, or that of a later segment.
     fn last_label_ms(&self) -> i64 {
         let segment = self.head().segment;
-        let own = self.labelled.filter(|(it, _)| it.timeline == self.shipper.tip().timeline);
-        let later = segment.filter(|_| own.is_none_or(|(_, known)| known != segment));
-        own.map(|(it, _)| it.until_ms).max(later.map(|it| it.until_ms)).unwrap_or_default()
+        let timeline = self.shipper.tip().timeline;
+        let Some(label) = self.labelled.filter(|it| it.heartbeat.timeline == timeline) else {
+            return segment.map_or(0, |it| it.until_ms);
+        };
+        match segment {
+            Some(later) if label.after != segment => label.heartbeat.until_ms.max(later.until_ms),
+            _ => label.heartbeat.until_ms,
+        }
     }
 }

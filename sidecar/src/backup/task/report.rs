@@ -5,7 +5,7 @@ use std::time::Duration;
 use metastore_backups::Id;
 use tracing::{debug, warn};
 
-use super::state::Task;
+use super::state::{Abandoned, Task};
 use crate::backup::head::is_past;
 use crate::backup::policy::Own;
 use crate::backup::relation::Relation;
@@ -37,21 +37,32 @@ impl Task {
     /// Warns once of each stored history that the cluster has left.
     pub(super) fn note_gone_back(&mut self, own: &Own) {
         if self.timelines.has_gone_back(own) && self.running.is_none() {
-            let ahead = self.ahead(own, true);
-            if self.abandoned.as_ref().is_none_or(|(_, known)| known.source != ahead.source) {
+            let ahead = Ahead { is_abandoned: true, ..self.ahead(own) };
+            if self.abandoned.as_ref().is_none_or(|known| known.ahead.source != ahead.source) {
                 warn!("{}", ahead.warning());
-                self.abandoned = Some((self.now(), ahead));
+                self.abandoned = Some(Abandoned { noticed_at: self.now(), ahead });
             }
         }
     }
 
-    fn ahead(&self, own: &Own, is_abandoned: bool) -> Ahead {
+    fn ahead(&self, own: &Own) -> Ahead {
         let timeline = self.head().timeline().unwrap_or_default();
         Ahead {
             source: format!("{}/{timeline}", self.archive.location()),
             stored_revision: self.head().revision(),
             own_revision: own.revision,
-            is_abandoned,
+            is_abandoned: false,
+        }
+    }
+
+    /// The stored writes that this member lacks, if the page should name any.
+    fn shown_ahead(&self, own: &Own) -> Option<Ahead> {
+        let is_recent = |it: &&Abandoned| !self.is_older(Some(it.noticed_at), ABANDONED_SHOWN);
+        let abandoned = self.abandoned.as_ref().filter(is_recent);
+        if !own.has_leader && self.head().revision() > own.revision {
+            Some(self.ahead(own))
+        } else {
+            abandoned.map(|it| it.ahead.clone())
         }
     }
 
@@ -72,15 +83,15 @@ impl Task {
             _ => own_ms.max(backup_ms),
         };
         let uploader = head.uploader();
-        let name = own.voters.iter().find(|(id, _)| Some(*id) == uploader).map(|it| it.1.clone());
-        let is_stale = !own.has_leader && head.revision() > own.revision;
-        let abandoned =
-            self.abandoned.as_ref().filter(|it| !self.is_older(Some(it.0), ABANDONED_SHOWN));
-        let ahead = is_stale.then(|| self.ahead(own, false)).or(abandoned.map(|it| it.1.clone()));
+        let uploading_voter = own.voters.iter().find(|voter| Some(voter.id) == uploader);
+        let uploader_name = uploading_voter.map(|voter| voter.name.clone());
+        let ahead = self.shown_ahead(own);
+
         let lacks_recipients = self.is_unencrypted();
         if lacks_recipients && !self.context.report.state.borrow().lacks_recipients {
             warn!("{LACKS_RECIPIENTS}");
         }
+
         self.context.report.update(|state| {
             state.lacks_recipients = lacks_recipients;
             if let Some(last) = head.backups.last() {
@@ -99,7 +110,7 @@ impl Task {
             }
             state.is_listed = true;
             state.is_uploader = uploader == Some(own.id);
-            state.uploader = name;
+            state.uploader = uploader_name;
             state.is_running = self.running.is_some();
             state.backup_ms = backup_ms;
             state.log_ms = log_ms.max(state.log_ms.filter(|it| is_past(*it, now.other_ms())));

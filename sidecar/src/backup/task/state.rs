@@ -37,14 +37,49 @@ pub struct Next {
     pub backup: Option<Backup>,
 }
 
+/// An attempt to list the object store.
+#[derive(Clone, Copy)]
+pub(super) struct Listing {
+    pub at: Instant,
+    pub has_succeeded: bool,
+}
+
+/// A heartbeat that this process has stored.
+#[derive(Clone, Copy)]
+pub(super) struct Label {
+    pub heartbeat: Heartbeat,
+    /// The last segment at that time.
+    pub after: Option<SegmentName>,
+}
+
+/// A stored history that the cluster has left.
+pub(super) struct Abandoned {
+    pub noticed_at: Instant,
+    pub ahead: Ahead,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct RunningBackup {
+    pub may_start_timeline: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct EndedBackup {
+    pub at: Instant,
+    /// The consecutive failures until then; 0 if it has succeeded.
+    pub failures: u32,
+}
+
 /// The backups of one cluster id.
 pub struct Task {
     pub(super) context: Arc<Context>,
     pub(super) archive: Archive,
     pub(super) timelines: Timelines,
-    /// When the object store was last listed, and whether that succeeded.
-    pub(super) listed: Option<(Instant, bool)>,
+    /// The last attempt to list the object store.
+    pub(super) listed: Option<Listing>,
+    /// When the results of `verify` were last read.
     pub(super) proof_read: Option<Instant>,
+    /// The last sign that another process uploads a backup.
     pub(super) upload_activity: Option<i64>,
     pub(super) waits: Waits,
     pub(super) shipper: Shipper,
@@ -52,15 +87,14 @@ pub struct Task {
     pub(super) shipped: Option<Instant>,
     /// The heartbeat that the next one replaces.
     pub(super) heartbeat: Option<Heartbeat>,
-    /// The last heartbeat of this process, and the segment that it followed.
-    pub(super) labelled: Option<(Heartbeat, Option<SegmentName>)>,
-    pub(super) abandoned: Option<(Instant, Ahead)>,
+    /// The last heartbeat of this process.
+    pub(super) labelled: Option<Label>,
+    pub(super) abandoned: Option<Abandoned>,
     /// When a backup last started that runs retention even if it fails.
     pub(super) pruned: Option<Instant>,
-    /// A backup is running, and whether it may start a timeline.
-    pub(super) running: Option<bool>,
-    /// When the last backup of this process ended, and the failures in a row until then.
-    pub(super) ended: Option<(Instant, u32)>,
+    pub(super) running: Option<RunningBackup>,
+    /// The last backup of this process.
+    pub(super) ended: Option<EndedBackup>,
 }
 
 impl Task {
@@ -93,6 +127,7 @@ impl Task {
         self.archive.clocks().monotonic()
     }
 
+    /// Whether `time` has passed since `since`. What has never happened counts as older.
     pub(super) fn is_older(&self, since: Option<Instant>, time: Duration) -> bool {
         since.is_none_or(|since| self.now() - since >= time)
     }
@@ -101,6 +136,7 @@ impl Task {
         self.timelines.head()
     }
 
+    /// Whether the member's log continues the stored one.
     pub(super) fn continues(&self) -> bool {
         self.timelines.relation == Some(Relation::Continues)
     }

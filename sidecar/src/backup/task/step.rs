@@ -10,7 +10,9 @@ use metastore_messages::file_modes::deny_others_below;
 use metastore_settings::BackupSettings;
 use tracing::warn;
 
-use super::state::{DUE_POLL, IDLE_POLL, Next, Task, Urgency};
+use super::log::Purpose;
+use super::state::{DUE_POLL, EndedBackup, IDLE_POLL, Listing, Next, RunningBackup, Task, Urgency};
+use crate::backup::member::Consistency;
 use crate::backup::policy::{Own, Waits, retry_after};
 use crate::backup::relation::Relation;
 use crate::backup::scheduled::Backup;
@@ -20,19 +22,21 @@ impl Task {
     pub fn step(&mut self, own: &Own, urgency: Urgency) -> Next {
         if urgency == Urgency::Now && self.context.settings.stores_log() {
             // Core may be gone before the object store responds.
-            self.read_log(true, true);
+            self.read_log(Purpose::Upload, Consistency::Linearizable);
         }
-        let is_due = self.is_older(self.listed.map(|(at, _)| at), self.poll_interval());
+
+        let is_due = self.is_older(self.listed.map(|it| it.at), self.poll_interval());
         let is_fresh = (is_due || urgency == Urgency::Now) && self.refresh(own);
-        if !self.listed.is_some_and(|(_, has_succeeded)| has_succeeded)
-            && urgency == Urgency::Scheduled
-        {
+        let is_listed = self.listed.is_some_and(|it| it.has_succeeded);
+        if !is_listed && urgency == Urgency::Scheduled {
             return Next::default();
         }
         if self.is_unencrypted() {
             return Next::default();
         }
+
         let has_more = self.context.settings.stores_log() && self.log(own, urgency, is_fresh);
+        // A backup starts only if it is still due by a new listing.
         let starts = urgency == Urgency::Scheduled
             && self.is_own_backup_due(own)
             && self.refresh(own)
@@ -46,7 +50,7 @@ impl Task {
         let is_interrupted =
             !log_interval.is_zero() && (!self.continues() || self.timelines.is_overtaken());
         let log_interval = if log_interval.is_zero() { IDLE_POLL } else { log_interval };
-        let has_failed = self.listed.is_some_and(|(_, has_succeeded)| !has_succeeded);
+        let has_failed = self.listed.is_some_and(|it| !it.has_succeeded);
         if has_failed || is_interrupted || self.waits.is_backup_due() {
             DUE_POLL.min(log_interval).min(interval)
         } else if self.waits.has_unstored_log() && !self.context.report.state.borrow().is_uploader {
@@ -60,7 +64,7 @@ impl Task {
     pub(super) fn refresh(&mut self, own: &Own) -> bool {
         let listed = self.list(own);
         let is_listed = self.context.report.record(BackupStep::List, listed).is_some();
-        self.listed = Some((self.now(), is_listed));
+        self.listed = Some(Listing { at: self.now(), has_succeeded: is_listed });
         if !is_listed {
             // The uploader is not to blame for this time.
             self.waits = Waits::default();
@@ -68,8 +72,11 @@ impl Task {
         }
         self.shipper.advance(self.head().tip.unwrap_or_default());
         if self.context.settings.stores_log() {
-            let is_uploader = self.head().uploader() == Some(own.id);
-            self.read_log(is_uploader, !is_uploader);
+            if self.head().uploader() == Some(own.id) {
+                self.read_log(Purpose::Upload, Consistency::Local);
+            } else {
+                self.read_log(Purpose::Watch, Consistency::Linearizable);
+            }
             self.keep_log();
         }
         self.note_gone_back(own);
@@ -102,16 +109,17 @@ impl Task {
 
     /// Whether the stored log cannot go on, or be the newest one, without a new backup.
     fn needs_new_timeline(&mut self, own: &Own) -> bool {
-        let Some(tip) = self.head().tip.filter(|_| self.context.settings.stores_log()) else {
-            return self.head().tip.is_none();
-        };
+        let Some(tip) = self.head().tip else { return true };
+        if !self.context.settings.stores_log() {
+            return false;
+        }
         let timelines = &self.timelines;
         let now = self.now();
         match timelines.relation {
             // A member that has just joined lacks the entry too, although the uploader goes on.
             Some(Relation::Gone) => {
                 self.head().uploader() == Some(own.id)
-                    || own.revision != tip.revision && self.is_log_turn(own)
+                    || (own.revision != tip.revision && self.is_log_turn(own))
             }
             Some(Relation::Differs) => !timelines.would_repeat(&self.context, own, now),
             _ => timelines.is_overtaken() && timelines.stays_with(&self.context, now).is_none(),
@@ -127,24 +135,25 @@ impl Task {
         let is_scheduled = self.head().last_backup(now_ms).is_none_or(|last| {
             // Any sidecar that has recipients turns encryption on, which stops those without them.
             let may_change = author == Some(own.id) || last.recipients == Id(0);
-            age(last.unix_ms, now_ms) >= interval || may_change && last.recipients != recipients
+            age(last.unix_ms, now_ms) >= interval || (may_change && last.recipients != recipients)
         });
         let damage = self.context.report.state.borrow().damage;
         let needs_full = damage.is_some_and(|it| !it.has_full_backup);
         self.waits.note_backup(needs_timeline || needs_full || is_scheduled, self.now());
+
         let pause = match self.ended {
-            Some((_, failures @ 1..)) => retry_after(failures, interval),
+            Some(ended) if ended.failures > 0 => retry_after(ended.failures, interval),
             _ => DUE_POLL.min(interval / 2),
         };
         self.running.is_none()
-            && self.is_older(self.ended.map(|(at, _)| at), pause)
+            && self.is_older(self.ended.map(|it| it.at), pause)
             && self.waits.makes_backup(own, author, self.now())
     }
 
     fn start_backup(&mut self, own: &Own) -> Backup {
         let timeline = self.timelines.stays_with(&self.context, self.now());
         let starts_timeline =
-            !self.continues() || self.timelines.is_overtaken() && timeline.is_none();
+            !self.continues() || (self.timelines.is_overtaken() && timeline.is_none());
         if starts_timeline {
             self.context.keep_from.store(0, Ordering::Relaxed);
         }
@@ -153,7 +162,7 @@ impl Task {
         if prunes_after_failure {
             self.pruned = Some(self.now());
         }
-        self.running = Some(starts_timeline);
+        self.running = Some(RunningBackup { may_start_timeline: starts_timeline });
         self.publish(own);
         Backup {
             prunes_after_failure,
@@ -167,8 +176,9 @@ impl Task {
     }
 
     pub fn backup_ended(&mut self, has_succeeded: bool) {
-        let failures = self.ended.map_or(0, |(_, failures)| failures).saturating_add(1);
-        self.ended = Some((self.now(), if has_succeeded { 0 } else { failures }));
+        let failures_before = self.ended.map_or(0, |it| it.failures);
+        let failures = if has_succeeded { 0 } else { failures_before.saturating_add(1) };
+        self.ended = Some(EndedBackup { at: self.now(), failures });
         self.running = None;
         self.listed = None;
         self.proof_read = None;

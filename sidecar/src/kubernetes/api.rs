@@ -50,6 +50,11 @@ pub(crate) fn failed(error: impl std::error::Error + 'static) -> ApiError {
     ApiError::Failed(root(&error).to_string())
 }
 
+/// The API group of pods.
+pub(crate) const CORE_GROUP: &str = "api/v1";
+/// The API group of StatefulSets.
+pub(crate) const APPS_GROUP: &str = "apis/apps/v1";
+
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     url: String,
@@ -75,16 +80,21 @@ impl Api {
         Some(Self { url: url.or_else(in_cluster)?, service_account })
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: (&str, &str)) -> Result<T, ApiError> {
-        let body = self.send(Method::GET, path, String::new()).await?.whole().await?;
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        group: &str,
+        resource: &str,
+    ) -> Result<T, ApiError> {
+        let body = self.send(Method::GET, group, resource, String::new()).await?.whole().await?;
         serde_json::from_slice(&body).map_err(failed)
     }
 
-    /// Sends a request for `resource` in the pod's namespace. `group` is `api/v1` or `apis/…`.
+    /// Sends a request for `resource` in the pod's namespace.
     pub(crate) async fn send(
         &self,
         method: Method,
-        (group, resource): (&str, &str),
+        group: &str,
+        resource: &str,
         json: String,
     ) -> Result<Body, ApiError> {
         let server: Uri = self.url.parse().map_err(failed)?;

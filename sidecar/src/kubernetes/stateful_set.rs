@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::api::{Api, ApiError, OBJECT_BYTES_MAX, failed, timed_out};
+use super::api::{APPS_GROUP, Api, ApiError, OBJECT_BYTES_MAX, failed, timed_out};
 
 /// The server ends each watch after this time. A connection that has died in silence takes this
 /// long to show.
@@ -42,7 +42,7 @@ pub(crate) struct Reading {
 
 impl Knowledge {
     pub(crate) fn current(&self) -> Option<Reading> {
-        self.last.filter(|_| self.error.is_none())
+        if self.error.is_none() { self.last } else { None }
     }
 }
 
@@ -89,7 +89,7 @@ impl SetStatus {
     /// The revision of the template; `None` until the StatefulSet controller has seen the template.
     pub(super) fn revision(&self, generation: u64) -> Option<&str> {
         let is_current = self.observed_generation >= generation;
-        Some(self.update_revision.as_str()).filter(|revision| is_current && !revision.is_empty())
+        (is_current && !self.update_revision.is_empty()).then_some(self.update_revision.as_str())
     }
 }
 
@@ -141,7 +141,7 @@ async fn watch_once(
     let resource = format!(
         "statefulsets?fieldSelector=metadata.name%3D{name}&watch=true&timeoutSeconds={WATCH_SECONDS}"
     );
-    let mut body = api.send(Method::GET, ("apis/apps/v1", &resource), String::new()).await?;
+    let mut body = api.send(Method::GET, APPS_GROUP, &resource, String::new()).await?;
     let mut pending = Vec::new();
     let mut is_found = false;
     while let Some(frame) = body.frames.frame().await {

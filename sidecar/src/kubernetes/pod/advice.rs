@@ -33,11 +33,15 @@ pub(super) fn delete_pods(names: &[String]) -> String {
 /// A warning if the peer URL has another domain than kubelet has written into `resolv.conf`.
 pub(super) fn wrong_domain(peer_url: &str, resolv_conf: &str) -> Option<String> {
     let (host, _port) = peer_url.rsplit_once(':')?;
-    let own = host.rsplit_once(".svc.")?.1.trim_end_matches('.');
+    let (_service, own) = host.rsplit_once(".svc.")?;
+    let own = own.trim_end_matches('.');
     let search = resolv_conf.lines().filter_map(|line| line.strip_prefix("search"));
     let domains = search.flat_map(str::split_whitespace).filter_map(|it| it.strip_prefix("svc."));
     let domains: Vec<_> = domains.map(|it| it.trim_end_matches('.')).collect();
-    let actual = domains.first().filter(|_| !domains.contains(&own))?;
+    if domains.contains(&own) {
+        return None;
+    }
+    let actual = domains.first()?;
     Some(format!(
         "the names of the pods end in {own}, but the DNS domain of this cluster is {actual}, so \
          members may not find each other; upgrade the chart with clusterDomain={actual}"

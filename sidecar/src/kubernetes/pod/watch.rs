@@ -52,11 +52,11 @@ impl PodWatch {
     ) -> Option<Self> {
         let pod = settings.pod.clone()?;
         let ip = std::env::var("POD_IP").ok().and_then(|it| it.parse::<IpAddr>().ok());
-        let port = settings.listen.client_urls.iter().find(|it| it.socket_path().is_none());
-        let client_address = ip.zip(port).map(|(ip, url)| SocketAddr::new(ip, url.port));
+        let url = settings.listen.client_urls.iter().find(|it| it.socket_path().is_none());
+        let client_address = ip.zip(url).map(|(ip, url)| SocketAddr::new(ip, url.port));
         let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
         let wrong_domain = advice::wrong_domain(&pod.url_of(pod.ordinal), &resolv_conf);
-        publish.send_modify(|state| state.client_port = client_address.map(|_| not_serving()));
+        publish.send_modify(|state| state.client_port = client_address.is_some().then(not_serving));
         Some(Self { pod, client_address, wrong_domain, observed, publish })
     }
 
@@ -68,10 +68,19 @@ impl PodWatch {
             let Some(response) = self.observed.borrow().response().cloned() else { continue };
             let client_port = self.client_port(&response, &mut answered).await;
             let awaited = advice::awaited(&self.pod, &response);
-            waits_since = awaited.first().map(|_| waits_since.unwrap_or_else(Instant::now));
-            let is_stuck = waits_since.is_some_and(|since| since.elapsed() >= WAIT_LONG);
-            let stuck = is_stuck.then(|| advice::delete_pods(&awaited));
-            let warnings: Vec<_> = self.wrong_domain.clone().into_iter().chain(stuck).collect();
+            if awaited.is_empty() {
+                waits_since = None;
+            } else if waits_since.is_none() {
+                waits_since = Some(Instant::now());
+            }
+
+            let mut warnings = Vec::new();
+            if let Some(warning) = &self.wrong_domain {
+                warnings.push(warning.clone());
+            }
+            if waits_since.is_some_and(|since| since.elapsed() >= WAIT_LONG) {
+                warnings.push(advice::delete_pods(&awaited));
+            }
             let before =
                 self.publish.send_replace(PodState { client_port, warnings: warnings.clone() });
             for warning in warnings.iter().filter(|it| !before.warnings.contains(it)) {

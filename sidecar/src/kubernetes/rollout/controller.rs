@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use super::objects::{self, StatefulSet};
 use super::policy::{self, Pod, Report, RolloutStep, Set, Wait};
 use super::reports;
-use crate::kubernetes::api::{Api, ApiError};
+use crate::kubernetes::api::{APPS_GROUP, Api, ApiError, CORE_GROUP};
 use crate::kubernetes::stateful_set::{self, Knowledge};
 
 /// The pause between two readings during a rollout.
@@ -32,6 +32,8 @@ const PODS_MAX: u32 = 7;
 pub(crate) struct Progress {
     /// Stays set when a pod fails after the rollout.
     pub is_complete: bool,
+    /// The last reading has found nothing to do or to wait for, until the StatefulSet changes.
+    is_idle: bool,
     pub text: String,
 }
 
@@ -62,11 +64,21 @@ struct Times {
 
 /// A value, and when it was first seen.
 #[derive(Clone, Copy)]
-struct Since<T>(T, Instant);
+struct Since<T> {
+    value: T,
+    first_seen: Instant,
+}
 
 impl<T: PartialEq> Since<T> {
     fn after(before: Option<Self>, value: T) -> Self {
-        before.filter(|it| it.0 == value).unwrap_or_else(|| Self(value, Instant::now()))
+        match before {
+            Some(unchanged) if unchanged.value == value => unchanged,
+            _ => Self { value, first_seen: Instant::now() },
+        }
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.first_seen.elapsed()
     }
 }
 
@@ -86,21 +98,21 @@ impl Controller {
             let stepped = self.step(&mut memory).await;
             let progress = stepped.unwrap_or_else(|error| Progress {
                 is_complete: self.publish.borrow().is_complete,
+                is_idle: false,
                 text: error.to_string(),
             });
             let before = self.publish.send_replace(progress.clone());
             if before.text != progress.text {
                 info!("{}", progress.text);
                 warn_at = Some(Instant::now() + WAIT_LONG);
-            } else if progress.text != COMPLETE
-                && warn_at.take_if(|at| *at <= Instant::now()).is_some()
-            {
+            } else if !progress.is_idle && warn_at.take_if(|at| *at <= Instant::now()).is_some() {
                 warn!("{}", progress.text);
             }
             sleep(INTERVAL).await;
-            if progress.text == COMPLETE {
+            if progress.is_idle {
                 // Times are valid only while the loop reads without a pause.
-                (memory.pods, memory.has_leader) = Default::default();
+                memory.pods = HashMap::new();
+                memory.has_leader = None;
                 // Each change of the StatefulSet is an event, and so is each new watch.
                 drop(known.changed().await);
             }
@@ -108,9 +120,9 @@ impl Controller {
     }
 
     async fn step(&self, memory: &mut Memory) -> Result<Progress, ApiError> {
-        let waits = |text: String| Ok(Progress { is_complete: false, text });
+        let waits = |text: String| Ok(Progress { is_complete: false, is_idle: false, text });
         let resource = format!("statefulsets/{}", self.stateful_set);
-        let set: StatefulSet = self.api.get(("apis/apps/v1", &resource)).await?;
+        let set: StatefulSet = self.api.get(APPS_GROUP, &resource).await?;
         let Some(revision) = set.revision() else {
             return waits("the rollout waits for the StatefulSet controller".to_owned());
         };
@@ -121,19 +133,21 @@ impl Controller {
         }
         let is_complete = memory.completed.as_deref() == Some(revision)
             && pods.pods.iter().all(|pod| pod.is_updated);
-        match step {
+        if self.template.is_some() && self.template.as_ref() != set.template() {
             // Another controller is about to replace this one, or this one has started early.
-            _ if self.template.iter().any(|it| set.template() != Some(it)) => waits(
-                "the rollout waits until the StatefulSet and the controller have the same template"
-                    .to_owned(),
-            ),
+            let text =
+                "the rollout waits until the StatefulSet and the controller have the same template";
+            return waits(text.to_owned());
+        }
+
+        match step {
             RolloutStep::Wait(wait) if !is_complete => waits(described(&wait)),
             RolloutStep::Wait(_) | RolloutStep::Complete => {
-                Ok(Progress { is_complete, text: COMPLETE.to_owned() })
+                Ok(Progress { is_complete, is_idle: true, text: COMPLETE.to_owned() })
             }
             RolloutStep::Replace { pod, why } => {
                 let options = deletions.get(&pod).map(Value::to_string).unwrap_or_default();
-                self.api.send(Method::DELETE, ("api/v1", &format!("pods/{pod}")), options).await?;
+                self.api.send(Method::DELETE, CORE_GROUP, &format!("pods/{pod}"), options).await?;
                 waits(format!("the outdated pod {pod} is deleted, because {why}"))
             }
         }
@@ -146,15 +160,16 @@ impl Controller {
         revision: &str,
         memory: &mut Memory,
     ) -> Result<(Set, HashMap<String, Value>), ApiError> {
-        // Also those that are scaled away: they vote until they have left.
+        // The pods that are scaled away are read too, because they vote until they have left.
         let names = (0..PODS_MAX).map(|at| format!("{}-{at}", self.stateful_set));
         let found = try_join_all(names.clone().map(|name| self.get_pod(name))).await?;
         let found: Vec<_> = found.into_iter().flatten().filter(|pod| set.owns(pod)).collect();
         let ask =
             async |pod: &objects::Pod| reports::fetch(&pod.metadata.name, pod.sidecar()?).await;
         let reports = join_all(found.iter().map(ask)).await;
-        let has_leader = reports.iter().flatten().any(|it| it.leads.is_some());
-        let has_leader = *memory.has_leader.insert(Since::after(memory.has_leader, has_leader));
+        let is_any_leading = reports.iter().flatten().any(|it| it.leads.is_some());
+        let has_leader = Since::after(memory.has_leader, is_any_leading);
+        memory.has_leader = Some(has_leader);
         memory.pods.retain(|uid, _| found.iter().any(|pod| pod.metadata.uid == *uid));
 
         let wanted: Vec<_> = names.take(set.spec.replicas as usize).collect();
@@ -169,13 +184,13 @@ impl Controller {
             missing: wanted.into_iter().filter(|name| !deletions.contains_key(name)).collect(),
             min_ready: Duration::from_secs(set.spec.min_ready_seconds),
             is_rolling: !set.is_on_delete(),
-            leaderless_for: if has_leader.0 { Duration::ZERO } else { has_leader.1.elapsed() },
+            leaderless_for: if has_leader.value { Duration::ZERO } else { has_leader.elapsed() },
         };
         Ok((set, deletions))
     }
 
     async fn get_pod(&self, name: String) -> Result<Option<objects::Pod>, ApiError> {
-        match self.api.get(("api/v1", &format!("pods/{name}"))).await {
+        match self.api.get(CORE_GROUP, &format!("pods/{name}")).await {
             Err(ApiError::NotFound) => Ok(None),
             found => found.map(Some),
         }
@@ -205,19 +220,19 @@ impl Memory {
             is_updated: pod.has_revision(revision),
             has_claim: pod.has_claim(),
             has_started: pod.has_started() || report.is_some(),
-            terminating_for: is_terminating.then(|| times.is_terminating.1.elapsed()),
-            running_for: pod.restarts().map(|_| times.restarts.1.elapsed()),
+            terminating_for: is_terminating.then(|| times.is_terminating.elapsed()),
+            running_for: pod.restarts().is_some().then(|| times.restarts.elapsed()),
             is_ready,
-            unchanged_for: times.is_ready.1.elapsed(),
+            unchanged_for: times.is_ready.elapsed(),
             report,
         }
     }
 }
 
-/// The pod may have been replaced since it was read. One that is not ready may hang, and does not
-/// get the time to wait for the quorum.
+/// The options for deleting a pod. They name its uid, because it may have been replaced since it
+/// was read. A pod that is not ready may hang, and does not get the time to wait for the quorum.
 fn deletion(pod: &objects::Pod) -> Value {
-    let seconds = pod.stop_seconds().filter(|_| !pod.is_ready());
+    let seconds = if pod.is_ready() { None } else { pod.stop_seconds() };
     json!({"preconditions": {"uid": pod.metadata.uid}, "gracePeriodSeconds": seconds})
 }
 
@@ -257,14 +272,18 @@ fn described(wait: &Wait) -> String {
 /// Deployment wait for the rollout. `/` says what it waits for.
 pub(crate) fn router(progress: watch::Receiver<Progress>) -> Router {
     Router::new()
-        .route("/", get(async |state| readiness(state).1))
+        .route("/", get(async |state| description(state)))
         .route("/readyz", get(async |state| readiness(state)))
         .route("/livez", get("ok\n"))
         .with_state(progress)
 }
 
+fn description(State(progress): State<watch::Receiver<Progress>>) -> String {
+    format!("{}\n", progress.borrow().text)
+}
+
 fn readiness(State(progress): State<watch::Receiver<Progress>>) -> (StatusCode, String) {
-    let Progress { is_complete, text } = &*progress.borrow();
+    let Progress { is_complete, text, .. } = &*progress.borrow();
     let status = if *is_complete { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{text}\n"))
 }

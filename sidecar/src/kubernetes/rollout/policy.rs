@@ -116,44 +116,68 @@ pub(super) enum Wait {
 }
 
 pub(super) fn next(set: &Set) -> RolloutStep {
-    let outdated = || set.pods.iter().rev().filter(|it| !it.is_updated && !it.is_terminating());
-    let mut broken: Vec<_> = outdated().filter(|pod| !pod.is_ready).collect();
+    let mut broken: Vec<_> = set.outdated().filter(|pod| !pod.is_ready).collect();
+    // The pods that contribute the least to the cluster come first.
     broken.sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.uses(pod)));
-    let waits: Vec<_> = broken.iter().map(|pod| set.delays_repair(pod)).collect();
-    if let Some((pod, _)) = broken.iter().zip(&waits).find(|(_, wait)| wait.is_none()) {
+    if let Some(pod) = broken.iter().find(|pod| set.delays_repair(pod).is_none()) {
         return RolloutStep::Replace { pod: pod.name.clone(), why: "it is not ready" };
     }
-    if let Some(wait) = waits.into_iter().flatten().next().or_else(|| set.in_flight()) {
+    if let Some(wait) = broken.first().and_then(|pod| set.delays_repair(pod)) {
         return RolloutStep::Wait(wait);
     }
-    if let Some(pod) = set.pods.iter().find(|pod| set.is_rolling && set.is_waiting(pod)) {
+
+    if let Some(wait) = set.in_flight() {
+        return RolloutStep::Wait(wait);
+    }
+    if set.is_rolling
+        && let Some(pod) = set.pods.iter().find(|pod| set.is_waiting(pod))
+    {
         let unavailable = set.unavailable(Duration::ZERO);
         return RolloutStep::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
+
     // The quorum may need every pod except the impaired one, whose restart may also be the repair.
     let is_sound = |pod: &Pod| !set.leader().is_some_and(|leader| leader.finds_impaired(pod));
-    let Some(pod) = outdated().min_by_key(|pod| (pod.leads().is_some(), is_sound(pod))) else {
-        let terminating = set.pods.iter().find(|pod| pod.is_terminating());
-        let wait = terminating.map(|pod| Wait::Terminated(pod.name.clone()));
-        return wait
-            .or_else(|| set.unavailable(Duration::ZERO))
-            .map_or(RolloutStep::Complete, RolloutStep::Wait);
-    };
-    let (wait, why) = match set.blocks_others(pod) {
-        true => (None, "the other pods cannot join it"),
-        false if set.is_rolling => {
-            let name = outdated().next().unwrap_or(pod).name.clone();
-            return RolloutStep::Wait(
-                set.unavailable(set.min_ready).unwrap_or(Wait::Deleted(name)),
-            );
+    match set.outdated().min_by_key(|pod| (pod.leads().is_some(), is_sound(pod))) {
+        Some(pod) => replace_ready(set, pod),
+        None => finish(set),
+    }
+}
+
+/// The step if `pod`, which is outdated and ready, is the next one to be replaced.
+fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
+    let blocks_others = set.blocks_others(pod);
+    if !blocks_others {
+        if let Some(wait) = set.unavailable(set.min_ready) {
+            return RolloutStep::Wait(wait);
         }
-        false => (set.unavailable(set.min_ready), "the quorum does not need it"),
-    };
+        if set.is_rolling {
+            let highest = set.outdated().next().unwrap_or(pod);
+            return RolloutStep::Wait(Wait::Deleted(highest.name.clone()));
+        }
+    }
+
     let is_impaired = |other: &Pod| set.report_for(pod).is_some_and(|it| it.finds_impaired(other));
-    let wait = wait
-        .or_else(|| set.needs(pod, |other| other.is_ready && !is_impaired(other)))
-        .or_else(|| (pod.unchanged_for < OBSERVED_MIN).then(|| Wait::Observed(pod.name.clone())));
-    wait.map_or_else(|| RolloutStep::Replace { pod: pod.name.clone(), why }, RolloutStep::Wait)
+    if let Some(wait) = set.needs(pod, |other| other.is_ready && !is_impaired(other)) {
+        return RolloutStep::Wait(wait);
+    }
+    if pod.unchanged_for < OBSERVED_MIN {
+        return RolloutStep::Wait(Wait::Observed(pod.name.clone()));
+    }
+    let why =
+        if blocks_others { "the other pods cannot join it" } else { "the quorum does not need it" };
+    RolloutStep::Replace { pod: pod.name.clone(), why }
+}
+
+/// The step if no pod is left to replace.
+fn finish(set: &Set) -> RolloutStep {
+    if let Some(pod) = set.pods.iter().find(|pod| pod.is_terminating()) {
+        return RolloutStep::Wait(Wait::Terminated(pod.name.clone()));
+    }
+    match set.unavailable(Duration::ZERO) {
+        Some(wait) => RolloutStep::Wait(wait),
+        None => RolloutStep::Complete,
+    }
 }
 
 impl Report {
@@ -200,6 +224,11 @@ impl Set {
         }
     }
 
+    /// The pods that are still to be replaced, the highest ordinal first.
+    fn outdated(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().rev().filter(|pod| !pod.is_updated && !pod.is_terminating())
+    }
+
     fn updated(&self) -> impl Iterator<Item = &Pod> {
         self.pods.iter().filter(|pod| pod.is_updated && !pod.is_terminating())
     }
@@ -228,9 +257,10 @@ impl Set {
     /// A pod that is being replaced. One goes at a time.
     fn in_flight(&self) -> Option<Wait> {
         let stops = |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < TERMINATING_LONG);
-        let terminating = self.pods.iter().filter(stops).find(|pod| !self.is_waiting(pod));
-        let terminating = terminating.map(|it| Wait::Terminated(it.name.clone()));
-        terminating.or_else(|| self.missing.first().cloned().map(Wait::Created))
+        if let Some(pod) = self.pods.iter().filter(stops).find(|pod| !self.is_waiting(pod)) {
+            return Some(Wait::Terminated(pod.name.clone()));
+        }
+        self.missing.first().cloned().map(Wait::Created)
     }
 
     fn unavailable(&self, min_ready: Duration) -> Option<Wait> {
@@ -270,13 +300,19 @@ impl Set {
         if pod.running_for.is_none() && pod.unchanged_for >= DOWN_LONG {
             return None;
         }
-        let unproven = self.updated().next().filter(|_| !self.updated().any(Pod::is_stable));
+        if let Some(wait) = self.in_flight() {
+            return Some(wait);
+        }
+        // The new template has not shown yet that it starts.
+        if !self.updated().any(Pod::is_stable)
+            && let Some(unproven) = self.updated().next()
+        {
+            return Some(Wait::Available(unproven.name.clone()));
+        }
         let has_quorum = 2 * self.pods.iter().filter(|it| self.uses(it)).count() > self.voters();
         let may_recover =
             !has_quorum && pod.is_running_with_data() && pod.unchanged_for < UNREADY_LONG;
-        self.in_flight()
-            .or_else(|| unproven.map(|it| Wait::Available(it.name.clone())))
-            .or_else(|| may_recover.then(|| Wait::Recovers(pod.name.clone())))
+        may_recover.then(|| Wait::Recovers(pod.name.clone()))
     }
 
     /// Whether this is the only member, and the updated pods run but cannot join it until it is

@@ -68,7 +68,8 @@ struct Quorum {
 
 pub(super) async fn fetch(pod: &str, address: SocketAddr) -> Option<Report> {
     let get = move || http::get(address, "/report.json", TIMEOUT, RESPONSE_MAX);
-    parse(pod, &spawn_blocking(get).await.ok()?.ok()?.body)
+    let Ok(Ok(response)) = spawn_blocking(get).await else { return None };
+    parse(pod, &response.body)
 }
 
 /// `None` also for the report of another pod, which may have the address by now.
@@ -76,7 +77,8 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
     let Json { probes, heard, core, member, cluster, quorum, may_stop } =
         serde_json::from_str(text).ok()?;
     let member = member.unwrap_or_default();
-    if !heard.is_current || !member.name.is_empty() && member.name != pod {
+    let is_of_another_pod = !member.name.is_empty() && member.name != pod;
+    if !heard.is_current || is_of_another_pod {
         return None;
     }
     let unreachable = quorum.map(|it| it.unreachable).unwrap_or_default();

@@ -19,9 +19,12 @@ pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMemb
     let replicas = reading.map(|it| it.replicas).filter(|replicas| *replicas > 0)?;
     let unwanted = || core.members.iter().filter(|member| member.ordinal >= replicas);
     let own = unwanted().find(|member| member.is_own && core.may_leave);
-    let is_responsible = own.is_some() || core.is_leader && known.current().is_some();
+    let is_responsible = own.is_some() || (core.is_leader && known.current().is_some());
+    if !is_responsible {
+        return None;
+    }
     let absent = unwanted().filter(|member| !member.is_connected).max_by_key(|it| it.ordinal);
-    absent.filter(|_| is_responsible).or(own).copied()
+    absent.or(own).copied()
 }
 
 /// Whether the pod, which stops since `stopping_since`, may go now and stay a member. Only a state
@@ -37,7 +40,7 @@ pub(super) fn may_stop(
     let is_needed = members.iter().any(|it| it.ordinal >= reading.replicas && it.is_connected);
     let stays = ordinal < reading.replicas && reading.since >= stopping_since;
     // An uninstall deletes the Role, too, so no later state can be read.
-    reading.replicas == 0 || stays && !is_needed
+    reading.replicas == 0 || (stays && !is_needed)
 }
 
 /// Whether the stopping pod has another revision than the StatefulSet; `None`: not known yet. The
@@ -49,8 +52,11 @@ pub(super) fn is_outdated(
 ) -> Option<bool> {
     let stopping_since = stopping_since?;
     let Some(own) = own else { return Some(false) };
-    let is_outdated = known.revision.as_ref()? != own;
-    (is_outdated || known.last?.since >= stopping_since).then_some(is_outdated)
+    if known.revision.as_ref()? != own {
+        return Some(true);
+    }
+    let is_read_after_stop = known.last?.since >= stopping_since;
+    if is_read_after_stop { Some(false) } else { None }
 }
 
 /// Advice if the cluster has no leader because too many of its pods are scaled away.
@@ -58,7 +64,8 @@ pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option
     let replicas = known.current()?.replicas;
     let wanted = core.members.iter().filter(|member| member.ordinal < replicas).count();
     let needed = core.members.iter().map(|member| member.ordinal + 1).max()?;
-    (!core.has_leader && replicas > 0 && 2 * wanted <= core.members.len()).then(|| {
+    let is_majority = 2 * wanted > core.members.len();
+    (!core.has_leader && replicas > 0 && !is_majority).then(|| {
         format!(
             "the StatefulSet has {replicas} of the cluster's {needed} pods, which is no majority; scale it to \
              {needed} and then down again, or see docs/operations/recovery.md#when-most-volumes-are-lost"

@@ -73,7 +73,9 @@ impl Reconciler {
         let revision = stateful_set::own_revision();
         loop {
             let known = changes.borrow_and_update().clone();
-            log_change(&std::mem::replace(&mut logged, known.clone()), &known);
+            log_change(&logged, &known);
+            logged = known.clone();
+
             let unknown = || "the sidecar has not read the StatefulSet yet".to_owned();
             let members =
                 shared.core.borrow().as_ref().map(|it| it.members.clone()).unwrap_or_default();
@@ -84,14 +86,14 @@ impl Reconciler {
                 is_outdated: policy::is_outdated(&known, revision.as_ref(), stopping_since),
             };
             let core = self.core.scale(request).await.ok();
-            match core.as_ref().map(|core| core.is_stopping) {
-                Some(true) if stopping_since.is_none() => {
-                    stopping_since = Some(Instant::now());
-                    shared.refresh.notify_one();
-                }
-                Some(true) => {}
-                Some(false) | None => stopping_since = None,
+            let is_stopping = core.as_ref().is_some_and(|core| core.is_stopping);
+            if !is_stopping {
+                stopping_since = None;
+            } else if stopping_since.is_none() {
+                stopping_since = Some(Instant::now());
+                shared.refresh.notify_one();
             }
+
             self.report(&known, core.as_ref());
             shared.core.send_replace(core);
             drop(timeout(EXCHANGE_INTERVAL, changes.changed()).await);

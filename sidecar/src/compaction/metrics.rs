@@ -34,13 +34,18 @@ impl Default for CompactionMetrics {
             "Duration of core's compactions, also of those that failed.",
         ));
         let metrics = Self {
-            runs: by_word(
-                ("compaction_runs_total", "Runs of the compaction scheduler, by result."),
-                ("result", Outcome::RESULTS),
+            runs: labelled_counter(
+                opts("compaction_runs_total", "Runs of the compaction scheduler, by result."),
+                "result",
+                &Outcome::RESULTS,
             ),
-            skips: by_word(
-                ("compaction_skips_total", "Skipped runs of the compaction scheduler, by reason."),
-                ("reason", Skip::REASONS),
+            skips: labelled_counter(
+                opts(
+                    "compaction_skips_total",
+                    "Skipped runs of the compaction scheduler, by reason.",
+                ),
+                "reason",
+                &Skip::REASONS,
             ),
             removed: IntCounter::with_opts(removed).expect(VALID),
             duration: Histogram::with_opts(duration.buckets(SECONDS.into())).expect(VALID),
@@ -64,14 +69,11 @@ impl Default for CompactionMetrics {
     }
 }
 
-/// A counter that has a value for each label from the start.
-fn by_word(
-    (name, help): (&str, &str),
-    (label, words): (&str, impl IntoIterator<Item = &'static str>),
-) -> IntCounterVec {
-    let counter = IntCounterVec::new(opts(name, help), &[label]).expect(VALID);
-    for word in words {
-        counter.with_label_values(&[word]);
+/// A counter that has a series for each of the label's `values` from the start.
+fn labelled_counter(opts: prometheus::Opts, label: &str, values: &[&str]) -> IntCounterVec {
+    let counter = IntCounterVec::new(opts, &[label]).expect(VALID);
+    for value in values {
+        counter.with_label_values(&[*value]);
     }
     counter
 }

@@ -158,8 +158,12 @@ impl<C: CoreClient> Scheduler<C> {
         }))
     }
 
+    /// The revision to which a run would compact now; `None` if there is nothing to compact.
     fn target(&self, response: &ObserveResponse, settings: &CompactionSettings) -> Option<i64> {
-        let history = response.history.as_ref().filter(|_| response.standby.is_none())?;
+        if response.standby.is_some() {
+            return None;
+        }
+        let history = response.history.as_ref()?;
         let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
         let needs_space = response.disk.is_some_and(|disk| disk.wants_room);
         // One follower's full disk must not cost the history of all.
@@ -238,8 +242,10 @@ impl Schedule {
     /// Returns when the next run is due, or when a reason to skip it is to be counted again. An
     /// urgent run may be skipped long before the next run is due.
     async fn wait(&self) {
+        if !self.settings.auto_compact {
+            return pending().await;
+        }
         match &self.skipped {
-            _ if !self.settings.auto_compact => pending().await,
             Some(skipped) => sleep_until(skipped.counted_until.max(self.due)).await,
             None => sleep_until(self.due).await,
         }

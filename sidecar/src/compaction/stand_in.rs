@@ -18,7 +18,10 @@ pub fn is_silent(sidecar: &Sidecar) -> bool {
 pub fn of_leader(response: &ObserveResponse) -> Option<&Sidecar> {
     let consensus = response.consensus.as_ref()?;
     let leader = consensus.members.iter().find(|member| member.id == consensus.leader_id)?;
-    leader.facts.as_ref().filter(|_| leader.facts_age_ms <= REPORT_AGE_MAX_MS)?.sidecar.as_ref()
+    if leader.facts_age_ms > REPORT_AGE_MAX_MS {
+        return None;
+    }
+    leader.facts.as_ref()?.sidecar.as_ref()
 }
 
 /// The retention with which this sidecar compacts for another member that leads; `None`: it does
@@ -27,7 +30,13 @@ pub(super) fn retention(
     response: &ObserveResponse,
     own: &CompactionSettings,
 ) -> Option<CompactionSettings> {
-    response.consensus.as_ref().filter(|consensus| consensus.leader_id != consensus.member_id)?;
-    let leader = of_leader(response).filter(|leader| is_silent(leader) && !leader.core_compacts)?;
+    let consensus = response.consensus.as_ref()?;
+    if consensus.leader_id == consensus.member_id {
+        return None;
+    }
+    let leader = of_leader(response)?;
+    if !is_silent(leader) || leader.core_compacts {
+        return None;
+    }
     policy::longer(own, leader.retention.as_ref()?)
 }

@@ -4,7 +4,8 @@ use metastore_settings::DiskSettings;
 use tokio::time::Instant;
 
 use super::levels::Level;
-use super::state::DiskState;
+use super::space::Space;
+use super::state::{DiskState, Resource};
 use crate::health::verdict::{Check, Part, Probe, Reading, Status};
 
 /// The check `disk`.
@@ -26,12 +27,14 @@ pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check 
 }
 
 fn reading(state: &DiskState, settings: &DiskSettings) -> Option<Reading> {
-    let (space, unit) = state.scarcer()?;
-    let threshold = match unit {
-        "inodes" => settings.warn_free.of(space.total)?,
-        _ => settings.warn_free.bytes_of(space.total),
-    };
-    Some(Reading::count(space.free, threshold, unit))
+    Some(match state.scarcer()? {
+        Resource::Bytes(Space { total, free }) => {
+            Reading::count(free, settings.warn_free.bytes_of(total), "bytes")
+        }
+        Resource::Inodes(Space { total, free }) => {
+            Reading::count(free, settings.warn_free.of(total)?, "inodes")
+        }
+    })
 }
 
 #[cfg(test)]

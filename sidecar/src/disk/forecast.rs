@@ -51,7 +51,13 @@ impl Forecast {
 struct Ring {
     spacing: Duration,
     length: usize,
-    samples: VecDeque<(Instant, u64)>,
+    samples: VecDeque<Sample>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Instant,
+    free: u64,
 }
 
 /// From one sample to the next.
@@ -74,17 +80,17 @@ impl Ring {
     }
 
     fn push(&mut self, free: u64, now: Instant) {
-        if self.samples.back().is_some_and(|(newest, _)| now - *newest < self.spacing) {
+        if self.samples.back().is_some_and(|newest| now - newest.at < self.spacing) {
             return;
         }
         if self.samples.len() == self.length {
             self.samples.pop_front();
         }
-        self.samples.push_back((now, free));
+        self.samples.push_back(Sample { at: now, free });
     }
 
     fn full_in(&self) -> Option<Duration> {
-        let &(_, free) = self.samples.back()?;
+        let free = self.samples.back()?.free;
         let slope = trend(&self.pieces())?;
         let seconds = number(free) / slope;
         Duration::try_from_secs_f64(seconds).ok().filter(|left| *left <= HORIZON)
@@ -92,9 +98,9 @@ impl Ring {
 
     fn pieces(&self) -> Vec<Piece> {
         let pairs = self.samples.iter().zip(self.samples.iter().skip(1));
-        let piece = |(&(from, before), &(to, after)): (&(Instant, u64), &(Instant, u64))| Piece {
-            seconds: (to - from).as_secs_f64(),
-            consumed: number(before) - number(after),
+        let piece = |(before, after): (&Sample, &Sample)| Piece {
+            seconds: (after.at - before.at).as_secs_f64(),
+            consumed: number(before.free) - number(after.free),
         };
         pairs.map(piece).collect()
     }
@@ -111,9 +117,8 @@ fn trend(pieces: &[Piece]) -> Option<f64> {
     // Where nothing rises, the flattest piece is a piece like the others.
     let flattest = Some(rise).filter(|piece| piece.consumed >= 0.0);
     let kept = middle.iter().chain(flattest);
-    let (seconds, consumed) = kept.fold((0.0, 0.0), |(seconds, consumed), piece| {
-        (seconds + piece.seconds, consumed + piece.consumed)
-    });
+    let seconds: f64 = kept.clone().map(|piece| piece.seconds).sum();
+    let consumed: f64 = kept.map(|piece| piece.consumed).sum();
     Some(consumed / seconds).filter(|slope| *slope > 0.0)
 }
 

@@ -32,12 +32,13 @@ impl Level {
 pub fn next_level(before: Level, share: &Volume, warn: Share, is_low: bool) -> Level {
     let tenths = if before == Level::Ok { 10 } else { 11 };
     let is_scarce = |free: u64, mark: u64| free < mark / 10 * tenths;
-    let inodes = share.inodes.and_then(|inodes| Some((inodes.free, warn.of(inodes.total)?)));
+    let has_few_bytes = is_scarce(share.bytes.free, warn.bytes_of(share.bytes.total));
+    let has_few_inodes = share.inodes.is_some_and(|inodes| {
+        warn.of(inodes.total).is_some_and(|mark| is_scarce(inodes.free, mark))
+    });
     if is_low {
         Level::Low
-    } else if is_scarce(share.bytes.free, warn.bytes_of(share.bytes.total))
-        || inodes.is_some_and(|(free, mark)| is_scarce(free, mark))
-    {
+    } else if has_few_bytes || has_few_inodes {
         Level::Warn
     } else {
         Level::Ok

@@ -25,26 +25,43 @@ pub struct DiskState {
     pub alarm_changed_at: Option<Instant>,
 }
 
+/// What can run out on a disk.
+#[derive(Clone, Copy, Debug)]
+pub enum Resource {
+    Bytes(Space),
+    Inodes(Space),
+}
+
 impl DiskState {
-    /// The scarcer of bytes and inodes, with its unit.
-    pub fn scarcer(&self) -> Option<(Space, &'static str)> {
-        let spaces = [(self.space, "bytes"), (self.inodes, "inodes")];
-        let known = spaces.into_iter().filter_map(|(space, unit)| Some((space?, unit)));
-        known.min_by_key(|(space, _)| std::cmp::Reverse(space.used_percent()))
+    /// The scarcer of bytes and inodes.
+    pub fn scarcer(&self) -> Option<Resource> {
+        match (self.space, self.inodes) {
+            (Some(bytes), Some(inodes)) if inodes.used_percent() > bytes.used_percent() => {
+                Some(Resource::Inodes(inodes))
+            }
+            (Some(bytes), _) => Some(Resource::Bytes(bytes)),
+            (None, inodes) => inodes.map(Resource::Inodes),
+        }
     }
 
     /// Set while less than `METASTORE_DISK_WARN_FREE` is free and core has not raised NOSPACE.
     pub fn warning(&self) -> Option<String> {
-        let free = self.free_in_words().filter(|_| self.level == Level::Warn)?;
+        if self.level != Level::Warn {
+            return None;
+        }
+        let free = self.free_in_words()?;
         Some(format!("disk space is low: {free}"))
     }
 
     /// Such as `150 MiB of 1.00 GiB are free`.
     pub fn free_in_words(&self) -> Option<String> {
-        let (Space { total, free }, unit) = self.scarcer()?;
-        Some(match unit {
-            "inodes" => format!("{} of {} inodes are free", count(free), count(total)),
-            _ => format!("{} of {} are free", bytes(free), bytes(total)),
+        Some(match self.scarcer()? {
+            Resource::Inodes(Space { total, free }) => {
+                format!("{} of {} inodes are free", count(free), count(total))
+            }
+            Resource::Bytes(Space { total, free }) => {
+                format!("{} of {} are free", bytes(free), bytes(total))
+            }
         })
     }
 }

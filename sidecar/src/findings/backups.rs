@@ -36,9 +36,10 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         found.push(failing(format!("the last backup is {} old", duration(age)), FAILING));
     }
     if let Some(Damage { found_ms, has_full_backup }) = state.damage {
-        let next = match has_full_backup {
-            true => "a full backup was stored since: run verify again",
-            false => "a full backup is due",
+        let next = if has_full_backup {
+            "a full backup was stored since: run verify again"
+        } else {
+            "a full backup is due"
         };
         let at = shown_time(found_ms);
         found.push(failing(format!("verify has found a damaged backup at {at}; {next}"), DAMAGED));

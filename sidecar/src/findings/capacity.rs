@@ -29,33 +29,48 @@ const DISK_OF_STANDBY: &str = "Expand the volume, before the standby pauses foll
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let reporting = facts.reporting();
     let mut found: Vec<_> = reporting.iter().flat_map(|member| of_member(facts, member)).collect();
-    let warning = facts.disk.warning();
-    found.extend(warning.map(|warning| low_disk(facts, &warning).about(facts.own_name())));
-    if let Some(response) = facts.current() {
-        found.extend(store_quota(facts, response, &reporting));
-        found.extend(prefix_quotas(&response.quotas));
-        found.extend(refused_calls(response).map(|finding| finding.about(facts.own_name())));
-        found.extend(low_memory(response.memory).map(|finding| finding.about(facts.own_name())));
+    if let Some(warning) = facts.disk.warning() {
+        found.push(low_disk(facts, &warning).about(facts.own_name()));
+    }
+    let Some(response) = facts.current() else { return found };
+    if let Some(finding) = store_quota(facts, response, &reporting) {
+        found.push(finding);
+    }
+    found.extend(prefix_quotas(&response.quotas));
+    if let Some(finding) = refused_calls(response) {
+        found.push(finding.about(facts.own_name()));
+    }
+    if let Some(finding) = low_memory(response.memory) {
+        found.push(finding.about(facts.own_name()));
     }
     found
 }
 
 fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
-    let reported = |kind, title, text: &String, advice| {
-        (!text.is_empty()).then(|| Finding::new(kind, title, text, advice))
-    };
+    let report = member.facts;
+    let mut found = Vec::new();
+    if !report.refuses_connections.is_empty() {
+        let title = "Connections are refused";
+        let why = &report.refuses_connections;
+        found.push(Finding::new(Kind::ConnectionsRefused, title, why, CONNECTIONS));
+    }
+    if !report.damage.is_empty() {
+        let finding = Finding::new(Kind::FilesDamaged, "Damaged files", &report.damage, DAMAGE);
+        found.push(finding.at(Severity::Critical));
+    }
     // The sidecar knows its own member's memory and disk before core knows the members.
-    let is_other = !facts.is_own(member.member);
-    let sidecar = member.facts.sidecar.as_ref().filter(|it| is_other && !stand_in::is_silent(it));
-    let refusal = &member.facts.refuses_connections;
-    let found = [
-        reported(Kind::ConnectionsRefused, "Connections are refused", refusal, CONNECTIONS),
-        reported(Kind::FilesDamaged, "Damaged files", &member.facts.damage, DAMAGE)
-            .map(|finding| finding.at(Severity::Critical)),
-        low_memory(member.facts.memory).filter(|_| is_other),
-        sidecar.filter(|it| !it.low_disk.is_empty()).map(|it| low_disk(facts, &it.low_disk)),
-    ];
-    found.into_iter().flatten().map(|finding| finding.about(&member.name))
+    if !facts.is_own(member.member) {
+        if let Some(finding) = low_memory(report.memory) {
+            found.push(finding);
+        }
+        if let Some(sidecar) = &report.sidecar
+            && !stand_in::is_silent(sidecar)
+            && !sidecar.low_disk.is_empty()
+        {
+            found.push(low_disk(facts, &sidecar.low_disk));
+        }
+    }
+    found.into_iter().map(|finding| finding.about(&member.name))
 }
 
 fn low_memory(memory: Option<Memory>) -> Option<Finding> {
@@ -76,13 +91,16 @@ fn low_disk(facts: &Facts<'_>, warning: &str) -> Finding {
 
 /// A client has exceeded a rate limit, or its share of the queue, in the last minute.
 fn refused_calls(response: &ObserveResponse) -> Option<Finding> {
-    response.clients.iter().find(|client| client.calls_refused > 0)?;
+    if response.clients.iter().all(|client| client.calls_refused == 0) {
+        return None;
+    }
     let refusing = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
     let rules: Vec<_> =
         refusing.map(|rule| format!("{} ({} so far)", rule.rule, count(rule.refused))).collect();
-    let evidence = match rules.is_empty() {
-        true => "some clients get \"too many requests\"".to_owned(),
-        false => format!("rate limits refuse calls: {}", rules.join(", ")),
+    let evidence = if rules.is_empty() {
+        "some clients get \"too many requests\"".to_owned()
+    } else {
+        format!("rate limits refuse calls: {}", rules.join(", "))
     };
     Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING))
 }
@@ -95,15 +113,22 @@ fn store_quota(
 ) -> Option<Finding> {
     let disk = response.disk?;
     let limit = |quota: i64| u64::try_from(quota).ok().filter(|quota| *quota > 0);
-    let quotas = reporting.iter().filter_map(|member| {
-        Some((limit(member.facts.settings?.quota_bytes), member.name.as_str()))
-    });
-    let own = (limit(disk.quota_bytes), facts.own_name());
-    let limited = quotas.clone().chain([own]).filter_map(|(quota, name)| Some((quota?, name)));
-    let (quota, name) = limited.min()?;
+    // Each entry is a quota, or `None` for a member without one, and the member's name.
+    let mut quotas = vec![(limit(disk.quota_bytes), facts.own_name())];
+    for member in reporting {
+        if let Some(settings) = member.facts.settings {
+            quotas.push((limit(settings.quota_bytes), member.name.as_str()));
+        }
+    }
+    let (quota, name) = quotas.iter().filter_map(|&(quota, name)| Some((quota?, name))).min()?;
+
     let used = disk.logical_bytes.unsigned_abs();
     let history = disk.history_bytes.map(i64::unsigned_abs);
-    let permille = Some(used.saturating_mul(1000) / quota).filter(|it| *it >= WARN_PERMILLE)?;
+    let permille = used.saturating_mul(1000) / quota;
+    if permille < WARN_PERMILLE {
+        return None;
+    }
+
     let evidence = format!(
         "the store uses {} % of its quota: {} of {}{}",
         permille / 10,
@@ -131,7 +156,7 @@ fn store_quota(
          restart."
     );
     let finding = Finding::new(Kind::QuotaAlmostFull, "Store almost full", evidence, &advice);
-    let is_common = quotas.chain([own]).all(|(other, _)| other == Some(quota));
+    let is_common = quotas.iter().all(|&(other, _)| other == Some(quota));
     Some(if is_common { finding } else { finding.about(name) })
 }
 
@@ -152,7 +177,8 @@ fn prefix_quotas(quotas: &[PrefixQuota]) -> impl Iterator<Item = Finding> {
 pub fn used_permille(quota: &PrefixQuota) -> Option<u64> {
     let share = |used: i64, limit: Option<i64>| match limit {
         None => 0,
-        Some(0) => u64::from(used > 0) * 1000,
+        Some(0) if used > 0 => 1000,
+        Some(0) => 0,
         Some(limit) => used.unsigned_abs().saturating_mul(1000) / limit.unsigned_abs(),
     };
     let of_bytes = share(quota.used_bytes?, quota.limit_bytes);

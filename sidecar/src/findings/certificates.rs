@@ -15,14 +15,20 @@ const RELOAD: &str =
     "Correct the files before the member restarts: core would not start with them.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    // Core reports its own files before it knows the members.
-    let own = facts.current().map(|response| (facts.own_name().to_owned(), &response.tls_ports));
-    let others = facts.reporting().into_iter().filter(|other| !facts.is_own(other.member));
-    let others = others.map(|other| (other.name, &other.facts.tls_ports));
-    let of_member = |(name, ports): (String, &Vec<TlsPort>)| -> Vec<_> {
-        ports.iter().flat_map(of_port).map(|finding| finding.about(&name)).collect()
+    let mut found = Vec::new();
+    let mut add = |member: &str, ports: &[TlsPort]| {
+        found.extend(ports.iter().flat_map(of_port).map(|finding| finding.about(member)));
     };
-    own.into_iter().chain(others).flat_map(of_member).collect()
+    // Core reports its own files before it knows the members.
+    if let Some(response) = facts.current() {
+        add(facts.own_name(), &response.tls_ports);
+    }
+    for other in facts.reporting() {
+        if !facts.is_own(other.member) {
+            add(&other.name, &other.facts.tls_ports);
+        }
+    }
+    found
 }
 
 fn of_port(port: &TlsPort) -> impl Iterator<Item = Finding> {

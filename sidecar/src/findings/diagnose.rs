@@ -44,7 +44,10 @@ pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
         Some(_) | None => finding.sentence(),
     };
     let warnings = findings.iter().map(warning).chain(advice.iter().cloned()).collect();
-    findings.extend(probes::finding(facts));
+    // The finding about a failing probe is added last, because `warnings` must not contain it.
+    if let Some(finding) = probes::finding(facts) {
+        findings.push(finding);
+    }
     findings.sort_by_key(order);
     Diagnosis { findings, advice, warnings }
 }

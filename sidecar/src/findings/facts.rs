@@ -55,7 +55,7 @@ impl Reporting<'_> {
 impl<'a> Facts<'a> {
     /// Core's newest response, if it is new enough for the probes.
     pub(super) fn current(&self) -> Option<&'a ObserveResponse> {
-        self.observation.response().filter(|_| self.verdict.is_observed())
+        if self.verdict.is_observed() { self.observation.response() } else { None }
     }
 
     pub(super) fn is_standby(&self) -> bool {
@@ -86,19 +86,26 @@ impl<'a> Facts<'a> {
 
     /// All members, this one too. Empty while core does not respond.
     pub(super) fn members(&self) -> &'a [ClusterMember] {
-        self.consensus().filter(|_| self.current().is_some()).map_or(&[], |it| &it.members)
+        let consensus = self.current().and_then(|response| response.consensus.as_ref());
+        consensus.map_or(&[], |it| &it.members)
     }
 
     /// The members whose reports are recent, this one too. A member of an older release is never
     /// among them.
     pub(super) fn reporting(&self) -> Vec<Reporting<'a>> {
-        let consensus = self.consensus().filter(|_| !self.observation.is_core_absent());
+        if self.observation.is_core_absent() {
+            return Vec::new();
+        }
+        let Some(consensus) = self.consensus() else { return Vec::new() };
         let response_age = self.verdict.age.unwrap_or_default();
         let reporting = |member: &'a ClusterMember| {
             let age = response_age.saturating_add(Duration::from_millis(member.facts_age_ms));
-            let facts = member.facts.as_ref().filter(|_| age <= REPORT_AGE_MAX)?;
+            if age > REPORT_AGE_MAX {
+                return None;
+            }
+            let facts = member.facts.as_ref()?;
             Some(Reporting { name: name(member), member, facts })
         };
-        consensus.iter().flat_map(|consensus| &consensus.members).filter_map(reporting).collect()
+        consensus.members.iter().filter_map(reporting).collect()
     }
 }

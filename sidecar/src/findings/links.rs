@@ -32,8 +32,14 @@ pub(super) struct Quorum {
     voters: usize,
     /// The names of those that it has no contact with.
     pub unreachable: Vec<String>,
-    /// These, and those that receive no entries.
+    /// The number of voters that are unreachable, or receive no entries.
     absent: usize,
+}
+
+/// Why a voter takes no part in the cluster, and what to do.
+struct Absence {
+    cause: String,
+    remedy: &'static str,
 }
 
 impl Quorum {
@@ -57,9 +63,9 @@ impl Quorum {
     }
 
     /// A finding about an absent voter, with what the next failure means.
-    fn finding(&self, kind: Kind, cause: &str, remedy: &str) -> Finding {
+    fn finding(&self, kind: Kind, Absence { cause, remedy }: Absence) -> Finding {
         let (evidence, advice) = match self.spare() {
-            None => (cause.to_owned(), remedy.to_owned()),
+            None => (cause, remedy.to_owned()),
             Some(0) => (
                 format!("{cause}; the next failure stops the cluster"),
                 format!("{remedy} {KEEP_OTHERS}"),
@@ -73,19 +79,18 @@ impl Quorum {
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let quorum = Quorum::of(facts.members());
     let reporting = facts.reporting();
-    let of_voter = |voter: &ClusterMember| {
-        let found = [
-            stalled(facts, &reporting, voter).map(|it| (Kind::MemberStalled, it)),
-            unreachable(facts, &reporting, voter).map(|it| (Kind::MemberUnreachable, it)),
-        ];
-        let finding = |(kind, (cause, remedy)): (Kind, (String, &str))| {
-            quorum.finding(kind, &cause, remedy).about(&name(voter))
-        };
-        found.map(|found| found.map(finding))
-    };
-    let of_voters = voters(facts.members()).flat_map(of_voter).flatten();
-    let unready = reporting.iter().filter_map(|member| unready(facts, member));
-    of_voters.chain(unready).chain(broken(facts, &reporting)).collect()
+    let mut found = Vec::new();
+    for voter in voters(facts.members()) {
+        if let Some(absence) = stalled(facts, &reporting, voter) {
+            found.push(quorum.finding(Kind::MemberStalled, absence).about(&name(voter)));
+        }
+        if let Some(absence) = unreachable(facts, &reporting, voter) {
+            found.push(quorum.finding(Kind::MemberUnreachable, absence).about(&name(voter)));
+        }
+    }
+    found.extend(reporting.iter().filter_map(|member| unready(facts, member)));
+    found.extend(broken(facts, &reporting));
+    found
 }
 
 pub(super) fn is_stalled(member: &ClusterMember) -> bool {
@@ -108,22 +113,21 @@ fn links_to<'r>(
     reporting.iter().filter_map(link)
 }
 
-/// The cause and its remedy.
 fn stalled(
     facts: &Facts<'_>,
     reporting: &[Reporting<'_>],
     voter: &ClusterMember,
-) -> Option<(String, &'static str)> {
+) -> Option<Absence> {
     if !is_stalled(voter) {
         return None;
     }
     let time = milliseconds(voter.stalled_ms);
     let cause = format!("it responds, but has received no entries for {time}, and cannot serve");
-    let own = reporting.iter().find(|member| member.member.id == voter.id);
+    let report = reporting.iter().find(|member| member.member.id == voter.id);
     let is_cut = |(from, link): (&ClusterMember, &Link)| {
         facts.may_lead(from) && !link.failure.is_empty() && link.unchanged_ms >= RECONNECT_MS
     };
-    let remedy = if own.is_some_and(|own| own.facts.disk_hangs || own.is_slow()) {
+    let remedy = if report.is_some_and(|it| it.facts.disk_hangs || it.is_slow()) {
         "It does not keep up with the leader: check its disk and its CPU."
     } else if !voter.waits_for.is_empty() && connection_failure(voter).is_none() {
         NEEDS_SNAPSHOT
@@ -132,51 +136,57 @@ fn stalled(
     } else {
         STALLED
     };
-    Some((cause, remedy))
+    Some(Absence { cause, remedy })
 }
 
-/// The cause and its remedy.
 fn unreachable(
     facts: &Facts<'_>,
     reporting: &[Reporting<'_>],
     voter: &ClusterMember,
-) -> Option<(String, &'static str)> {
+) -> Option<Absence> {
     if !is_unreachable(voter) {
         return None;
     }
-    let cause = connection_failure(voter).map_or_else(
-        || format!("it has been silent for {}", milliseconds(voter.contact_age_ms.unwrap_or(0))),
-        |failure| format!("there is no connection to it ({failure})"),
-    );
+    let cause = match connection_failure(voter) {
+        Some(failure) => format!("there is no connection to it ({failure})"),
+        None => {
+            format!("it has been silent for {}", milliseconds(voter.contact_age_ms.unwrap_or(0)))
+        }
+    };
     // Right after a crash, the last reports of the others still have their links.
     let links = || links_to(reporting, voter);
     let has_lasted = links().any(|(from, link)| facts.is_own(from) && is_broken(link));
     let is_recent = |from: &ClusterMember| from.facts_age_ms < LASTING_MS / 2;
-    let witness = links().find(|(from, link)| has_lasted && link.works && is_recent(from));
-    Some(match witness {
-        Some((from, _)) => (format!("{cause}, although {} reaches it", name(from)), LINK_DOWN),
-        None => (cause, if facts.tunable.is_in_pod { POD_DOWN } else { MEMBER_DOWN }),
-    })
+    if has_lasted
+        && let Some((witness, _)) = links().find(|(from, link)| link.works && is_recent(from))
+    {
+        let cause = format!("{cause}, although {} reaches it", name(witness));
+        return Some(Absence { cause, remedy: LINK_DOWN });
+    }
+    let remedy = if facts.tunable.is_in_pod { POD_DOWN } else { MEMBER_DOWN };
+    Some(Absence { cause, remedy })
 }
 
 /// Another member says that it serves no clients. The probes say that of this one.
 fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
     let Reporting { member, name, facts: report } = other;
     let is_explained = facts.is_own(member) || is_unreachable(member) || is_stalled(member);
-    (!report.unready.is_empty() && !is_explained).then(|| {
-        let evidence = format!("it does not serve clients: {}", report.unready);
-        Finding::new(Kind::NotReady, "A member is not ready", evidence, UNREADY).about(name)
-    })
+    if report.unready.is_empty() || is_explained {
+        return None;
+    }
+    let evidence = format!("it does not serve clients: {}", report.unready);
+    Some(Finding::new(Kind::NotReady, "A member is not ready", evidence, UNREADY).about(name))
 }
 
 /// The broken links of other members, whose ends this member reaches.
 fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
-    let own = reporting.iter().find(|member| facts.is_own(member.member));
+    let Some(own) = reporting.iter().find(|member| facts.is_own(member.member)) else {
+        return Vec::new();
+    };
     // After a restart, the last reports of the others still lack their new links.
     let is_steady = |id: u64| {
         let is_up = |link: &Link| link.failure.is_empty() && link.unchanged_ms >= LASTING_MS;
-        let mut links = own.iter().flat_map(|own| &own.facts.links);
-        own.is_some_and(|own| own.member.id == id) || links.any(|link| link.to == id && is_up(link))
+        own.member.id == id || own.facts.links.iter().any(|link| link.to == id && is_up(link))
     };
     let mut pairs = Vec::new();
     for from in reporting.iter().filter(|it| !facts.is_own(it.member) && is_steady(it.member.id)) {

@@ -40,8 +40,8 @@ impl Group<'_> {
     }
 }
 
-/// Repeatedly takes the member with the most links. Of two ends with as many, that is one that
-/// receives no entries, else one that does not lead, and else the one that is called.
+/// Repeatedly takes the member with the most links. If two ends have as many, it prefers one that
+/// receives no entries, then one that does not lead, and then the one that is called.
 pub(super) fn by_member<'a>(facts: &Facts<'_>, mut pairs: Vec<Pair<'a>>) -> Vec<Group<'a>> {
     let suspicion = |end: &str| {
         let member = facts.members().iter().find(|member| name(member) == end)?;
@@ -51,10 +51,10 @@ pub(super) fn by_member<'a>(facts: &Facts<'_>, mut pairs: Vec<Pair<'a>>) -> Vec<
     loop {
         let callers = pairs.iter().map(|pair| &pair.from);
         let ends = callers.chain(pairs.iter().map(|pair| &pair.to));
-        let most = ends
-            .max_by_key(|end| (pairs.iter().filter(|pair| pair.has(end)).count(), suspicion(end)));
-        let Some(member) = most.cloned() else { return groups };
-        let pairs = pairs.extract_if(.., |pair| pair.has(&member)).collect();
-        groups.push(Group { member, pairs });
+        let links_of = |end: &str| pairs.iter().filter(|pair| pair.has(end)).count();
+        let suspect = ends.max_by_key(|end| (links_of(end), suspicion(end)));
+        let Some(member) = suspect.cloned() else { return groups };
+        let of_member = pairs.extract_if(.., |pair| pair.has(&member)).collect();
+        groups.push(Group { member, pairs: of_member });
     }
 }

@@ -20,23 +20,32 @@ const NO_QUORUM_IN_POD: &str = "Writes and linearizable reads fail. Check why th
     chart's value recoverFrom: docs/operations/recovery.md, \"When a majority is lost\".";
 
 pub(super) fn finding(facts: &Facts<'_>) -> Option<Finding> {
-    let of_member = |finding: Finding| finding.about(facts.own_name());
-    let mut found = failure(facts, Probe::Live, Kind::CoreDown, "Not alive")
-        .or_else(|| silence(facts))
-        .or_else(|| {
-            let starting = failure(facts, Probe::Startup, Kind::Starting, "Starting")?;
-            Some(starting.at(Severity::Warning))
-        })
-        .map(of_member)
-        .or_else(|| no_quorum(facts))
-        .or_else(|| failure(facts, Probe::Ready, Kind::NotReady, "Not ready").map(of_member))
-        .or_else(|| {
-            failure(facts, Probe::Health, Kind::NotHealthy, "Not healthy").map(of_member)
-        })?;
+    let mut found = most_serious(facts)?;
     if is_removed(facts) && !facts.tunable.is_in_pod {
         REMOVED.clone_into(&mut found.advice);
     }
     Some(found)
+}
+
+fn most_serious(facts: &Facts<'_>) -> Option<Finding> {
+    let member = facts.own_name();
+    if let Some(dead) = failure(facts, Probe::Live, Kind::CoreDown, "Not alive") {
+        return Some(dead.about(member));
+    }
+    if let Some(silent) = silence(facts) {
+        return Some(silent.about(member));
+    }
+    if let Some(starting) = failure(facts, Probe::Startup, Kind::Starting, "Starting") {
+        return Some(starting.at(Severity::Warning).about(member));
+    }
+    if let Some(of_cluster) = no_quorum(facts) {
+        return Some(of_cluster);
+    }
+    if let Some(unready) = failure(facts, Probe::Ready, Kind::NotReady, "Not ready") {
+        return Some(unready.about(member));
+    }
+    let unhealthy = failure(facts, Probe::Health, Kind::NotHealthy, "Not healthy")?;
+    Some(unhealthy.about(member))
 }
 
 fn failure(facts: &Facts<'_>, probe: Probe, kind: Kind, title: &str) -> Option<Finding> {
@@ -75,6 +84,9 @@ fn no_quorum(facts: &Facts<'_>) -> Option<Finding> {
     let is_lost = !quorum.unreachable.is_empty()
         && quorum.spare().is_none()
         && checks.any(|check| check.name == "linearizable_read" && check.failure().is_some());
+    if !is_lost {
+        return None;
+    }
     let evidence = format!(
         "{}, and no leader: no contact with {}",
         quorum.in_words(),
@@ -82,7 +94,7 @@ fn no_quorum(facts: &Facts<'_>) -> Option<Finding> {
     );
     let advice = if facts.tunable.is_in_pod { NO_QUORUM_IN_POD } else { NO_QUORUM };
     let finding = Finding::new(Kind::NoQuorum, "No quorum", evidence, advice);
-    is_lost.then(|| finding.at(Severity::Critical))
+    Some(finding.at(Severity::Critical))
 }
 
 /// Whether core's last list of members lacked this one. Core may exit before the sidecar sees that.

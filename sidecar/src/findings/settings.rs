@@ -28,9 +28,15 @@ pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     };
     let of_core = facts.current().into_iter().flat_map(|response| &response.warnings);
     let of_programs = facts.settings.iter().chain(of_core.filter(|warning| !is_finding(warning)));
-    let mut all: Vec<_> = even_voters(facts.members()).into_iter().collect();
+
+    let mut all = Vec::new();
+    if let Some(sentence) = even_voters(facts.members()) {
+        all.push(sentence);
+    }
     all.extend(COMMON.iter().filter_map(|(name, shown)| difference(&reporting, name, *shown)));
-    all.extend(sidecars::advice(&reporting));
+    if let Some(sentence) = sidecars::advice(&reporting) {
+        all.push(sentence);
+    }
     for sentence in of_programs.cloned().chain(facts.backup.advice()) {
         // Both programs may warn of the same setting.
         if !all.contains(&sentence) {
@@ -51,10 +57,11 @@ fn is_about_a_value(sentence: &str) -> bool {
 fn difference(members: &[Reporting<'_>], name: &str, shown: Shown) -> Option<String> {
     let values = members.iter().filter_map(|it| Some((&it.name, shown(&it.facts.settings?))));
     let (_, first) = values.clone().next()?;
-    values.clone().any(|(_, value)| value != first).then(|| {
-        let listed: Vec<_> = values.map(|(member, value)| format!("{member}: {value}")).collect();
-        format!("the members differ in {name} ({}): give all the same value", listed.join(", "))
-    })
+    if values.clone().all(|(_, value)| value == first) {
+        return None;
+    }
+    let listed: Vec<_> = values.map(|(member, value)| format!("{member}: {value}")).collect();
+    Some(format!("the members differ in {name} ({}): give all the same value", listed.join(", ")))
 }
 
 fn even_voters(members: &[ClusterMember]) -> Option<String> {

@@ -22,13 +22,17 @@ const OVERDUE: &str = "History grows until core refuses writes. Read the last ru
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let advice = if facts.tunable.is_in_pod { LOST_IN_POD } else { LOST };
     let lost = |member: &Reporting<'_>| {
-        let sidecar = member.facts.sidecar.as_ref().filter(|_| !facts.is_own(member.member))?;
+        let sidecar = member.facts.sidecar.as_ref()?;
+        let is_lost = sidecar.is_expected && stand_in::is_silent(sidecar);
+        if !is_lost || facts.is_own(member.member) {
+            return None;
+        }
         let evidence = format!(
             "its core has heard nothing from its sidecar for {}",
             milliseconds(sidecar.silent_ms)
         );
         let finding = Finding::new(Kind::SidecarLost, "A sidecar is lost", evidence, advice);
-        (sidecar.is_expected && stand_in::is_silent(sidecar)).then(|| finding.about(&member.name))
+        Some(finding.about(&member.name))
     };
     facts.reporting().iter().filter_map(lost).chain(overdue(facts)).collect()
 }
@@ -36,7 +40,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
 /// The members that have never had a sidecar since their start.
 pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
     let has_none = |member: &&Reporting<'_>| {
-        member.facts.sidecar.iter().any(|it| !it.is_expected && stand_in::is_silent(it))
+        member.facts.sidecar.as_ref().is_some_and(|it| !it.is_expected && stand_in::is_silent(it))
     };
     let names: Vec<_> =
         members.iter().filter(has_none).map(|member| member.name.as_str()).collect();

@@ -28,26 +28,31 @@ const TIMEOUTS: &str = "If no finding above gives the cause, read the recent slo
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let members = facts.reporting();
-    let of_member = |member: &Reporting<'_>| {
-        let found = [cpu(member), disk(facts, member), behind(member), timeouts(member)];
-        found.map(|finding| Some(finding?.about(&member.name)))
-    };
-    members.iter().flat_map(of_member).flatten().chain(network(facts, &members)).collect()
+    let mut found = Vec::new();
+    for member in &members {
+        let of_member = [cpu(member), disk(facts, member), behind(member), timeouts(member)];
+        found.extend(of_member.into_iter().flatten().map(|finding| finding.about(&member.name)));
+    }
+    found.extend(network(facts, &members));
+    found
 }
 
 fn cpu(member: &Reporting<'_>) -> Option<Finding> {
+    if !member.is_throttled() {
+        return None;
+    }
     let percent = member.facts.throttled_permille / 10;
     let evidence = format!("its CPU limit pauses it in {percent} % of the scheduler's periods");
-    member
-        .is_throttled()
-        .then(|| Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU))
+    Some(Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU))
 }
 
 fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
     let limit_us = if member.is_throttled() { SYNC_SLOW_THROTTLED_US } else { SYNC_SLOW_US };
-    let sync_us = Some(member.facts.sync_us).filter(|sync_us| *sync_us > limit_us)?;
+    if member.facts.sync_us <= limit_us {
+        return None;
+    }
     // At first the sustained figure includes faster syncs from before.
-    let sync_us = sync_us.max(member.member.sync_us.unwrap_or(0));
+    let sync_us = member.facts.sync_us.max(member.member.sync_us.unwrap_or(0));
     let others = facts.members().iter().filter(|other| other.id != member.member.id);
     let fastest = others.filter_map(|other| other.sync_us).min().filter(|it| *it <= SYNC_SLOW_US);
     let comparison = fastest.map(|it| format!("; another member's takes {}", microseconds(it)));
@@ -60,13 +65,19 @@ fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
 }
 
 fn behind(member: &Reporting<'_>) -> Option<Finding> {
-    let lag_ms = Some(member.facts.lag_ms).filter(|lag_ms| *lag_ms >= LAG_LONG_MS)?;
+    let lag_ms = member.facts.lag_ms;
+    if lag_ms < LAG_LONG_MS {
+        return None;
+    }
     let evidence = format!("it applies writes at least {} after the others", milliseconds(lag_ms));
     Some(Finding::new(Kind::MemberBehind, "A member is behind", evidence, BEHIND))
 }
 
 fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
-    let permille = Some(member.facts.timed_out_permille).filter(|it| *it >= TIMED_OUT_PERMILLE)?;
+    let permille = member.facts.timed_out_permille;
+    if permille < TIMED_OUT_PERMILLE {
+        return None;
+    }
     let evidence = format!("{} % of its clients' calls time out", (permille / 10).min(100));
     Some(Finding::new(Kind::CallsTimeOut, "Calls time out", evidence, TIMEOUTS))
 }

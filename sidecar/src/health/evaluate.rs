@@ -56,7 +56,7 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     use Probe::{Health, Ready, Startup};
     let age = observation.latest.as_ref().map(|latest| now.duration_since(latest.at));
     let observed = observed(observation, age, settings.observation_max_age);
-    let current = observation.response().filter(|_| observed == Status::Ok);
+    let current = if observed == Status::Ok { observation.response() } else { None };
     let check = |rule: fn(&ObserveResponse) -> Status| current.map_or(Status::Unknown, rule);
     let loops =
         Loops { observation, window: settings.liveness_window, is_current: current.is_some() };
@@ -64,13 +64,21 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     let thresholds = Thresholds::from(settings);
     let consensus = current.and_then(|response| response.consensus.as_ref());
     let serves = current.is_some_and(|response| phase(response) == Phase::Serving);
-    let serving_consensus = consensus.filter(|_| serves);
+    let serving_consensus = if serves { consensus } else { None };
     let liveness = current.and_then(|response| response.liveness.as_ref());
     let quorum: &[Probe] = match settings.readiness_mode {
         ReadinessMode::Quorum => &[Ready, Health],
         ReadinessMode::Local => &[Health],
     };
     let opened = current.map_or(Status::Unknown, |response| opened(response, observation));
+    let leader_reading =
+        serving_consensus.is_some().then(|| contrary_responses(trend.leader, thresholds));
+    let read_reading = liveness.is_some().then(|| contrary_responses(trend.local_read, thresholds));
+    let lag_reading = current.map(|it| Reading::count(lag_behind_leader(it), LAG_MAX, "entries"));
+    let reads_linearizably = linearizable_read(serving_consensus, trend.leader);
+    let reads_locally = reads(current, trend.local_read);
+    let disk_status = liveness.map_or(Status::Unknown, disk_responds);
+
     let checks = vec![
         Check::new(OBSERVED, Store, &[Startup, Ready, Health], observed)
             .reading(age.map(|age| Reading::seconds(age, settings.observation_max_age))),
@@ -82,29 +90,15 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
         Check::new("accepting", Store, &[Ready, Health], accepting(serving_consensus)),
         Check::new("data_corruption", Store, &[Ready, Health], check(no_corruption)),
         Check::new("space", Disk, &[Health], check(no_other_alarm)),
-        Check::new(
-            "linearizable_read",
-            Raft,
-            quorum,
-            linearizable_read(serving_consensus, trend.leader),
-        )
-        .reading(serving_consensus.map(|_| contrary_responses(trend.leader, thresholds))),
+        Check::new("linearizable_read", Raft, quorum, reads_linearizably).reading(leader_reading),
         Check::new("non_learner", Raft, &[Ready], is_voter(consensus)),
-        Check::new("serializable_read", Store, &[Startup, Ready, Health], {
-            reads(current, trend.local_read)
-        })
-        .reading(liveness.map(|_| contrary_responses(trend.local_read, thresholds)))
-        .aged(read_age(liveness, age)),
+        Check::new("serializable_read", Store, &[Startup, Ready, Health], reads_locally)
+            .reading(read_reading)
+            .aged(read_age(liveness, age)),
         loops.local_read(),
-        Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up)).reading(
-            current.map(|response| Reading::count(lag_behind_leader(response), LAG_MAX, "entries")),
-        ),
-        Check::new(
-            "disk_responds",
-            Disk,
-            &[Health],
-            liveness.map_or(Status::Unknown, disk_responds),
-        ),
+        Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up))
+            .reading(lag_reading),
+        Check::new("disk_responds", Disk, &[Health], disk_status),
         Check::new("writable", Disk, &[Health], check(is_writable)),
     ];
     let checks = checks.into_iter().map(|check| match check.age {
@@ -220,9 +214,10 @@ impl Loops<'_> {
         let lasted = streak.map(|streak| streak.until.duration_since(streak.since));
         let lasted = lasted.unwrap_or_default();
         let is_enough = streak.is_some_and(|streak| streak.responses >= PROOF_MIN);
-        let status = match is_enough && lasted >= self.window {
-            true => Status::Failed(reason(lasted.as_secs())),
-            false => self.success(),
+        let status = if is_enough && lasted >= self.window {
+            Status::Failed(reason(lasted.as_secs()))
+        } else {
+            self.success()
         };
         (status, Some(Reading::seconds(lasted, self.window)))
     }
@@ -342,19 +337,17 @@ fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
     let Some(response) = current.filter(|response| phase(response) == Phase::Serving) else {
         return Status::Unknown;
     };
-    response.consensus.as_ref().map_or(Status::Unknown, |consensus| {
-        // Without a leader a member gets no more entries, so the entries that it knows of decide.
-        // This applies only after 10 s of uptime: until then a leader may exist unnoticed.
-        let uptime_ms = response.process.as_ref().map_or(0, |process| process.uptime_ms);
-        let has_no_leader = consensus.leader_id == 0 && uptime_ms > LEADER_HEARD_MS;
-        ok_if(has_caught_up || has_no_leader && lag_behind_leader(response) <= LAG_MAX, || {
-            let applied = consensus.applied_index;
-            format!(
-                "catching up, {applied} of {} entries applied",
-                applied + lag_behind_leader(response)
-            )
-        })
-    })
+    let Some(consensus) = &response.consensus else { return Status::Unknown };
+    // Without a leader a member gets no more entries, so the entries that it knows of decide.
+    // This applies only after 10 s of uptime: until then a leader may exist unnoticed.
+    let uptime_ms = response.process.as_ref().map_or(0, |process| process.uptime_ms);
+    let has_no_leader = consensus.leader_id == 0 && uptime_ms > LEADER_HEARD_MS;
+    let lag = lag_behind_leader(response);
+    if has_caught_up || (has_no_leader && lag <= LAG_MAX) {
+        return Status::Ok;
+    }
+    let applied = consensus.applied_index;
+    Status::Failed(format!("catching up, {applied} of {} entries applied", applied + lag))
 }
 
 fn disk_responds(liveness: &Liveness) -> Status {

@@ -139,10 +139,8 @@ fn log_failure(news: News, error: &CoreError) {
 fn news_of_failure(known: &Observation, error: &CoreError, at: Instant) -> News {
     let is_same = |before: &CoreError| discriminant(before) == discriminant(error);
     if let CoreError::Refused { .. } = error {
-        return match known.refusal.as_ref().is_some_and(is_same) {
-            true => News::None,
-            false => News::Refused,
-        };
+        let is_known = known.refusal.as_ref().is_some_and(is_same);
+        return if is_known { News::None } else { News::Refused };
     }
     let lasted = |silence: &Silence, until| until - silence.since >= SILENCE_LONG;
     match &known.silence {

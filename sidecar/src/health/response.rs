@@ -97,15 +97,24 @@ pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
     })
 }
 
-/// Core's memory with its limit, as in `212 MiB of 512 MiB`, and whether 90 % of it are used.
-/// `None` where core does not tell it.
-pub fn memory(response: &ObserveResponse) -> Option<(String, bool)> {
+pub struct MemoryUse {
+    /// Core's memory with its limit, as in `212 MiB of 512 MiB`.
+    pub text: String,
+    /// Whether 90 % of the limit are used.
+    pub is_short: bool,
+}
+
+/// `None` if core does not report its memory.
+pub fn memory(response: &ObserveResponse) -> Option<MemoryUse> {
     let memory = response.memory.filter(|memory| memory.resident_bytes > 0)?;
     let used = memory.resident_bytes;
     let limit = memory.limit_bytes;
     Some(match limit {
-        0 => (bytes(used), false),
-        _ => (format!("{} of {}", bytes(used), bytes(limit)), is_short(used, limit)),
+        0 => MemoryUse { text: bytes(used), is_short: false },
+        _ => MemoryUse {
+            text: format!("{} of {}", bytes(used), bytes(limit)),
+            is_short: is_short(used, limit),
+        },
     })
 }
 

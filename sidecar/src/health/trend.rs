@@ -58,8 +58,8 @@ impl Trend {
             *self = Self::default();
         }
         let serves = phase(response) == Phase::Serving;
-        let consensus = response.consensus.as_ref().filter(|_| serves);
-        let liveness = response.liveness.as_ref().filter(|_| serves);
+        let consensus = if serves { response.consensus.as_ref() } else { None };
+        let liveness = if serves { response.liveness.as_ref() } else { None };
         self.leader.fold(consensus.map(|consensus| consensus.leader_id != 0), thresholds);
         self.local_read.fold(liveness.map(|liveness| liveness.local_read_ok), thresholds);
         let is_unread = liveness.is_some_and(|liveness| !liveness.local_read_ok);
@@ -92,10 +92,11 @@ impl Debounced {
     /// Adds one response. `None` means that the response lacks the fact, and resets the value to
     /// unknown.
     fn fold(&mut self, fact: Option<bool>, thresholds: Thresholds) {
-        let (holds, fact) = match (self.holds, fact) {
-            (_, None) | (None, Some(false)) => return *self = Self::default(),
-            (None, Some(true)) => return *self = Self { holds: fact, contrary: 0 },
-            (Some(holds), Some(fact)) => (holds, fact),
+        let (Some(holds), Some(fact)) = (self.holds, fact) else {
+            // An unknown value becomes known with the first response in which the fact is true.
+            let holds = if fact == Some(true) { Some(true) } else { None };
+            *self = Self { holds, contrary: 0 };
+            return;
         };
         let needed = if holds { thresholds.failures } else { thresholds.successes };
         self.contrary = if fact == holds { 0 } else { self.contrary + 1 };
@@ -116,15 +117,18 @@ pub struct Streak {
 impl Streak {
     /// Extends the streak to `at`, or starts one at `began`. `None` ends the streak.
     fn fold(streak: &mut Option<Self>, began: Option<Instant>, at: Instant) {
-        *streak = began.map(|began| {
-            let (since, responses) = streak.map_or((began, 0), |old| (old.since, old.responses));
-            Self { since, until: at, responses: responses.saturating_add(1) }
-        });
+        *streak = match (*streak, began) {
+            (_, None) => None,
+            (None, Some(since)) => Some(Self { since, until: at, responses: 1 }),
+            (Some(old), Some(_)) => {
+                Some(Self { until: at, responses: old.responses.saturating_add(1), ..old })
+            }
+        };
     }
 }
 
 fn is_stalled(before: &ObserveResponse, response: &ObserveResponse) -> bool {
-    let applied = |it: &ObserveResponse| it.consensus.as_ref().map(|it| it.applied_index);
+    let applied = |of: &ObserveResponse| of.consensus.as_ref().map(|it| it.applied_index);
     let has_work = lag(before) > 0 && lag(response) > 0;
     has_work && applied(before) == applied(response) && !declares_operation(response)
 }

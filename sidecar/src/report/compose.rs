@@ -126,7 +126,7 @@ fn standby(standby: &pb::Standby) -> Standby {
         stopped: Some(standby.stopped.clone()).filter(|it| !it.is_empty()),
         failing: standby.failures.iter().map(|it| it.task.clone()).collect(),
         hashes_agree: standby.hashes_agree,
-        compared_revision: standby.hashes_agree.map(|_| standby.compared_revision),
+        compared_revision: standby.hashes_agree.is_some().then_some(standby.compared_revision),
         forwards: standby.forwards,
         taking_over: standby.is_taking_over,
     }
@@ -135,12 +135,13 @@ fn standby(standby: &pb::Standby) -> Standby {
 fn tls_port(port: &pb::TlsPort) -> TlsPort {
     // The end of the year 9999, and of RFC 3339.
     const LAST: u64 = 253_402_300_799;
-    let expiry = |it: &pb::TlsExpiry| Expiry {
-        file: it.file.clone(),
-        at: rfc3339(
-            SystemTime::UNIX_EPOCH + Duration::from_secs(unsigned(it.unix_seconds).min(LAST)),
-        ),
-        left_seconds: it.left_seconds,
+    let expiry = |expiry: &pb::TlsExpiry| {
+        let since_1970 = Duration::from_secs(unsigned(expiry.unix_seconds).min(LAST));
+        Expiry {
+            file: expiry.file.clone(),
+            at: rfc3339(SystemTime::UNIX_EPOCH + since_1970),
+            left_seconds: expiry.left_seconds,
+        }
     };
     TlsPort {
         port: port.name.clone(),
@@ -242,7 +243,7 @@ fn history(history: &pb::History) -> History {
         revision: history.revision,
         compacted_revision: history.compacted_revision,
         keys: history.keys,
-        kept_ms: kept.filter(|_| history.now_ms > 0),
+        kept_ms: if history.now_ms > 0 { kept } else { None },
     }
 }
 

@@ -95,16 +95,16 @@ fn drawing(
     let greatest = greatest.unwrap_or_default();
     // Leave out a mark above twice the greatest value: it would flatten the curve.
     let is_near = |value: &u64| *value <= greatest.saturating_mul(2);
-    let marks = marks.iter().filter_map(|(text, value)| Some((text, value.filter(is_near)?)));
-    let marks: Vec<_> = marks.collect();
+    let near = marks.iter().filter_map(|&(text, value)| Some((text, value.filter(is_near)?)));
+    let marks: Vec<(&str, u64)> = near.collect();
     let top = marks.iter().map(|(_, value)| *value).fold(greatest, u64::max).max(1);
     let point = |value: u64| {
         let point = u128::from(value) * u128::from(HEIGHT) / u128::from(top);
         u64::try_from(point).unwrap_or(HEIGHT)
     };
-    let mark = |(text, value): &(&&str, u64)| {
-        let text = format!("{text} {}", in_words(*value));
-        Mark { point: point(*value), text }
+    let mark = |&(text, value): &(&str, u64)| Mark {
+        point: point(value),
+        text: format!("{text} {}", in_words(value)),
     };
     Drawing {
         id,

@@ -41,14 +41,19 @@ pub struct Events {
     /// Oldest first.
     list: Vec<Event>,
     boot_id: u64,
-    /// The term and its leader.
-    leader: Option<(u64, u64)>,
+    leader: Option<Leader>,
     transfer_id: Option<u64>,
     alarms: BTreeSet<&'static str>,
     /// By quota and rate limit. `None` before the first response, whose counts may be old.
     refused: Option<BTreeMap<String, u64>>,
     backup_ms: Option<i64>,
     failing_steps: BTreeSet<BackupStep>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Leader {
+    term: u64,
+    id: u64,
 }
 
 impl EventKind {
@@ -89,8 +94,10 @@ impl Events {
     /// Adds what has changed since the previous response of core.
     pub fn observe_core(&mut self, response: &ObserveResponse, at: Instant) {
         // The boot id is 0 while core starts.
-        let process = response.process.as_ref();
-        if let Some(process) = process.filter(|it| ![0, self.boot_id].contains(&it.boot_id)) {
+        if let Some(process) = &response.process
+            && process.boot_id != 0
+            && process.boot_id != self.boot_id
+        {
             let is_restart = self.boot_id != 0;
             let verb = if is_restart { "restarted" } else { "started" };
             let started = at.checked_sub(Duration::from_millis(process.uptime_ms)).unwrap_or(at);
@@ -126,10 +133,11 @@ impl Events {
 
     fn observe_leader(&mut self, consensus: &Consensus, at: Instant) {
         let Consensus { term, leader_id, .. } = *consensus;
-        let leader = (leader_id != 0).then_some((term, leader_id));
-        if std::mem::replace(&mut self.leader, leader) == leader {
+        let leader = (leader_id != 0).then_some(Leader { term, id: leader_id });
+        if self.leader == leader {
             return;
         }
+        self.leader = leader;
         let subject = match leader {
             None => "this member lost its leader".to_owned(),
             Some(_) => {
@@ -155,7 +163,8 @@ impl Events {
             transfer.reason().explanation()
         );
         let at = now.checked_sub(Duration::from_millis(transfer.age_ms)).unwrap_or(now);
-        self.add(at, EventKind::Transfer, transfer.reason() != TransferReason::Priority, subject);
+        let is_trouble = transfer.reason() != TransferReason::Priority;
+        self.add(at, EventKind::Transfer, is_trouble, subject);
     }
 
     fn observe_alarms(&mut self, response: &ObserveResponse, at: Instant) {

@@ -23,73 +23,83 @@ pub struct MayStop {
     pub age_ms: u64,
 }
 
+impl MayStop {
+    fn yes(reason: &str, warning: Option<String>) -> Self {
+        Self { allowed: true, reason: reason.to_owned(), warning, ..Self::default() }
+    }
+
+    fn no(reason: &str) -> Self {
+        Self { allowed: false, reason: reason.to_owned(), ..Self::default() }
+    }
+}
+
 /// `None` if core is of a release that cannot tell.
 pub(super) fn may_stop(
     observation: &Observation,
     verdict: &Verdict,
     findings: &[Finding],
 ) -> Option<MayStop> {
-    let plain =
-        |allowed, reason: &str| MayStop { allowed, reason: reason.into(), ..MayStop::default() };
     if observation.is_core_absent() {
         let never_reached = "this sidecar has never reached core, which may be running with \
                              another admin socket; look at the status of another member";
         return Some(match observation.response() {
-            Some(_) => plain(true, "its core is not running"),
-            None => plain(false, never_reached),
+            Some(_) => MayStop::yes("its core is not running", None),
+            None => MayStop::no(never_reached),
         });
     }
-    let Some(response) = observation.response().filter(|_| verdict.is_observed()) else {
+    let current = if verdict.is_observed() { observation.response() } else { None };
+    let Some(response) = current else {
         let reason = "its core does not respond to the sidecar, but may still vote; look at the \
                       status of another member";
-        return Some(plain(false, reason));
+        return Some(MayStop::no(reason));
     };
     let age_ms = verdict.age.map_or(0, ms);
     let consensus = response.consensus.as_ref()?;
     if consensus.members.is_empty() {
-        return Some(MayStop { age_ms, ..plain(true, "it is starting, and does not vote yet") });
+        return Some(MayStop {
+            age_ms,
+            ..MayStop::yes("it is starting, and does not vote yet", None)
+        });
     }
+
     let check = consensus.stop_check.as_ref()?;
     let reports =
         |name: &str| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
     let is_impaired =
         |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && reports(&voter.name);
     let impaired = check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect();
-    let (allowed, reason, warning) = in_words(check, slow_others(findings, &consensus.name))?;
+    let mut answer = in_words(check, slow_others(findings, &consensus.name))?;
     let has_expired = findings.iter().any(|finding| finding.kind == Kind::CertificateExpired);
-    let expired = "a certificate has expired, so the member may not reconnect; renew it first";
-    let warning = warning.or_else(|| (allowed && has_expired).then(|| expired.to_owned()));
-    let age_ms = age_ms.saturating_add(check.age_ms);
-    Some(MayStop { allowed, reason, warning, impaired, age_ms })
+    if answer.allowed && answer.warning.is_none() && has_expired {
+        let expired = "a certificate has expired, so the member may not reconnect; renew it first";
+        answer.warning = Some(expired.to_owned());
+    }
+    Some(MayStop { impaired, age_ms: age_ms.saturating_add(check.age_ms), ..answer })
 }
 
-fn in_words(check: &StopCheck, slow: Option<String>) -> Option<(bool, String, Option<String>)> {
-    let (allowed, reason, warning) = match check.outcome() {
+/// Core's decision with its reason and warning. `slow` has the names of the slow other members.
+fn in_words(check: &StopCheck, slow: Option<String>) -> Option<MayStop> {
+    Some(match check.outcome() {
         StopOutcome::Unspecified => return None,
         StopOutcome::Spare => {
             let warning = slow.map(|names| format!("writes may then wait for {names}"));
-            (true, "the other voters are a quorum", warning)
+            MayStop::yes("the other voters are a quorum", warning)
         }
-        StopOutcome::NoVoter => (true, "it is not a voter", None),
+        StopOutcome::NoVoter => MayStop::yes("it is not a voter", None),
         StopOutcome::TooFewVoters => {
             let warning = "a cluster of one or two voters serves no writes while one is stopped";
-            (true, "all voters are present", Some(warning.to_owned()))
+            MayStop::yes("all voters are present", Some(warning.to_owned()))
         }
         StopOutcome::OutsideQuorum => {
             let warning = "it has no leader or receives no entries; find the cause first";
-            (true, "it is not part of a quorum", Some(warning.to_owned()))
+            MayStop::yes("it is not part of a quorum", Some(warning.to_owned()))
         }
-        StopOutcome::Electing => (false, "it has no leader at the moment; ask again", None),
+        StopOutcome::Electing => MayStop::no("it has no leader at the moment; ask again"),
         StopOutcome::Needed => {
             let absent: Vec<_> = check.absent.iter().map(absence).collect();
-            return Some((
-                false,
-                format!("the quorum needs it, because {}", absent.join(", and ")),
-                None,
-            ));
+            MayStop::no(&format!("the quorum needs it, because {}", absent.join(", and ")))
         }
-    };
-    Some((allowed, reason.to_owned(), warning))
+    })
 }
 
 fn absence(voter: &AbsentVoter) -> String {

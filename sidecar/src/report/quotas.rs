@@ -41,7 +41,10 @@ pub fn table(report: &Report) -> Option<Table> {
 fn line(quota: &PrefixQuota) -> Line {
     let of = |used: Option<i64>, limit: Option<i64>, shown: fn(u64) -> String| {
         let used = used.map_or_else(|| "-".to_owned(), |it| shown(it.unsigned_abs()));
-        limit.map_or_else(|| used.clone(), |it| format!("{used} of {}", shown(it.unsigned_abs())))
+        match limit {
+            Some(limit) => format!("{used} of {}", shown(limit.unsigned_abs())),
+            None => used,
+        }
     };
     let live = of(quota.used_bytes, quota.limit_bytes, bytes);
     let keys = of(quota.used_keys, quota.limit_keys, count);

@@ -117,7 +117,7 @@ pub fn sections(report: &Report) -> Vec<Section> {
 
 fn standby(standby: &Standby) -> Vec<Row> {
     let revision =
-        |it: Option<i64>| it.map(|it| format!("at revision {}", count(it.unsigned_abs())));
+        |number: Option<i64>| number.map(|it| format!("at revision {}", count(it.unsigned_abs())));
     let state = match standby {
         Standby { stopped: Some(_), .. } => {
             row("state", "stopped", "it needs a new copy").at(Level::Bad)
@@ -197,15 +197,19 @@ fn member(member: &Member) -> Vec<Row> {
         0 => "all committed entries".to_owned(),
         _ => format!("{} of {} entries to apply", count(behind), count(member.commit_index)),
     };
-    let address = member.client_urls.first().map(|url| row("client URL", url, ""));
-    let rows = vec![
+
+    let mut rows = vec![row("name", &member.name, "")];
+    if let Some(url) = member.client_urls.first() {
+        rows.push(row("client URL", url, ""));
+    }
+    rows.extend([
         row("id", &member.member_id, ""),
         row("cluster", &member.cluster_id, ""),
         row("role", &member.role, format!("term {}", count(member.term))),
         leader,
         row("applied index", count(member.applied_index), log),
-    ];
-    [row("name", &member.name, "")].into_iter().chain(address).chain(rows).collect()
+    ]);
+    rows
 }
 
 fn revisions(report: &Report) -> Vec<Row> {
@@ -392,7 +396,9 @@ fn work(work: &Work) -> Vec<Row> {
         row("watchers", count(work.watchers), lagging),
         row("connections", count(work.connections), ""),
     ];
-    rows.extend(work.leases.map(|leases| row("leases", count(leases), "")));
+    if let Some(leases) = work.leases {
+        rows.push(row("leases", count(leases), ""));
+    }
     for long in &work.long_operations {
         rows.push(row("operation", &long.name, format!("for {}", milliseconds(long.age_ms))));
     }
@@ -401,9 +407,11 @@ fn work(work: &Work) -> Vec<Row> {
 
 fn tls(port: &TlsPort) -> Vec<Row> {
     let label = if port.port == "peer" { "peer files" } else { "client files" };
-    let failure = port.reload_failure.iter();
-    let failure = failure.map(|why| row(label, "the old ones are in use", why).at(Level::Warn));
-    port.expiries.iter().map(expiry).chain(failure).collect()
+    let mut rows: Vec<_> = port.expiries.iter().map(expiry).collect();
+    if let Some(why) = &port.reload_failure {
+        rows.push(row(label, "the old ones are in use", why).at(Level::Warn));
+    }
+    rows
 }
 
 fn expiry(expiry: &Expiry) -> Row {

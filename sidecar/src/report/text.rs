@@ -58,9 +58,14 @@ pub fn render(report: &Report, colour: Colour) -> String {
     page.probes(report);
     page.alarms(&report.alarms);
     page.advice(report);
+    // The quotas come near the top if one is full or almost full.
     let mut quotas = quotas::table(report);
-    let urgent = quotas.take_if(|_| quotas::has_trouble(report));
-    for table in urgent.into_iter().chain(events(report)) {
+    if quotas::has_trouble(report)
+        && let Some(table) = quotas.take()
+    {
+        page.table(&table);
+    }
+    if let Some(table) = events(report) {
         page.table(&table);
     }
     for section in sections(report) {

@@ -64,13 +64,7 @@ pub(super) fn cluster(response: &pb::ObserveResponse, findings: &[Finding]) -> V
     let member = |member: &pb::ClusterMember| ClusterMember {
         name: member.name.clone(),
         id: words::id(member.id),
-        role: match member {
-            it if it.id == consensus.leader_id => "leader",
-            it if it.name.is_empty() => "not started",
-            it if it.is_learner => "learner",
-            _ => "voter",
-        }
-        .to_owned(),
+        role: role(member, consensus.leader_id).to_owned(),
         lag: member.lag,
         contact_age_ms: member.contact_age_ms,
         version: known(&member.version),
@@ -84,6 +78,18 @@ pub(super) fn cluster(response: &pb::ObserveResponse, findings: &[Finding]) -> V
             .any(|finding| finding.is_problem() && finding.member.as_ref() == Some(&member.name)),
     };
     consensus.members.iter().map(member).collect()
+}
+
+fn role(member: &pb::ClusterMember, leader_id: u64) -> &'static str {
+    if member.id == leader_id {
+        "leader"
+    } else if member.name.is_empty() {
+        "not started"
+    } else if member.is_learner {
+        "learner"
+    } else {
+        "voter"
+    }
 }
 
 fn known(text: &str) -> Option<String> {
@@ -231,8 +237,10 @@ fn member_in_words(member: &ClusterMember) -> Line {
         None if is_silent => Some("unreachable".to_owned()),
         None => Some(if member.has_problem { "see the findings" } else { "ok" }.to_owned()),
     };
+    let role = if member.role == "voter" { "follower" } else { &member.role };
+    // Each fact is a cell, and follows its label in the phrase.
     let facts = [
-        ("", Some(if member.role == "voter" { "follower" } else { &member.role }.to_owned())),
+        ("", Some(role.to_owned())),
         ("", member.version.clone()),
         ("lag ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
         ("sync ", member.sync_us.map(microseconds)),
@@ -240,7 +248,7 @@ fn member_in_words(member: &ClusterMember) -> Line {
         ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),
         ("", status),
     ];
-    let told = facts.iter().filter_map(|(verb, fact)| Some(format!("{verb}{}", fact.as_ref()?)));
+    let told = facts.iter().filter_map(|(label, fact)| Some(format!("{label}{}", fact.as_ref()?)));
     let phrase = told.collect::<Vec<_>>().join(", ");
     Line {
         name: if member.name.is_empty() { member.id.clone() } else { member.name.clone() },
@@ -283,7 +291,9 @@ fn client_in_words(client: &Client) -> Line {
     if client.watchers > 0 {
         phrase.push(counted(client.watchers, "watcher", "watchers") + lagging);
     }
-    phrase.extend(client.listed_prefix.iter().map(|prefix| format!("lists {prefix}")));
+    if let Some(prefix) = &client.listed_prefix {
+        phrase.push(format!("lists {prefix}"));
+    }
     let watchers = count(client.watchers) + lagging;
     let prefix = client.listed_prefix.clone().unwrap_or_else(|| "-".to_owned());
     let has_trouble = client.calls_refused > 0 || client.has_lagging_watchers;
@@ -298,11 +308,17 @@ fn client_in_words(client: &Client) -> Line {
 
 fn slow_call_in_words(call: &SlowCall) -> Line {
     let long = call.stages.iter().filter(|stage| stage.took_us >= STAGE_MIN_US);
-    let stages = long.map(|stage| format!("{} {}", stage.name, microseconds(stage.took_us)));
-    let late = Some(call.late_members.join(", ")).filter(|names| !names.is_empty());
-    let late = late.map(|names| format!("waited for {names}"));
-    let trace = call.trace_id.iter().map(|id| format!("trace {id}"));
-    let stages = stages.chain(late).chain(trace).collect::<Vec<_>>().join(", ");
+    let mut parts: Vec<_> =
+        long.map(|stage| format!("{} {}", stage.name, microseconds(stage.took_us))).collect();
+    let late = call.late_members.join(", ");
+    if !late.is_empty() {
+        parts.push(format!("waited for {late}"));
+    }
+    if let Some(id) = &call.trace_id {
+        parts.push(format!("trace {id}"));
+    }
+    let stages = parts.join(", ");
+
     let took = milliseconds(call.took_ms);
     let ended = format!("{} ago", milliseconds(call.ended_ago_ms));
     let phrase = format!("{took}, {ended}, from {}: {stages}", call.client);

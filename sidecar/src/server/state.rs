@@ -44,7 +44,11 @@ impl AppState {
         let tunable = self.tunable.borrow();
         let verdict = evaluate(&self.observed.borrow(), &tunable.health, now);
         let disk = disk::check::check(&self.disk.borrow(), &tunable.disk, now);
-        self.pod.borrow().check().into_iter().fold(verdict.and(disk), Verdict::and)
+        let verdict = verdict.and(disk);
+        match self.pod.borrow().check() {
+            Some(client_port) => verdict.and(client_port),
+            None => verdict,
+        }
     }
 
     pub fn diagnosis(&self, verdict: &Verdict) -> Diagnosis {

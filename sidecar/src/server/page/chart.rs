@@ -14,7 +14,7 @@ pub(super) fn chart(markup: &mut Markup, drawing: &Drawing) {
     markup.attribute("viewBox", &format!("0 -4 {width} {}", HEIGHT + 8));
     markup.raw(" preserveAspectRatio=\"none\"><path class=\"base\"");
     markup.attribute("d", &format!("M0 {HEIGHT}H{width}")).raw("/>");
-    let (area, line) = paths(drawing);
+    let Paths { area, line } = paths(drawing);
     for mark in &drawing.marks {
         let line = format!("M0 {}H{width}", HEIGHT - mark.point);
         markup.raw("<path class=\"mark\"").attribute("d", &line).raw(">");
@@ -35,35 +35,36 @@ fn in_words(drawing: &Drawing) -> String {
     format!("{} over the last hour: {range}; now {}{marks}", drawing.title, drawing.now)
 }
 
-/// The paths of the area below the curve and of the curve. Both end at gaps. A point between two
-/// gaps is a line without length, whose round ends show as a dot.
-fn paths(drawing: &Drawing) -> (String, String) {
+/// Both paths end at gaps.
+struct Paths {
+    /// The area below the curve.
+    area: String,
+    line: String,
+}
+
+/// A point between two gaps is a line without length, whose round ends show as a dot.
+fn paths(drawing: &Drawing) -> Paths {
     let mut area = String::new();
     let mut line = String::new();
     let begin = drawing.slots.saturating_sub(drawing.points.len());
     let positions: Vec<_> = (begin..).zip(&drawing.points).collect();
     for run in positions.split(|(_, point)| point.is_none()) {
-        let points = run.iter().filter_map(|(x, point)| Some((*x, HEIGHT - (**point)?)));
-        let mut first = None;
-        let mut last = 0;
+        let mut points = run.iter().filter_map(|(x, point)| Some((*x, HEIGHT - (**point)?)));
+        let Some((first_x, first_y)) = points.next() else { continue };
+        add(&mut line, format_args!("M{first_x} {first_y}"));
+        add(&mut area, format_args!("M{first_x} {HEIGHT}L{first_x} {first_y}"));
+        let mut last_x = first_x;
         for (x, y) in points {
-            let command = if first.is_none() { 'M' } else { 'L' };
-            add(&mut line, format_args!("{command}{x} {y}"));
-            if first.is_none() {
-                add(&mut area, format_args!("M{x} {HEIGHT}"));
-            }
+            add(&mut line, format_args!("L{x} {y}"));
             add(&mut area, format_args!("L{x} {y}"));
-            first = first.or(Some(x));
-            last = x;
+            last_x = x;
         }
-        if let Some(first) = first {
-            add(&mut area, format_args!("L{last} {HEIGHT}Z"));
-            if first == last {
-                line.push_str("h0");
-            }
+        add(&mut area, format_args!("L{last_x} {HEIGHT}Z"));
+        if first_x == last_x {
+            line.push_str("h0");
         }
     }
-    (area, line)
+    Paths { area, line }
 }
 
 fn add(path: &mut String, part: std::fmt::Arguments<'_>) {
@@ -86,7 +87,7 @@ mod tests {
             marks: vec![Mark { point: 20, text: "quota 2".to_owned() }],
             slots: 10,
         };
-        let (area, line) = paths(&drawing);
+        let Paths { area, line } = paths(&drawing);
         assert_eq!(line, "M6 100L7 0M9 50h0");
         assert_eq!(area, "M6 100L6 100L7 0L7 100ZM9 100L9 50L9 100Z");
         assert_eq!(in_words(&drawing), "A over the last hour: 0 to 1; now 1; quota 2");

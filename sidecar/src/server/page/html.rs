@@ -40,8 +40,10 @@ pub(super) fn render(report: &Report) -> String {
     alarms(&mut page, &report.alarms);
     advice(&mut page, &report.advice);
     page.raw("</div>");
+    // The quotas come near the top if one is full or almost full.
     let mut quotas = quotas::table(report);
-    place(&mut page, "trouble", quotas.take_if(|_| quotas::has_trouble(report)));
+    let urgent_quotas = if quotas::has_trouble(report) { quotas.take() } else { None };
+    place(&mut page, "trouble", urgent_quotas);
     hour(&mut page, report);
     place(&mut page, "recent", events(report));
     place(&mut page, "prefixes", report.usage.as_ref().map(usage::table));
@@ -306,7 +308,9 @@ fn lines(page: &mut Markup, table: &Table) {
     page.raw("</tbody></table>");
     if !table.note.is_empty() {
         page.raw("<p class=\"note\">");
-        for (part, is_code) in table.note.split('`').zip([false, true].into_iter().cycle()) {
+        for (at, part) in table.note.split('`').enumerate() {
+            // Every second part is between backticks.
+            let is_code = at % 2 == 1;
             let (begin, end) = if is_code { ("<code>", "</code>") } else { ("", "") };
             page.element(begin, part, end);
         }

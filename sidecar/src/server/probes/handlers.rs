@@ -88,7 +88,7 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     state.metrics.probe_counts.health(checks.iter().all(|check| check.failure().is_none()));
     let diagnosis = state.diagnosis(&verdict);
     let observation = state.observed.borrow();
-    let current = observation.response().filter(|_| verdict.is_observed());
+    let current = if verdict.is_observed() { observation.response() } else { None };
     let remarks = respond::Remarks {
         role: observation.response().and_then(role_and_leader),
         disk: state.disk.borrow().space,

@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::parameters::Parameters;
 use crate::disk::space::Space;
 use crate::findings::{Diagnosis, Finding};
+use crate::health::response::MemoryUse;
 use crate::health::verdict::{Check, Part, Probe, Status};
 use crate::server::json;
 use crate::wall_clock::rfc3339;
@@ -152,8 +153,7 @@ struct Parts {
 pub(super) struct Remarks {
     pub role: Option<String>,
     pub disk: Option<Space>,
-    /// Core's memory use in words, and whether it has reached 90 % of the limit.
-    pub memory: Option<(String, bool)>,
+    pub memory: Option<MemoryUse>,
 }
 
 pub(super) fn health(
@@ -176,9 +176,9 @@ pub(super) fn health(
             disk: part(checks, Part::Disk, used.as_deref()),
             // Low memory fails no probe: a restart would end all calls, and memory may be free
             // soon.
-            memory: remarks.memory.map(|(used, is_short)| {
+            memory: remarks.memory.map(|MemoryUse { text, is_short }| {
                 let word = if is_short { "warning" } else { "ok" };
-                format!("{word} ({used})")
+                format!("{word} ({text})")
             }),
         },
         details: checks.iter().map(|check| Detail::of(check)).collect(),

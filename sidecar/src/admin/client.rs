@@ -128,7 +128,7 @@ impl SocketCore {
         self.channel.clone()
     }
 
-    /// Core's present state, for a caller that core must not take for its sidecar.
+    /// Core's present state, for a caller that core must not mistake for its sidecar.
     pub async fn look(&self) -> Result<ObserveResponse, CoreError> {
         let mut request = tonic::Request::new(ObserveRequest::default());
         request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static("look"));

@@ -56,10 +56,11 @@ struct Restorable {
 pub fn execute(is_json: bool) -> ExitCode {
     with_repository(|_, repository| {
         let listing = list(repository)?;
-        Ok(match is_json {
-            true => harmless_json(&format!("{:#}\n", serde_json::json!(listing))),
-            false => text(&listing),
-        })
+        if is_json {
+            Ok(harmless_json(&format!("{:#}\n", serde_json::json!(listing))))
+        } else {
+            Ok(text(&listing))
+        }
     })
 }
 
@@ -73,16 +74,19 @@ fn list(repository: &Repository) -> Result<Listing> {
 
 fn cluster(archive: &Archive) -> Result<Cluster> {
     let catalog = archive.catalog()?;
-    // After the manifests: their pieces were stored before them.
+    // The pieces are listed after the manifests, because each is stored before its manifest.
     let missing = archive.missing_pieces()?;
     let mut backups = Vec::new();
-    let mut whole = Vec::new();
+    let mut intact = Vec::new();
     for name in catalog.backups() {
-        let backup = backup(archive, name, &missing)?;
-        whole.extend(backup.as_ref().filter(|it| it.error.is_none()).map(|_| *name));
-        backups.extend(backup);
+        let Some(backup) = backup(archive, name, &missing)? else { continue };
+        if backup.error.is_none() {
+            intact.push(*name);
+        }
+        backups.push(backup);
     }
-    let catalog = catalog.with_backups(|name| whole.binary_search(name).is_ok());
+
+    let catalog = catalog.with_backups(|name| intact.binary_search(name).is_ok());
     let restorable = |span: Span| Restorable {
         from: shown_time(span.first_ms),
         to: shown_time(span.last_ms),
@@ -153,12 +157,14 @@ fn lines(cluster: &Cluster) -> Vec<String> {
     }
     let ranges = cluster.restorable.iter().filter(|it| it.from != it.to);
     let is_one_timeline = ranges.clone().is_sorted_by(|a, b| a.timeline == b.timeline);
-    lines.extend(ranges.map(|range| {
+    for range in ranges {
         let Restorable { from, to, from_revision, to_revision, timeline, .. } = range;
-        let timeline = if is_one_timeline { String::new() } else { format!(" in timeline {timeline}") };
+        let revisions = format!("revisions {from_revision} to {to_revision}");
+        let timeline =
+            if is_one_timeline { String::new() } else { format!(" in timeline {timeline}") };
         let note = if range.has_uncertain_times { "; some times are uncertain" } else { "" };
-        format!("  any moment from {from} to {to} (revisions {from_revision} to {to_revision}){timeline}{note}")
-    }));
+        lines.push(format!("  any moment from {from} to {to} ({revisions}){timeline}{note}"));
+    }
     lines.push(format!("  last verified: {}", cluster.verified_at.as_deref().unwrap_or("never")));
     lines
 }

@@ -46,6 +46,12 @@ enum Found {
     NoSidecar,
 }
 
+/// The text of a command, and whether its result is good.
+struct Rendered {
+    passes: bool,
+    text: String,
+}
+
 pub fn execute(options: Status) -> ExitCode {
     match show(address(std::env::vars_os()), options) {
         Ok(Found::Healthy) => ExitCode::SUCCESS,
@@ -57,12 +63,8 @@ pub fn execute(options: Status) -> ExitCode {
 
 /// The address of a sidecar with this environment. Errors in other variables do not change it.
 fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketAddr {
-    http::local(
-        metastore_settings::review(variables, metastore_settings::read_file)
-            .settings
-            .sidecar
-            .listen,
-    )
+    let settings = metastore_settings::review(variables, metastore_settings::read_file).settings;
+    http::local(settings.sidecar.listen)
 }
 
 /// Shows the status once, or with `watch` until its output is closed.
@@ -104,14 +106,11 @@ fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Fo
     let rendered = match options {
         Status { may_stop: true, format, .. } => may_stop(address, format, colour),
         Status { check: true, format, .. } => check(address, format, colour),
-        Status { format, .. } => fetch_report(address).map(|(body, report)| match format {
-            Format::Text => (report.healthy, render(&report, colour)),
-            Format::Json => (report.healthy, format!("{}\n", harmless_json(&body))),
-        }),
+        Status { format, .. } => whole_report(address, format, colour),
     };
     match rendered {
-        Ok((true, text)) => (Found::Healthy, text),
-        Ok((false, text)) => (Found::Unhealthy, text),
+        Ok(Rendered { passes: true, text }) => (Found::Healthy, text),
+        Ok(Rendered { passes: false, text }) => (Found::Unhealthy, text),
         // The error may quote another program.
         Err(error) => {
             (Found::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)))
@@ -119,21 +118,31 @@ fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Fo
     }
 }
 
-/// Whether there is no problem, and the findings.
-fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, String), String> {
+/// The report. It passes if core is healthy.
+fn whole_report(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
+    let (body, report) = fetch_report(address)?;
+    let text = match format {
+        Format::Text => render(&report, colour),
+        Format::Json => format!("{}\n", harmless_json(&body)),
+    };
+    Ok(Rendered { passes: report.healthy, text })
+}
+
+/// The findings. They pass if none is a problem.
+fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
     let (_body, report) = fetch_report(address)?;
     let findings = report.findings.as_ref().ok_or(TOO_OLD)?;
     let text = match format {
         Format::Text => render_findings(&report, colour),
         Format::Json => json_line(&BTreeMap::from([("findings", findings)])),
     };
-    Ok((!findings.iter().any(Finding::is_problem), text))
+    Ok(Rendered { passes: !findings.iter().any(Finding::is_problem), text })
 }
 
 /// Whether the member may stop, and why. A permission relies only on facts that are newer than the
 /// command, because the operator may just have stopped another member. A refusal must last,
 /// because the operator may just have started one.
-fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool, String), String> {
+fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
     let started = Instant::now();
     let mut refused_at = Duration::ZERO;
     loop {
@@ -146,7 +155,9 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool
         }
         // A voter that comes and goes must not pass in one good moment.
         let is_stale = answer.allowed && age.saturating_add(refused_at) > waited;
-        if is_stale && waited < FRESH_TIMEOUT || !answer.allowed && waited < SETTLE {
+        let awaits_newer_facts = is_stale && waited < FRESH_TIMEOUT;
+        let may_yet_be_allowed = !answer.allowed && waited < SETTLE;
+        if awaits_newer_facts || may_yet_be_allowed {
             thread::sleep(page::AGE_MAX);
             continue;
         }
@@ -158,7 +169,7 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<(bool
             Format::Text => render_may_stop(&report, &answer, colour),
             Format::Json => json_line(&answer),
         };
-        return Ok((answer.allowed, text));
+        return Ok(Rendered { passes: answer.allowed, text });
     }
 }
 
@@ -166,6 +177,7 @@ fn json_line(value: &impl Serialize) -> String {
     format!("{}\n", json::text(value))
 }
 
+/// The report as the sidecar has sent it, and parsed.
 fn fetch_report(address: SocketAddr) -> Result<(String, Report), String> {
     let another = |what: String| {
         format!("another program, or a sidecar of another version, answers on {address}: {what}")

@@ -2,7 +2,7 @@
 //! because the sidecar's port must not know all names.
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -23,6 +23,12 @@ use crate::server::json;
 /// Added to the time for which core waits.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Why there is no report.
+struct Failure {
+    exit_code: u8,
+    message: String,
+}
+
 pub fn execute(usage: Usage) -> ExitCode {
     let Usage { prefix, limit, depth, wait, json, format } = usage;
     let prefix = unescaped_key(prefix.unwrap_or_default().as_bytes());
@@ -31,19 +37,14 @@ pub fn execute(usage: Usage) -> ExitCode {
     if is_own_scan && wait == Some(0) {
         return refuse("error: a prefix or --limit requires a new scan; omit --wait 0\n");
     }
+    let default_wait_seconds = if is_own_scan { 3600 } else { 10 };
     let request = MeasureRequest {
-        wait_ms: wait.unwrap_or(if is_own_scan { 3600 } else { 10 }) * 1000,
+        wait_ms: wait.unwrap_or(default_wait_seconds) * 1000,
         prefix: prefix.into(),
         limit: limit.unwrap_or_default(),
     };
     with_settings(|settings| {
-        let socket = &settings.admin.socket;
-        let response =
-            runtime().map_err(|error| (EXIT_SOFTWARE, error.to_string())).and_then(|runtime| {
-                let response = runtime.block_on(measure(socket.clone(), request));
-                response.map_err(|error| explained(&error, &socket.display().to_string()))
-            });
-        match response.and_then(newest) {
+        match fetch(&settings.admin.socket, request) {
             // An earlier release ignores both, and does not count the prefixes that it leaves out.
             Ok(report) if is_own_scan && report.omitted.is_empty() => {
                 complain("error", "this core supports neither a prefix nor --limit; upgrade it");
@@ -53,12 +54,20 @@ pub fn execute(usage: Usage) -> ExitCode {
                 output(&(json::text(&report.to_depth(depth)) + "\n"))
             }
             Ok(report) => output(&text(&report.to_depth(depth), limit)),
-            Err((code, error)) => {
-                complain("error", &error);
-                ExitCode::from(code)
+            Err(Failure { exit_code, message }) => {
+                complain("error", &message);
+                ExitCode::from(exit_code)
             }
         }
     })
+}
+
+fn fetch(socket: &Path, request: MeasureRequest) -> Result<UsageReport, Failure> {
+    let response = match runtime() {
+        Ok(runtime) => runtime.block_on(measure(socket.to_owned(), request)),
+        Err(error) => return Err(Failure { exit_code: EXIT_SOFTWARE, message: error.to_string() }),
+    };
+    newest(response.map_err(|error| explained(&error, &socket.display().to_string()))?)
 }
 
 async fn measure(socket: PathBuf, request: MeasureRequest) -> Result<MeasureResponse, CoreError> {
@@ -68,35 +77,32 @@ async fn measure(socket: PathBuf, request: MeasureRequest) -> Result<MeasureResp
     within(Duration::from_millis(request.wait_ms) + RESPONSE_TIMEOUT, client.measure(request)).await
 }
 
-/// The exit code and the text of an error.
-fn explained(error: &CoreError, socket: &str) -> (u8, String) {
-    match error {
-        CoreError::Absent => (
-            EXIT_UNAVAILABLE,
-            format!(
-                "no core listens on {socket}; pass the flags or variables of the running core, or \
-                 read a stopped store with `metastore-core inspect DIRECTORY`"
-            ),
+fn explained(error: &CoreError, socket: &str) -> Failure {
+    let message = match error {
+        CoreError::Refused { code: Code::DataLoss, message } => {
+            return Failure { exit_code: EXIT_DAMAGED, message: message.clone() };
+        }
+        CoreError::Absent => format!(
+            "no core listens on {socket}; pass the flags or variables of the running core, or \
+             read a stopped store with `metastore-core inspect DIRECTORY`"
         ),
         CoreError::Refused { code: Code::Unimplemented, .. } => {
-            (EXIT_UNAVAILABLE, "this core does not measure usage; upgrade it to 0.2.0".to_owned())
+            "this core does not measure usage; upgrade it to 0.2.0".to_owned()
         }
         CoreError::Refused { code: Code::DeadlineExceeded, .. } => {
-            (EXIT_UNAVAILABLE, "the scan has not finished; raise --wait".to_owned())
+            "the scan has not finished; raise --wait".to_owned()
         }
-        CoreError::Refused { code: Code::DataLoss, message } => (EXIT_DAMAGED, message.clone()),
-        CoreError::Broken(why) => (
-            EXIT_UNAVAILABLE,
-            format!(
-                "cannot call core at {socket}: {why}; check that core is running, and that this user may use the socket"
-            ),
+        CoreError::Broken(why) => format!(
+            "cannot call core at {socket}: {why}; check that core is running, and that this user \
+             may use the socket"
         ),
-        _ => (EXIT_UNAVAILABLE, error.to_string()),
-    }
+        _ => error.to_string(),
+    };
+    Failure { exit_code: EXIT_UNAVAILABLE, message }
 }
 
 /// Warns if the report is not that of the requested scan.
-fn newest(response: MeasureResponse) -> Result<UsageReport, (u8, String)> {
+fn newest(response: MeasureResponse) -> Result<UsageReport, Failure> {
     let running = response.scanned_percent.map(|percent| {
         format!(
             "the scan is {percent}% complete, and continues; run the command again, or raise --wait"
@@ -104,9 +110,11 @@ fn newest(response: MeasureResponse) -> Result<UsageReport, (u8, String)> {
     });
     let Some(report) = response.report else {
         let none = || "no scan has finished yet; run the command without --wait 0".to_owned();
-        return Err((EXIT_UNAVAILABLE, running.unwrap_or_else(none)));
+        return Err(Failure { exit_code: EXIT_UNAVAILABLE, message: running.unwrap_or_else(none) });
     };
-    running.iter().for_each(|it| complain("warning", &format!("this is an earlier result: {it}")));
+    if let Some(running) = running {
+        complain("warning", &format!("this is an earlier result: {running}"));
+    }
     Ok(report)
 }
 

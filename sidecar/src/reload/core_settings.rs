@@ -114,7 +114,9 @@ impl<C: CoreClient> CoreSettings<C> {
         if is_effective {
             info!("core has applied its settings from METASTORE_ENV_FILE");
         }
-        findings.iter().for_each(|finding| warn!("{finding}"));
+        for finding in findings {
+            warn!("{finding}");
+        }
         self.publish.send_replace(findings.into());
     }
 
@@ -155,8 +157,8 @@ fn findings(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
         let effective = response.in_force.iter().find(|it| it.name == given.name);
         response.mistakes.is_empty() && effective.is_some_and(|it| it.text != given.text)
     };
-    let overridden = settings.iter().filter(is_overridden).map(|it| {
-        format!("{} of METASTORE_ENV_FILE has no effect: core's own environment sets it", it.name)
+    let overridden = settings.iter().filter(is_overridden).map(|Setting { name, .. }| {
+        format!("{name} of METASTORE_ENV_FILE has no effect: core's own environment sets it")
     });
     let warnings = response.warnings.iter().map(|it| harmless(it));
     errors.chain(later).chain(overridden).chain(warnings).collect()

@@ -129,14 +129,20 @@ impl<H: Hangup> Reloader<H> {
         later.retain(|name| is_of_the_sidecar(name));
         info!(cause, ?now, at_next_start = ?later, "settings were reloaded");
         (self.log_level)(settings.log.level);
-        lost.iter().for_each(|warning| warn!("{warning}"));
+        for warning in &lost {
+            warn!("{warning}");
+        }
         self.tune.send_replace(Tunable::from(&settings));
         self.current = settings;
         self.metrics.applied();
         let later = later.iter().map(|name| {
             format!("{name} has changed: the new value takes effect at the next start")
         });
-        self.show(later.chain(lost.iter().filter(|_| is_blank).map(Warning::to_string)));
+        let mut shown: Vec<_> = later.collect();
+        if is_blank {
+            shown.extend(lost.iter().map(Warning::to_string));
+        }
+        self.show(shown);
     }
 
     fn hand_on(&self, file: Option<&Content>) {

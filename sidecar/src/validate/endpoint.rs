@@ -19,13 +19,15 @@ pub fn warnings(settings: &Settings) -> Vec<Finding> {
     let Some(repository) = remote.and_then(|it| Repository::open(it).ok()) else {
         return Vec::new();
     };
-    let failure = repository.within(DEADLINE, Repository::archives).err().map(|error| {
+    let mut warnings = Vec::new();
+    if let Err(error) = repository.within(DEADLINE, Repository::archives) {
         let remedy =
             "check the endpoint, the bucket and the credentials; no backup is made meanwhile";
-        settings.finding(URL, error.message, remedy)
-    });
+        warnings.push(settings.finding(URL, error.message, remedy));
+    }
     // A refusal has the time too, and a wrong clock may be its cause.
-    let skew = skew_warning(repository.clocks().now().skew_ms);
-    let skew = skew.map(|(reason, remedy)| settings.finding(URL, reason, remedy));
-    failure.into_iter().chain(skew).collect()
+    if let Some((reason, remedy)) = skew_warning(repository.clocks().now().skew_ms) {
+        warnings.push(settings.finding(URL, reason, remedy));
+    }
+    warnings
 }

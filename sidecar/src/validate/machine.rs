@@ -103,7 +103,10 @@ fn of_another_program(data: &Path, settings: &Settings) -> Option<Finding> {
 
 fn large_quota(total: Option<u64>, settings: &Settings) -> Option<Finding> {
     let quota = u64::try_from(settings.store.quota_backend_bytes).unwrap_or_default();
-    let total = total.filter(|total| (1..quota).contains(total))?;
+    let total = total?;
+    if total == 0 || total >= quota {
+        return None;
+    }
     let reason = format!(
         "more than the volume has ({}): the disk is full before the quota is reached",
         bytes(total)
@@ -159,10 +162,11 @@ fn socket(settings: &Settings) -> Option<Finding> {
     unusable(directory, SOCKET, settings)
 }
 
-/// Warns if the data is on tmpfs, ramfs or overlayfs, by their magic numbers in statfs(2).
+/// Warns if the data is on tmpfs, ramfs or overlayfs.
 fn volatile(data: &Path, settings: &Settings) -> Option<Finding> {
     let nearest = data.ancestors().find(|it| it.exists())?;
     let kind = statfs(nearest).ok()?.f_type.cast_unsigned() & 0xffff_ffff;
+    // These are the magic numbers of statfs(2) for tmpfs and ramfs, and for overlayfs.
     let reason = match kind {
         0x0102_1994 | 0x8584_58f6 => "it is in memory: a restart of the machine deletes all data",
         0x794c_7630 => "it is in the container's own layer: the data ends with the container",

@@ -29,9 +29,10 @@ pub async fn report(review: Review) -> Report {
     let settings = &review.settings;
     // The units do not use the defaults, so findings about those would mislead. For example, their
     // core has the default port.
-    let machine = match misses_unit_settings(settings) {
-        true => Machine::default(),
-        false => machine::check(settings).await,
+    let machine = if misses_unit_settings(settings) {
+        Machine::default()
+    } else {
+        machine::check(settings).await
     };
     let core = core::ask(&settings.admin.socket).await;
     combine(review, machine, core)

@@ -366,14 +366,17 @@ const QUORUM_WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// In a pod both get the signal, core after its hook, and core's probes need the sidecar until
 /// then. On a host the sidecar is often restarted alone, so it waits only if the variable is set.
 pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
-    let is_set = settings.effective.iter().any(|it| {
-        it.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE" && it.source != ValueSource::Default
+    let is_set = settings.effective.iter().any(|setting| {
+        setting.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE"
+            && setting.source != ValueSource::Default
     });
     // Core needs the sidecar while it waits for the quorum, and to leave its cluster.
-    let pod = settings.pod.as_ref().filter(|pod| pod.manage_members);
-    let waiting = if own_revision().is_some() { QUORUM_WAIT_MAX } else { Duration::ZERO };
-    let leaving = pod.map(|pod| pod.leave_timeout.saturating_add(waiting));
-    let grace = settings.sidecar.shutdown_grace.saturating_add(leaving.unwrap_or_default());
+    let quorum_wait = if own_revision().is_some() { QUORUM_WAIT_MAX } else { Duration::ZERO };
+    let leaving = match &settings.pod {
+        Some(pod) if pod.manage_members => pod.leave_timeout.saturating_add(quorum_wait),
+        _ => Duration::ZERO,
+    };
+    let grace = settings.sidecar.shutdown_grace.saturating_add(leaving);
     (is_set || settings.pod.is_some() || is_in_pod()).then_some(grace)
 }
 

@@ -90,9 +90,10 @@ pub(crate) async fn refuse_second_cluster(
     status: &MemberStatus,
 ) {
     let siblings = survey(pod, CHECK_TIMEOUT).await;
-    let Some((leader, other)) = siblings::leader(&siblings).filter(|it| it.1 != cluster_id) else {
+    let Some((leader, other)) = siblings::leader(&siblings) else { return };
+    if other == cluster_id {
         return;
-    };
+    }
     let reason = format!(
         "this pod has data of the cluster {cluster_id:x}, and {} leads the cluster {other:x}; either may \
          have the newer writes; copy the one that is not wanted, and then delete its PersistentVolumeClaims and pods",
@@ -116,7 +117,7 @@ const ORDINALS: u32 = 9;
 /// Once a member has responded, the others get this time: a dead pod must not delay a join.
 const REST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Every other ordinal, within `limit`.
+/// Asks the pod of every other ordinal, and waits at most `limit` for the responses.
 pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     let others = (0..ORDINALS).filter(|ordinal| *ordinal != pod.ordinal);
     let ask = |at| {

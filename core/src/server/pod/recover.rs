@@ -19,7 +19,7 @@ use metastore_domain::Fault;
 use metastore_domain::cluster::member::Member;
 use metastore_domain::cluster::siblings::{self, Sibling, Siblings};
 use metastore_domain::cluster::start::Request;
-use metastore_settings::PodSettings;
+use metastore_settings::{PodSettings, RecoverFrom};
 use tokio::time::{Instant, sleep};
 
 use super::discovery::survey;
@@ -50,12 +50,17 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
             leaderless_since = Instant::now();
             has_warned = false;
         }
-        let Some((_, number)) = pod.recover_from.filter(|it| it.0 == pod.ordinal) else { continue };
+        let Some(RecoverFrom { ordinal, number }) = pod.recover_from else { continue };
+        if ordinal != pod.ordinal {
+            continue;
+        }
+
         let is_lost = leaderless_since.elapsed() > LEADERLESS * settings.raft.election_timeout;
         // A file that cannot be read counts as that of the present value.
         let last = *used.get_or_insert(number);
         if number <= last {
-            if is_lost && !std::mem::replace(&mut has_warned, true) {
+            if is_lost && !has_warned {
+                has_warned = true;
                 tracing::warn!(
                     "there is no leader, and this value of METASTORE_RECOVER_FROM was used before; if a majority \
                      is lost again, set it to {}:{}",
@@ -65,6 +70,7 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
             }
             continue;
         }
+
         let siblings = survey(pod, SURVEY_TIMEOUT).await;
         if has_leader || siblings::leader(&siblings).is_some() {
             used = Some(number);

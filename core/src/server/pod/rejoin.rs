@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::discovery::survey;
 use crate::replica::{Level, MemberStatus};
 use crate::server::open::Opening;
-use crate::store::directory::{self, Aside};
+use crate::store::directory::{self, Aside, KeptData};
 use crate::store::snapshot::Checkpoint;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -76,15 +76,20 @@ pub(crate) fn set_aside(opening: &Opening, reason: Option<Rejoin>) -> Result<(),
 pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Opening) -> bool {
     let Some(pod) = &settings.pod else { return false };
     status.set_waiting("the data of this pod is damaged, and it waits for a quorum of the others");
-    let own = directory::cluster_id(&settings.member.data_dir);
+    let own_cluster = directory::cluster_id(&settings.member.data_dir);
     let proof = 3 * settings.raft.election_timeout;
     let until = Instant::now() + QUORUM_TIMEOUT + proof;
     let mut leads_since = None;
     let has_quorum = loop {
         let asked_at = Instant::now();
         let siblings = survey(pod, SURVEY_TIMEOUT).await;
-        let leader = siblings::leader(&siblings).filter(|it| own.is_none_or(|own| own == it.1));
-        leads_since = leader.map(|_| leads_since.unwrap_or_else(Instant::now));
+        let has_leader = siblings::leader(&siblings)
+            .is_some_and(|(_ordinal, cluster)| own_cluster.is_none_or(|own| own == cluster));
+        if !has_leader {
+            leads_since = None;
+        } else if leads_since.is_none() {
+            leads_since = Some(Instant::now());
+        }
         if leads_since.is_some_and(|since| asked_at >= since + proof) {
             break true;
         }
@@ -100,9 +105,9 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
 /// Runs beside a member of `cluster_id` that has joined again, and deletes its old data when that
 /// is due.
 pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<MemberStatus>) {
-    let Some((reason, at)) = aside.kept() else { return };
+    let Some(KeptData { reason, at }) = aside.kept() else { return };
     let is_foreign = directory::cluster_id(aside.path()).is_some_and(|old| old != cluster_id);
-    if is_foreign && reason != Some(Rejoin::Promoted) || reason == Some(Rejoin::Damaged) {
+    if (is_foreign && reason != Some(Rejoin::Promoted)) || reason == Some(Rejoin::Damaged) {
         let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         status.scale.update(|scale| scale.set_aside_at = Some(seconds));
     }

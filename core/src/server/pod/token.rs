@@ -34,7 +34,8 @@ pub(crate) fn claim<'s>(
     directory: &Directory,
 ) -> Result<&'s RestoreSettings, Waiting> {
     let token = Token::of(settings).ok_or("METASTORE_RESTORE_FROM is not set".to_owned())?;
-    token.claim(directory).map(|()| token.restore)
+    token.claim(directory)?;
+    Ok(token.restore)
 }
 
 /// To be called when the pod has a cluster, by whatever way. A token that was set in vain must not
@@ -118,7 +119,7 @@ impl<'a> Token<'a> {
                 .archives()?
                 .iter()
                 .any(|archive| *archive.location() != self.restore.location);
-        Ok(source.parent().filter(|_| !is_prefix).unwrap_or(source))
+        if is_prefix { Ok(source) } else { Ok(source.parent().unwrap_or(source)) }
     }
 
     fn unrecorded(&self, error: &metastore_backups::Error) -> Waiting {

@@ -49,7 +49,9 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
 }
 
 fn behind_backups(settings: &Settings) -> Option<String> {
-    let path = settings.backup.url.as_ref().map(|_| &settings.member.data_dir)?;
+    // Without backups there is nothing to compare with.
+    settings.backup.url.as_ref()?;
+    let path = &settings.member.data_dir;
     let revision = flushed_revision(&path.join(Name::State)).ok()?;
     Some(format!("; {}", force::compare_with_backups(settings, cluster_id(path)?, revision)?))
 }
@@ -57,17 +59,18 @@ fn behind_backups(settings: &Settings) -> Option<String> {
 /// What a start warns of because of the contents of the data directory. Only reads.
 pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
     let used = force::used(settings);
-    let of_force = (1..=used).contains(&settings.member.force_new_cluster).then(|| {
-        let remedy = format!(
-            "remove it; if a majority is lost again, choose the survivor as docs/operations/recovery.md \
-             says, and set it to {} there",
-            used.saturating_add(1)
-        );
-        let reason = "this value was used at an earlier start, and has no effect now";
-        settings.finding("METASTORE_FORCE_NEW_CLUSTER", reason, remedy)
-    });
-    // For such restored data, every value has an effect.
-    Vec::from_iter(of_force.filter(|_| omitted_peers(settings).is_none()))
+    let is_used_up = (1..=used).contains(&settings.member.force_new_cluster);
+    // If restored data omits etcd's other members, every value has an effect.
+    if !is_used_up || omitted_peers(settings).is_some() {
+        return Vec::new();
+    }
+    let remedy = format!(
+        "remove it; if a majority is lost again, choose the survivor as docs/operations/recovery.md \
+         says, and set it to {} there",
+        used.saturating_add(1)
+    );
+    let reason = "this value was used at an earlier start, and has no effect now";
+    vec![settings.finding("METASTORE_FORCE_NEW_CLUSTER", reason, remedy)]
 }
 
 pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {

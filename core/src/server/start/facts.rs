@@ -43,7 +43,7 @@ fn to_promote(settings: &Settings) -> ToPromote {
     let Some(id) = settings.follow.promote else { return ToPromote::Nowhere };
     let path = &settings.member.data_dir;
     let aside = Aside::of(&settings.member.data_dir);
-    let is_promoted = aside.kept().is_some_and(|(reason, _at)| reason == Some(Rejoin::Promoted));
+    let is_promoted = aside.kept().is_some_and(|kept| kept.reason == Some(Rejoin::Promoted));
     // A standby may have taken over unnoticed. Then the other pods may have newer writes.
     let is_standby = || was_standby(&path.join(Name::State)).unwrap_or(false);
     if directory::cluster_id(path) == Some(id) && is_standby() {
@@ -60,7 +60,11 @@ pub(super) fn data(settings: &Settings) -> Result<(Data, Incarnation), Fault> {
     let path = &settings.member.data_dir;
     let data = match directory::identity_of_any_format(path)? {
         Some(identity) if format1::is_due(path, identity.format) => Data::Old,
-        Some(_) => directory::identity(path).map(|_| Data::Member)?,
+        Some(_) => {
+            // This fails if the present release cannot use the data.
+            directory::identity(path)?;
+            Data::Member
+        }
         None if [Name::State, Name::Log].iter().any(|it| path.join(it).exists()) => {
             Data::Unfinished
         }

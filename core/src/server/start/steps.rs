@@ -132,7 +132,9 @@ impl Start {
                 let local = step.clone();
                 let facts = facts.clone();
                 let done = opening.blocking(move |it| perform_locally(it, &local, &facts)).await;
-                self.keeps_damage |= done.is_err() && matches!(step, StartStep::SetAside(_));
+                if done.is_err() && matches!(step, StartStep::SetAside(_)) {
+                    self.keeps_damage = true;
+                }
                 done?;
             }
         }
@@ -143,11 +145,16 @@ impl Start {
     async fn listen(&mut self, disk: &Disk) -> Result<(), Fault> {
         let Opening { settings, status, calls, .. } = &self.opening;
         let has_data = disk.data == Data::Member;
-        explain::start_warnings(settings).iter().for_each(|it| limits::warn(status, it));
-        if let Some(discovery) = settings.member.discovery.as_ref().filter(|_| !has_data) {
-            (self.first_members.members, self.first_members.name) =
-                srv::discover(discovery, &settings.member.advertise_peer_urls).await?;
+        for warning in explain::start_warnings(settings) {
+            limits::warn(status, &warning);
         }
+        if !has_data && let Some(discovery) = &settings.member.discovery {
+            let (members, name) =
+                srv::discover(discovery, &settings.member.advertise_peer_urls).await?;
+            self.first_members.members = members;
+            self.first_members.name = name;
+        }
+
         // Such a member must be called before it asks for a snapshot.
         let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
         let listen = &settings.listen;
@@ -162,7 +169,9 @@ impl Start {
     fn introduce(&self) -> Result<(Incarnation, Introduction), Fault> {
         let incarnation = self.opening.directory.incarnation()?;
         let me = bootstrap::introduction(&self.opening.settings, &self.first_members, &incarnation);
-        self.peers.iter().for_each(|peers| peers.service.set_identity(me.clone()));
+        if let Some(peers) = &self.peers {
+            peers.service.set_identity(me.clone());
+        }
         Ok((incarnation, me))
     }
 
@@ -185,7 +194,7 @@ impl Start {
     /// Tries once to join at these pods, or else at the listed members that have data.
     async fn join(&mut self, pods: &[u32]) {
         let settings = Arc::clone(&self.opening.settings);
-        let pod = settings.pod.as_ref().filter(|_| !pods.is_empty());
+        let pod = if pods.is_empty() { None } else { settings.pod.as_ref() };
         let urls = match pod {
             Some(pod) => pods.iter().map(|at| pod.url_of(*at)).collect(),
             None => self.responses.with_data.clone(),
@@ -194,7 +203,9 @@ impl Start {
             return;
         };
         let mut why = format!("this member cannot join the cluster: {error}");
-        if let Some((pod, (replicas, _))) = pod.zip(self.known.siblings.as_ref()) {
+        if let Some(pod) = pod
+            && let Some((replicas, _)) = &self.known.siblings
+        {
             why = discovery::with_replicas(why, pod, replicas);
         }
         if settings.pod.is_some() && error.lacks_space {
@@ -320,7 +331,9 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
         status.update(|state| {
             state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX);
         });
-        limits::slow_disk(settings, median).iter().for_each(|it| limits::warn(status, it));
+        if let Some(warning) = limits::slow_disk(settings, median) {
+            limits::warn(status, &warning);
+        }
     } else {
         tracing::warn!("the disk is too full to measure its speed");
     }

@@ -36,7 +36,7 @@ pub(crate) fn required_settings() -> Result<Settings, Fault> {
 pub(crate) enum NoResponse {
     /// No process listens on the socket.
     NotRunning,
-    /// There is another reason. Core may be running, and be slow.
+    /// The call has failed for another reason. Core may be running, and be slow.
     Unknown(String),
 }
 

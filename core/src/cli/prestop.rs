@@ -64,17 +64,17 @@ fn wait_for_quorum(
 ) {
     let limit = Duration::from_secs(request.wait_seconds);
     let mut responded = has_responded.then(Instant::now);
-    let mut said = String::new();
+    let mut printed = String::new();
     // Core ends the wait at the limit, and logs that.
     while !limit.is_zero() && begun.elapsed() < limit.saturating_add(DEADLINE) {
         match drain(settings, request) {
             Ok(DrainResponse { waits_for }) if waits_for.is_empty() => return,
             Ok(DrainResponse { waits_for }) => {
-                if waits_for != said {
+                if waits_for != printed {
                     print_line(&format!("waiting for {waits_for}"));
                 }
                 responded = Some(Instant::now());
-                said = waits_for;
+                printed = waits_for;
             }
             Err(NoResponse::Unknown(_))
                 if responded.is_some_and(|at| at.elapsed() < SILENCE_MAX) => {}

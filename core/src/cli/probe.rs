@@ -46,6 +46,16 @@ struct Finding {
     line: String,
 }
 
+impl Finding {
+    fn passing(line: &str) -> Self {
+        Self { passes: true, line: line.to_owned() }
+    }
+
+    fn failing(line: &str) -> Self {
+        Self { passes: false, line: line.to_owned() }
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = if self.passes { "ok" } else { "failed" };
@@ -110,25 +120,25 @@ fn from_core(
     observed: &Result<ObserveResponse, NoResponse>,
     mode: ReadinessMode,
 ) -> Finding {
-    let (passes, what) = match observed {
-        Err(NoResponse::NotRunning) => (false, "core does not run".to_owned()),
+    let Finding { passes, line } = match observed {
+        Err(NoResponse::NotRunning) => Finding::failing("core does not run"),
         Err(NoResponse::Unknown(why)) => {
-            (probe == Probe::Live, format!("core does not respond: {why}"))
+            Finding { passes: probe == Probe::Live, line: format!("core does not respond: {why}") }
         }
         Ok(observed) => match probe {
             Probe::Startup => started(observed),
             Probe::Ready => ready(observed, mode),
-            Probe::Live => (true, "core responds".to_owned()),
+            Probe::Live => Finding::passing("core responds"),
         },
     };
-    Finding { passes, line: format!("{what}; the sidecar does not respond") }
+    Finding { passes, line: format!("{line}; the sidecar does not respond") }
 }
 
 fn phase(observed: &ObserveResponse) -> Phase {
     observed.process.as_ref().map_or(Phase::Unspecified, Process::phase)
 }
 
-fn started(observed: &ObserveResponse) -> (bool, String) {
+fn started(observed: &ObserveResponse) -> Finding {
     let phase = phase(observed);
     let passes = match phase {
         // A restart would begin the restore, the migration or the replay again.
@@ -139,7 +149,7 @@ fn started(observed: &ObserveResponse) -> (bool, String) {
         | Phase::Draining => true,
         Phase::Unspecified | Phase::Starting | Phase::Opening | Phase::Faulted => false,
     };
-    (passes, describe(phase).to_owned())
+    Finding { passes, line: describe(phase).to_owned() }
 }
 
 fn describe(phase: Phase) -> &'static str {
@@ -157,27 +167,27 @@ fn describe(phase: Phase) -> &'static str {
 }
 
 /// The checks of the sidecar that are possible with one response of core.
-fn ready(observed: &ObserveResponse, mode: ReadinessMode) -> (bool, String) {
+fn ready(observed: &ObserveResponse, mode: ReadinessMode) -> Finding {
     let phase = phase(observed);
     if phase != Phase::Serving {
-        return (false, describe(phase).to_owned());
+        return Finding::failing(describe(phase));
     }
     if observed.alarms.iter().any(|alarm| alarm.kind() == AlarmKind::Corrupt) {
-        return (false, "ALARM CORRUPT".to_owned());
+        return Finding::failing("ALARM CORRUPT");
     }
     let Some(consensus) = &observed.consensus else {
-        return (true, describe(phase).to_owned());
+        return Finding::passing(describe(phase));
     };
     if consensus.role() == Role::Learner {
-        return (false, "the member is a learner".to_owned());
+        return Finding::failing("the member is a learner");
     }
     if mode == ReadinessMode::Quorum && consensus.leader_id == 0 {
-        return (false, "RAFT NO LEADER".to_owned());
+        return Finding::failing("RAFT NO LEADER");
     }
     if !consensus.unfit.is_empty() {
-        return (false, consensus.unfit.clone());
+        return Finding::failing(&consensus.unfit);
     }
-    (true, describe(phase).to_owned())
+    Finding::passing(describe(phase))
 }
 
 #[cfg(test)]

@@ -49,9 +49,13 @@ impl Display {
 
     fn show(&mut self, progress: Progress) {
         let Progress { ref stage, done, total } = progress;
-        let same = self.last.take().filter(|(last, _)| last.stage.name() == stage.name());
-        let since = same.map(|(_, at)| at);
-        let printed = since.filter(|at| at.elapsed() < LINE_INTERVAL);
+        // Both times are `None` if a new stage begins.
+        let printed_at = match self.last.take() {
+            Some((last, at)) if last.stage.name() == stage.name() => Some(at),
+            Some(_) | None => None,
+        };
+        let recently_printed_at = printed_at.filter(|at| at.elapsed() < LINE_INTERVAL);
+
         let line = match (stage, total) {
             (Stage::Waiting(why), _) => harmless(why),
             (Stage::Listing, _) => "the backups and the log".to_owned(),
@@ -65,7 +69,7 @@ impl Display {
         let print = || drop(writeln!(stderr(), "{}: {line}", stage.name()));
         match &self.bar {
             Some(bar) if !matches!(stage, Stage::Waiting(_)) => {
-                if bar.length() != Some(total) || since.is_none() {
+                if bar.length() != Some(total) || printed_at.is_none() {
                     let template = if total == 0 { WITHOUT_TOTAL } else { BAR };
                     let style = ProgressStyle::with_template(template);
                     let style = style.unwrap_or_else(|_template| ProgressStyle::default_bar());
@@ -78,10 +82,10 @@ impl Display {
                 bar.set_position(done);
                 bar.tick();
             }
-            _ if printed.is_some() => {}
+            _ if recently_printed_at.is_some() => {}
             Some(bar) => bar.suspend(print),
             None => print(),
         }
-        self.last = Some((progress, printed.unwrap_or_else(Instant::now)));
+        self.last = Some((progress, recently_printed_at.unwrap_or_else(Instant::now)));
     }
 }

@@ -11,7 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
 use metastore_core::disk::faults::with_scarce_resource;
 use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
-use metastore_core::restore::{self, Progress, Request, RestoreSource, Restored, Stage};
+use metastore_core::restore::{self, Request, RestoreSource, Restored, Stage};
 use metastore_core::source::Access;
 use metastore_core::store::etcd::read::REVISION_MAX;
 use metastore_core::store::etcd::write::Exported;
@@ -98,7 +98,9 @@ impl SourceArguments {
         before: Vec<String>,
         mut rest: Vec<String>,
     ) -> Result<RestoreSource, Fault> {
-        rest.extend(self.identity.iter().flat_map(|it| option("--identity", it.display())));
+        if let Some(identity) = &self.identity {
+            rest.extend(option("--identity", identity.display()));
+        }
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
         let is_running = RestoreSource::is_running(&self.source);
         let settings = if is_running { settings("METASTORE_FOLLOW_")? } else { review().settings };
@@ -144,17 +146,22 @@ impl Restore {
         finish("restore", || {
             let Self { source, data_dir, bump_revision, follow, wal_dir, access } = self;
             let mut rest = Vec::from(option("--data-dir", data_dir.display()));
-            rest.extend(bump_revision.iter().flat_map(|it| option("--bump-revision", it)));
+            if let Some(bump) = bump_revision {
+                rest.extend(option("--bump-revision", bump));
+            }
             let mut source = source.into_source(vec!["restore".to_owned()], rest)?;
             source.wal_dir = wal_dir;
             access.apply(&mut source)?;
             let request = Request { source, bump_revision, follows: follow };
+
             let restored = shown(|progress| restore::run(&request, &data_dir, progress));
             let restored = restored.map_err(|fault| with_scarce_resource(fault, &data_dir));
             let mut restored = restored.map_err(|it| naming_the_option(it, "--data-dir"))?;
-            restored.warnings.extend(restored.revision_warning("--bump-revision"));
+            if let Some(warning) = restored.revision_warning("--bump-revision") {
+                restored.warnings.push(warning);
+            }
             let summary = summary(&request, &restored, &data_dir);
-            Ok((summary, restored.warnings))
+            Ok(Done { summary, warnings: restored.warnings })
         })
     }
 }
@@ -169,18 +176,20 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
         "restored revision {source_revision}{moment} into {}: {keys}, {leases}, {users}",
         data_dir.display()
     )];
-    lines.extend(restored.promoted.map(|Standby { source_cluster_id: id, .. }| {
-        if restored.unix_ms.is_some() {
-            return format!(
+    if let Some(Standby { source_cluster_id: id, .. }) = restored.promoted {
+        lines.push(if restored.unix_ms.is_some() {
+            format!(
                 "The backups are of a standby of the cluster {id:x}. The new cluster is not a \
                  standby, and accepts writes."
-            );
-        }
-        format!(
-            "The standby of the cluster {id:x} is promoted, and accepts writes. Its last revision \
-             was {source_revision}; later writes at that cluster are lost. Remove METASTORE_FOLLOW."
-        )
-    }));
+            )
+        } else {
+            format!(
+                "The standby of the cluster {id:x} is promoted, and accepts writes. Its last \
+                 revision was {source_revision}; later writes at that cluster are lost. Remove \
+                 METASTORE_FOLLOW."
+            )
+        });
+    }
     if request.follows {
         lines.push(format!(
             "The copy is a read-only standby. Set METASTORE_FOLLOW={} at every member, with the \
@@ -224,7 +233,7 @@ impl Export {
             let keys = counted(keys, "key", "keys");
             let size = words::bytes(bytes);
             let summary = format!("exported revision {revision} to {file}: {keys}, {size}");
-            Ok((summary, warnings))
+            Ok(Done { summary, warnings })
         })
     }
 }
@@ -240,12 +249,13 @@ impl Verify {
             let location = location.ok_or_else(missing)?;
             let source = BackupSource { location, identity_file: identity_file(self.identity)? };
             let scratch = self.scratch.unwrap_or_else(std::env::temp_dir);
-            let Verified { proofs, warnings } = backup::verify(&source, &scratch, &|it| {
-                if let Progress { stage: Stage::Waiting(why), .. } = it {
+            let Verified { proofs, warnings } = backup::verify(&source, &scratch, &|progress| {
+                if let Stage::Waiting(why) = progress.stage {
                     complain("verify", &why);
                 }
             })?;
-            Ok((proofs.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"), warnings))
+            let lines: Vec<_> = proofs.iter().map(ToString::to_string).collect();
+            Ok(Done { summary: lines.join("\n"), warnings })
         })
     }
 }
@@ -261,10 +271,16 @@ pub(super) fn warn(name: &str, warnings: &[String]) {
     warnings.iter().for_each(|warning| complain(name, &format!("warning: {warning}")));
 }
 
-/// Runs a command that returns its summary and its warnings, and prints them, or its fault.
-fn finish(name: &str, run: impl FnOnce() -> Result<(String, Vec<String>), Fault>) -> ExitCode {
+/// What a command prints if it succeeds.
+struct Done {
+    summary: String,
+    warnings: Vec<String>,
+}
+
+/// Runs a command, and prints its result or its fault.
+fn finish(name: &str, run: impl FnOnce() -> Result<Done, Fault>) -> ExitCode {
     run_command(name, || {
-        let (summary, warnings) = run()?;
+        let Done { summary, warnings } = run()?;
         warn(name, &warnings);
         print_line(&summary);
         Ok(())
@@ -308,21 +324,24 @@ impl AccessArguments {
                  http://",
             ));
         }
-        if (self.cacert.is_some() || self.cert.is_some())
-            && source_urls(&source.location)
-                .map_err(Fault::setting)?
-                .iter()
-                .any(|it| it.starts_with("http://"))
-        {
-            return Err(Fault::setting("certificates require https:// in every URL of the source"));
+        if self.cacert.is_some() || self.cert.is_some() {
+            let urls = source_urls(&source.location).map_err(Fault::setting)?;
+            if urls.iter().any(|url| url.starts_with("http://")) {
+                return Err(Fault::setting(
+                    "certificates require https:// in every URL of the source",
+                ));
+            }
         }
+
         let files = &mut source.access.files;
         for (variable, path, file) in [
             ("--cacert", self.cacert, &mut files.trusted_ca_file),
             ("--cert", self.cert, &mut files.client_cert_file),
             ("--key", self.key, &mut files.client_key_file),
         ] {
-            *file = path.map(|path| TlsFile { variable, path }).or(file.take());
+            if let Some(path) = path {
+                *file = Some(TlsFile { variable, path });
+            }
         }
         if let Some(user) = self.user {
             source.access.login = Some(login(user.expose(), self.password_file)?);

@@ -21,31 +21,40 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// sysexits.h: core does not run, or cannot do it now.
 const EX_UNAVAILABLE: u8 = 69;
 
+struct Failure {
+    exit_code: u8,
+    why: String,
+}
+
 pub(crate) fn execute(file: Option<&Path>) -> ExitCode {
     match set(file) {
         Ok(()) => {
             print_line("root has the new password, and its tokens have ended");
             ExitCode::SUCCESS
         }
-        Err((code, why)) => {
+        Err(Failure { exit_code, why }) => {
             // A closed stream does not change the exit code.
             drop(writeln!(stderr(), "metastore-core root-password: {why}"));
-            ExitCode::from(code)
+            ExitCode::from(exit_code)
         }
     }
 }
 
-fn set(file: Option<&Path>) -> Result<(), (u8, String)> {
+fn set(file: Option<&Path>) -> Result<(), Failure> {
     let wrong = "the settings are wrong; run this with the environment of core";
-    let settings = settings().ok_or((EX_USAGE, wrong.to_owned()))?;
-    let hash = hash(file, settings.auth.bcrypt_cost).map_err(|why| {
-        (EX_USAGE, format!("{why}; pipe the password in, or name its file with --file"))
+    let settings =
+        settings().ok_or_else(|| Failure { exit_code: EX_USAGE, why: wrong.to_owned() })?;
+    let hash = hash(file, settings.auth.bcrypt_cost).map_err(|why| Failure {
+        exit_code: EX_USAGE,
+        why: format!("{why}; pipe the password in, or name its file with --file"),
     })?;
     let socket = &settings.admin.socket;
     let result = admin_call::call(socket, DEADLINE, async |mut client| {
         client.set_root_password(SetRootPasswordRequest { hash }).await
     });
-    result.map(drop).map_err(|error| (EX_UNAVAILABLE, error.sentence(socket)))
+    result
+        .map(drop)
+        .map_err(|error| Failure { exit_code: EX_UNAVAILABLE, why: error.sentence(socket) })
 }
 
 fn hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {

@@ -31,7 +31,11 @@ pub(super) fn temporary_for(source: &RestoreSource, parent: &Path) -> Result<Tem
     let temporary = restore::temporary_for(source, parent)?;
     let directory = temporary.path.clone();
     on_stop_signal(move |number| {
-        (0..ATTEMPTS).any(|_| fs::remove_dir_all(&directory).is_ok() || !directory.exists());
+        for _ in 0..ATTEMPTS {
+            if fs::remove_dir_all(&directory).is_ok() || !directory.exists() {
+                break;
+            }
+        }
         process::exit(128 + number);
     })?;
     Ok(temporary)

@@ -23,25 +23,31 @@ pub(crate) fn execute() -> ExitCode {
     file_modes::restrict_umask();
     #[cfg(target_env = "gnu")]
     crate::cli::allocator::tune();
+
     let Review { mut settings, mut errors, warnings } = environment::review(None);
     log::init(&settings);
     errors.extend(metastore_settings::wrong_store(&settings));
     let patience = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
     errors.extend(metastore_settings::other_address(&settings, patience));
     let secrets = Secrets::load(&settings);
-    if errors.is_empty() && secrets.is_ok() {
-        errors.extend(log::outputs::open(&settings).err());
+    if errors.is_empty()
+        && secrets.is_ok()
+        && let Err(error) = log::outputs::open(&settings)
+    {
+        errors.push(error);
     }
     // The start reports a file that cannot be read.
     if let Ok(Some(last)) = read_incarnation(&settings.member.data_dir) {
         settings.keep_peer_urls(&last.advertised);
     }
+
     match secrets {
         Ok(secrets) if errors.is_empty() => {
             run(&settings, &secrets, &[warnings, secrets.warnings.clone()].concat())
         }
-        loaded => {
-            errors.extend(loaded.err().into_iter().flatten().map(|it| settings.respelled(it)));
+        Ok(_) => refuse_settings(&settings, &errors),
+        Err(of_secrets) => {
+            errors.extend(of_secrets.into_iter().map(|error| settings.respelled(error)));
             refuse_settings(&settings, &errors)
         }
     }

@@ -35,7 +35,11 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
     }
     errors.extend(missing_directories(&settings));
     for Unwritable { finding, is_certain } in unwritable(&settings) {
-        if is_certain { &mut errors } else { &mut warnings }.push(finding);
+        if is_certain {
+            errors.push(finding);
+        } else {
+            warnings.push(finding);
+        }
     }
     errors.extend(metastore_settings::other_address(&settings, Duration::ZERO));
     errors.extend(metastore_settings::wrong_store(&settings));
@@ -51,6 +55,7 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
     }
     warnings.extend(metastore_settings::unit_warnings(&settings, Process::Core));
     warnings.retain(|warning| !warning.is_among(&errors));
+
     let code = if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) };
     if json {
         let valid = errors.is_empty();
@@ -63,9 +68,10 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
             print_line(&format!("{effective}{}", meaning.unwrap_or_default()));
         }
         print_line("");
-        let steps = explains_start.then(|| server::explain_start(&settings));
-        for (number, step) in (1..).zip(steps.unwrap_or_default()) {
-            print_line(&format!("start, step {number}: {step}"));
+        if explains_start {
+            for (number, step) in (1..).zip(server::explain_start(&settings)) {
+                print_line(&format!("start, step {number}: {step}"));
+            }
         }
     }
     errors.iter().for_each(|error| print_line(&format!("error: {error}")));
@@ -76,11 +82,14 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
     code
 }
 
-/// Whether core is a standby, and its revision. `None` unless it runs, and has opened its store.
-fn running_role(settings: &Settings) -> Option<(bool, i64)> {
+/// Returns `None` unless core runs, and has opened its store.
+fn running_role(settings: &Settings) -> Option<server::DataRole> {
     let observed = admin_call::observe(&settings.admin.socket, CORE_DEADLINE, "validate").ok()?;
     observed.requests.as_ref()?;
-    Some((observed.standby.is_some(), observed.history?.revision))
+    Some(server::DataRole {
+        is_standby: observed.standby.is_some(),
+        revision: observed.history?.revision,
+    })
 }
 
 struct Unwritable {
@@ -94,9 +103,15 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
     let directory = settings.member.data_dir.as_path();
     let about = directory.metadata().ok().filter(Metadata::is_dir);
     let is_cores_user = about.as_ref().is_some_and(|about| about.uid() == getuid().as_raw());
-    let mut paths = Vec::from_iter(about.map(|_| ("METASTORE_DATA_DIR", directory)));
+
+    let mut paths = Vec::new();
+    if about.is_some() {
+        paths.push(("METASTORE_DATA_DIR", directory));
+    }
     for (variable, url) in settings.listened() {
-        paths.extend(url.socket_path().and_then(Path::parent).map(|parent| (variable, parent)));
+        if let Some(parent) = url.socket_path().and_then(Path::parent) {
+            paths.push((variable, parent));
+        }
     }
     for output in &settings.log.outputs {
         let LogOutput::File(file) = output else { continue };
@@ -105,10 +120,12 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
             continue;
         }
         paths.push(("METASTORE_LOG_OUTPUTS", file));
-        if settings.log.rotation.is_some() || !file.exists() {
-            paths.extend(file.parent().map(|parent| ("METASTORE_LOG_OUTPUTS", parent)));
+        let is_created = settings.log.rotation.is_some() || !file.exists();
+        if is_created && let Some(parent) = file.parent() {
+            paths.push(("METASTORE_LOG_OUTPUTS", parent));
         }
     }
+
     let check = |(variable, path): (&str, &Path)| {
         let search = if path.is_dir() { Access::EXEC_OK } else { Access::empty() };
         let error = access(path, Access::WRITE_OK | search).err()?;
@@ -117,10 +134,8 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
             Errno::ROFS => "check the volume for errors, and mount it read-write",
             _ => "allow the user of core to write to it",
         };
-        let what = match path == directory {
-            true => "the directory".to_owned(),
-            false => path.display().to_string(),
-        };
+        let what =
+            if path == directory { "the directory".to_owned() } else { path.display().to_string() };
         let finding =
             settings.finding(variable, format!("{what} is not writable: {error}"), remedy);
         Some(Unwritable { finding, is_certain: error != Errno::ACCESS || is_cores_user })

@@ -46,14 +46,22 @@ impl Inspect {
     pub(crate) fn execute(self) -> ExitCode {
         run_command("inspect", || {
             let Self { source, depth, key, limit, values, json, scratch } = self;
-            let question = key.map_or(Question::Usage, |key| Question::History {
-                key: unescaped_key(key.as_bytes()),
-                limit: limit as usize,
-                with_values: values,
-            });
+            let question = match key {
+                Some(key) => Question::History {
+                    key: unescaped_key(key.as_bytes()),
+                    limit: limit as usize,
+                    with_values: values,
+                },
+                None => Question::Usage,
+            };
             let source = source.into_source(vec!["inspect".to_owned()], Vec::new())?;
-            let temporary = temporary_for(&source, &scratch.map_or_else(default_directory, Ok)?)?;
-            let inspected = shown(|it| restore::inspect(&source, &question, temporary, it))?;
+            let scratch = match scratch {
+                Some(directory) => directory,
+                None => default_directory()?,
+            };
+            let temporary = temporary_for(&source, &scratch)?;
+            let inspected =
+                shown(|progress| restore::inspect(&source, &question, temporary, progress))?;
             print_result(&Document::new(&inspected, depth, values), json, text)?;
             warn("inspect", &inspected.warnings);
             Ok(())

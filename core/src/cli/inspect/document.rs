@@ -122,16 +122,16 @@ impl Document {
             cluster_id: origin.cluster_id.map(id),
             member_id: origin.member_id.map(id),
             time: origin.unix_ms.map(shown_time),
-            etcd: origin.etcd.as_ref().map(|it| EtcdFile {
-                hash: it.hash,
-                total_size: it.bytes,
-                version: it.storage_version.clone(),
+            etcd: origin.etcd.as_ref().map(|etcd| EtcdFile {
+                hash: etcd.hash,
+                total_size: etcd.bytes,
+                version: etcd.storage_version.clone(),
             }),
             members,
-            standby: machine.standby.map(|it| Standby {
-                source_cluster_id: id(it.source_cluster_id),
-                has_stopped: it.stopped.is_some(),
-                hashes_agree: it.comparison.map(|it| it.is_equal),
+            standby: machine.standby.map(|standby| Standby {
+                source_cluster_id: id(standby.source_cluster_id),
+                has_stopped: standby.stopped.is_some(),
+                hashes_agree: standby.comparison.map(|it| it.is_equal),
             }),
             revision: machine.revision,
             compacted_revision: machine.compacted.max(0),

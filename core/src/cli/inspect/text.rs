@@ -9,8 +9,12 @@ use super::document::{Change, Document, History, Member, Standby};
 
 pub(super) fn text(document: &Document) -> String {
     let mut parts = vec![summary(document)];
-    parts.extend(document.usage.iter().map(|it| it.text(KEYS_SHOWN)));
-    parts.extend(document.history.iter().map(history));
+    if let Some(usage) = &document.usage {
+        parts.push(usage.text(KEYS_SHOWN));
+    }
+    if let Some(key_history) = &document.history {
+        parts.push(history(key_history));
+    }
     parts.join("\n").trim_end().to_owned()
 }
 
@@ -34,12 +38,21 @@ fn summary(document: &Document) -> String {
         ("keys", Some(count(document.keys))),
         ("leases", Some(count(document.leases as u64))),
         ("auth", Some(format!("{auth}, {}", counted(document.users as u64, "user", "users")))),
-        ("alarms", Some(document.alarms.join(", ")).filter(|it| !it.is_empty())),
+        ("alarms", (!document.alarms.is_empty()).then(|| document.alarms.join(", "))),
     ];
-    let members = document.members.iter().enumerate();
-    let members = members.map(|(at, it)| (if at == 0 { "members" } else { "" }, Some(member(it))));
-    let known = facts.into_iter().chain(members).filter_map(|(label, fact)| Some((label, fact?)));
-    known.map(|(label, fact)| format!("{label:<10}{}\n", harmless(&fact))).collect()
+
+    let line = |label: &str, fact: &str| format!("{label:<10}{}\n", harmless(fact));
+    let mut text = String::new();
+    for (label, fact) in facts {
+        if let Some(fact) = fact {
+            text += &line(label, &fact);
+        }
+    }
+    for (index, listed) in document.members.iter().enumerate() {
+        let label = if index == 0 { "members" } else { "" };
+        text += &line(label, &member(listed));
+    }
+    text
 }
 
 fn standby(Standby { source_cluster_id, has_stopped, hashes_agree }: &Standby) -> String {

@@ -28,7 +28,9 @@ pub(super) struct LogFile {
 impl LogFile {
     pub(super) fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
-        if let Some(directory) = path.parent().filter(|_| rotation.is_some()) {
+        if rotation.is_some()
+            && let Some(directory) = path.parent()
+        {
             fs::create_dir_all(directory)?;
         }
         let file = append(&path)?;
@@ -42,7 +44,8 @@ impl LogFile {
     /// The file for the next line, which has this number of bytes. Rotates first if that is due.
     pub(super) fn for_line(&mut self, bytes: usize) -> &File {
         let len = bytes as u64;
-        if let Some(rotation) = self.rotation.filter(|it| self.bytes + len > it.bytes_max)
+        if let Some(rotation) = self.rotation
+            && self.bytes + len > rotation.bytes_max
             && self.compressing.as_ref().is_none_or(JoinHandle::is_finished)
         {
             self.bytes = 0;

@@ -55,7 +55,7 @@ impl Output {
         let mut writer = LineWriter::default();
         let write = move |line: &Line| {
             let is_written = self.write(&mut writer, line).is_ok();
-            if let (false, Some(fallback)) = (is_written, &fallback) {
+            if !is_written && let Some(fallback) = &fallback {
                 fallback.push(line.clone());
             }
             is_written
@@ -78,7 +78,7 @@ pub(crate) fn open(settings: &Settings) -> Result<(), ConfigError> {
     let start =
         |output: Output, fallback| output.start(fallback).map_err(|it| refused(&"the log", it));
     let needs_fallback = !settings.log.outputs.contains(&LogOutput::Stderr);
-    let fallback = needs_fallback.then(|| start(Output::Stderr, None)).transpose()?;
+    let fallback = if needs_fallback { Some(start(Output::Stderr, None)?) } else { None };
     let mut configured = Vec::new();
     for output in &settings.log.outputs {
         let output = match output {
@@ -147,17 +147,22 @@ const ENDS: [char; 7] = ['/', '?', '#', '"', '\\', ' ', '\n'];
 /// Removes the users and passwords of URLs from a log line. An earlier release, or an older member,
 /// may have put such a URL into the member list, and many messages quote a member's URL.
 fn without_passwords(line: &[u8]) -> Cow<'_, [u8]> {
-    let Some(text) = line.contains(&b'@').then(|| str::from_utf8(line).ok()).flatten() else {
+    if !line.contains(&b'@') {
         return Cow::Borrowed(line);
-    };
+    }
+    let Ok(text) = str::from_utf8(line) else { return Cow::Borrowed(line) };
     let mut parts = text.split(SEPARATOR);
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let authority = part.split(ENDS).next().unwrap_or_default();
         // A user without a password is kept: it may be the container in an Azure URL.
-        let secret = authority.rsplit_once('@').filter(|(user, _)| user.contains(':'));
+        let secret_len = match authority.rsplit_once('@') {
+            Some((user, _host)) if user.contains(':') => user.len() + 1,
+            Some(_) | None => 0,
+        };
+        let (_secret, rest) = part.split_at(secret_len);
         redacted.push_str(SEPARATOR);
-        redacted.push_str(part.split_at(secret.map_or(0, |(user, _)| user.len() + 1)).1);
+        redacted.push_str(rest);
     }
     Cow::Owned(redacted.into_bytes())
 }

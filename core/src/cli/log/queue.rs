@@ -41,23 +41,35 @@ struct State {
     lines: VecDeque<Line>,
     bytes: usize,
     is_writing: bool,
-    /// Dropped lines that the log has not reported yet, and the audit lines among them.
-    dropped: (u64, u64),
+    dropped: Dropped,
+}
+
+/// The dropped lines that the log has not reported yet.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Dropped {
+    lines: u64,
+    /// The audit lines among them.
+    audit_lines: u64,
 }
 
 impl State {
     fn count_dropped(&mut self, line: &Line) {
         count_dropped_line();
-        self.dropped = (self.dropped.0 + 1, self.dropped.1 + u64::from(line.is_audit));
+        self.dropped.lines += 1;
+        if line.is_audit {
+            self.dropped.audit_lines += 1;
+        }
     }
 }
 
 impl Queue {
     pub(super) fn push(&self, line: Line) {
         let is_important = line.is_audit || line.level == Level::ERROR;
+        let bytes_max = if is_important { 2 * BYTES_MAX } else { BYTES_MAX };
         let mut state = self.state.lock();
-        if state.bytes >= if is_important { 2 * BYTES_MAX } else { BYTES_MAX } {
-            return state.count_dropped(&line);
+        if state.bytes >= bytes_max {
+            state.count_dropped(&line);
+            return;
         }
         state.bytes += line.text.len();
         state.lines.push_back(line);
@@ -71,7 +83,7 @@ impl Queue {
             // An output that keeps failing would drop the report too, and so cause another one.
             if !write(&line) {
                 self.state.lock().count_dropped(&line);
-            } else if let Some((lines, audit_lines)) = self.take_dropped() {
+            } else if let Some(Dropped { lines, audit_lines }) = self.take_dropped() {
                 tracing::warn!(
                     target: "audit",
                     lines,
@@ -97,9 +109,13 @@ impl Queue {
     }
 
     /// The numbers of dropped lines and audit lines, once the queue is empty.
-    fn take_dropped(&self) -> Option<(u64, u64)> {
+    fn take_dropped(&self) -> Option<Dropped> {
         let mut state = self.state.lock();
-        (state.lines.is_empty() && state.dropped.0 > 0).then(|| std::mem::take(&mut state.dropped))
+        if state.lines.is_empty() && state.dropped.lines > 0 {
+            Some(std::mem::take(&mut state.dropped))
+        } else {
+            None
+        }
     }
 
     /// Waits until all lines are written, and drops those that are left at the `deadline`.
@@ -108,7 +124,9 @@ impl Queue {
         let is_busy = |state: &mut State| state.is_writing || !state.lines.is_empty();
         self.changed.wait_while_until(&mut state, is_busy, deadline);
         state.bytes = 0;
-        std::mem::take(&mut state.lines).iter().for_each(|line| state.count_dropped(line));
+        for line in std::mem::take(&mut state.lines) {
+            state.count_dropped(&line);
+        }
     }
 }
 
@@ -128,7 +146,7 @@ mod tests {
         (0..2).for_each(|_| queue.push(line(Level::INFO, true)));
         let levels = [(); 4].map(|()| queue.pop().level);
         assert_eq!(levels, [Level::WARN, Level::WARN, Level::ERROR, Level::INFO]);
-        assert_eq!(queue.take_dropped(), Some((2, 1)));
+        assert_eq!(queue.take_dropped(), Some(Dropped { lines: 2, audit_lines: 1 }));
     }
 
     #[test]
@@ -137,6 +155,7 @@ mod tests {
         (0..5).for_each(|_| queue.push(line(Level::INFO, true)));
         queue.flush(Instant::now());
         queue.push(line(Level::ERROR, false));
-        assert_eq!((queue.pop().level, queue.take_dropped()), (Level::ERROR, Some((5, 5))));
+        assert_eq!(queue.pop().level, Level::ERROR);
+        assert_eq!(queue.take_dropped(), Some(Dropped { lines: 5, audit_lines: 5 }));
     }
 }

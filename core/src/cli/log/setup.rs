@@ -40,19 +40,21 @@ pub(crate) fn init_for_command() {
 pub(crate) fn init(settings: &Settings) {
     let log = &settings.log;
     let (filter, handle) = reload::Layer::new(filter(log.level));
-    // Called once.
+    // This function is called only once, so the handle is not set yet.
     drop(LOG_LEVEL.set(handle));
     // The same format as the sidecar's log lines.
     let lines = fmt::layer().with_writer(start::Lines).with_target(false);
-    let log_of = tracing_subscriber::registry().with(filter);
+    let subscriber = tracing_subscriber::registry().with(filter);
     match log.format {
         LogFormat::Json if settings.is_like_etcd() => {
-            log_of.with(lines.event_format(EtcdJson)).init();
+            subscriber.with(lines.event_format(EtcdJson)).init();
         }
-        LogFormat::Json => log_of.with(lines.json().flatten_event(true)).init(),
+        LogFormat::Json => subscriber.with(lines.json().flatten_event(true)).init(),
         LogFormat::Text => {
             let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
-            log_of.with(lines.with_ansi(is_terminal && log.outputs == [LogOutput::Stderr])).init();
+            subscriber
+                .with(lines.with_ansi(is_terminal && log.outputs == [LogOutput::Stderr]))
+                .init();
         }
     }
 }

@@ -65,7 +65,7 @@ fn check(settings: &Settings) -> Result<(), Fault> {
         }
         Phase::Unspecified | Phase::Undone => {
             print_last_attempt(&state);
-            let plan = plan(settings, true)?;
+            let plan = plan(settings, pb::CheckTakeOverRequest { is_thorough: true })?;
             print_line(&text::plan(&plan));
             print_findings(&plan);
             refuse_obstacles(&plan)?;
@@ -97,7 +97,7 @@ fn take_over(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<
 
 /// Checks and saves the source, and begins an attempt.
 fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<TakeOverState, Fault> {
-    let plan = plan(settings, false)?;
+    let plan = plan(settings, pb::CheckTakeOverRequest { is_thorough: false })?;
     confirm(id, plan.source_cluster_id)?;
     refuse_obstacles(&plan)?;
     if directory.is_none() && !plan.is_metastore {
@@ -108,7 +108,9 @@ fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<Take
     plan.warnings.iter().for_each(|it| print_line(&format!("warning about the source: {it}")));
     print_findings(&plan);
     // The attempt that has fenced the source has saved it.
-    if let Some(directory) = directory.filter(|_| !plan.is_fenced) {
+    if !plan.is_fenced
+        && let Some(directory) = directory
+    {
         let saved = save::save(settings, &plan, directory);
         print_line(&saved.map_err(|it| naming_the_option(it, "--save-to"))?);
     }
@@ -191,8 +193,8 @@ fn state(settings: &Settings) -> Result<TakeOverState, Fault> {
     call(settings, async |mut client| client.state(pb::TakeOverStateRequest {}).await)
 }
 
-fn plan(settings: &Settings, is_thorough: bool) -> Result<pb::TakeOverPlan, Fault> {
-    call(settings, async |mut client| client.check(pb::CheckTakeOverRequest { is_thorough }).await)
+fn plan(settings: &Settings, request: pb::CheckTakeOverRequest) -> Result<pb::TakeOverPlan, Fault> {
+    call(settings, async |mut client| client.check(request).await)
 }
 
 fn call<T>(

@@ -32,13 +32,16 @@ pub(super) fn save(
     }
     fs::create_dir_all(directory).map_err(|it| io_fault(directory, "create", &it))?;
     let stem = format!("etcd-{:x}-{}", plan.source_cluster_id, clock::unix_ms());
-    let [snapshot, members] = ["db", "json"].map(|it| directory.join(format!("{stem}.{it}")));
+    let snapshot = directory.join(format!("{stem}.db"));
+    let members = directory.join(format!("{stem}.json"));
+
     let bytes = write(&snapshot, |file, path| download(settings, plan, file, path))?;
     write(&members, |mut file, path| {
         writeln!(file, "{:#}", document(plan)).map_err(|it| io_fault(path, "write", &it))
     })?;
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|it| io_fault(directory, "sync", &it))?;
+
     let snapshot = snapshot.display();
     let members = members.display();
     let size = words::bytes(bytes);
@@ -83,19 +86,20 @@ fn download(
             download.save(file, path, &progress).await
         })
     })?;
-    check_hash(file, bytes, &plan.kept_url).map(|_checked| bytes)
+    check_hash(file, bytes, &plan.kept_url)?;
+    Ok(bytes)
 }
 
 /// The members have the keys of `etcdctl member list -w json`. Ids are hexadecimal, as `etcdctl
 /// member remove` takes them.
 fn document(plan: &TakeOverPlan) -> serde_json::Value {
-    let member = |it: &SourceMember| {
+    let member = |member: &SourceMember| {
         json!({
-            "ID": format!("{:x}", it.id),
-            "name": it.name,
-            "peerURLs": it.peer_urls,
-            "clientURLs": it.client_urls,
-            "isLearner": it.is_learner,
+            "ID": format!("{:x}", member.id),
+            "name": member.name,
+            "peerURLs": member.peer_urls,
+            "clientURLs": member.client_urls,
+            "isLearner": member.is_learner,
         })
     };
     let members: Vec<_> = plan.members.iter().map(member).collect();

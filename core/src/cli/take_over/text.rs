@@ -20,9 +20,10 @@ fn of_metastore(plan: &TakeOverPlan) -> String {
     let &TakeOverPlan { source_cluster_id: id, revision, .. } = plan;
     let first = format!("The source is the metastore cluster {id:x}, at revision {revision}.");
     let mut lines = vec![first.as_str()];
-    lines.push(match plan.is_fenced {
-        true => "It has handed over in an earlier attempt. A take-over would copy the rest.",
-        false => "A take-over would make it a standby of this cluster. It keeps its members.",
+    lines.push(if plan.is_fenced {
+        "It has handed over in an earlier attempt. A take-over would copy the rest."
+    } else {
+        "A take-over would make it a standby of this cluster. It keeps its members."
     });
     lines.extend(plan.warnings.iter().map(String::as_str));
     if !plan.forwards {
@@ -43,9 +44,9 @@ fn of_etcd(plan: &TakeOverPlan) -> String {
         );
         return lines.join("\n");
     }
-    let named = |it: &SourceMember| {
-        let urls = it.client_urls.join(",");
-        harmless(&format!("{:?} ({:x}) {urls:.300}", it.name, it.id)).trim_end().to_owned()
+    let named = |member: &SourceMember| {
+        let urls = member.client_urls.join(",");
+        harmless(&format!("{:?} ({:x}) {urls:.300}", member.name, member.id)).trim_end().to_owned()
     };
     let (kept, removed): (Vec<_>, Vec<_>) =
         plan.members.iter().partition(|it| it.id == plan.kept_id);

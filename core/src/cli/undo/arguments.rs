@@ -87,7 +87,8 @@ pub(crate) struct Undo {
 impl Undo {
     pub(super) fn scope(&self) -> Result<Scope, Fault> {
         let segment = self.segment.as_deref().unwrap_or_default();
-        let [prefix, segment] = [self.prefix.as_bytes(), segment.as_bytes()].map(unescaped_key);
+        let prefix = unescaped_key(self.prefix.as_bytes());
+        let segment = unescaped_key(segment.as_bytes());
         if prefix.is_empty() {
             return Err(Fault::setting(
                 "the prefix is empty; name one, such as /, or use `restore` to go back with all keys",
@@ -99,7 +100,9 @@ impl Undo {
         if self.since.is_some() && !self.list {
             return Err(Fault::setting("--since requires --list; to undo, use --to-time"));
         }
-        if self.since.zip(self.to_time).is_some_and(|(since, to_time)| since > to_time) {
+        if let (Some(since), Some(to_time)) = (self.since, self.to_time)
+            && since > to_time
+        {
             return Err(Fault::setting("--since is later than --to-time"));
         }
         Ok(Scope { prefix: prefix.into(), segment: segment.into() })
@@ -118,9 +121,15 @@ impl Undo {
     /// This command as a line for a shell, with another source and revision.
     pub(super) fn line(&self, source: Option<&str>, revision: Option<i64>) -> String {
         let (mut words, rest) = self.words();
-        words.extend(source.into_iter().flat_map(|source| option("--from", source)));
-        words.extend(revision.into_iter().flat_map(|revision| option("--to-revision", revision)));
-        words.extend(self.identity.iter().flat_map(|path| option("--identity", path.display())));
+        if let Some(source) = source {
+            words.extend(option("--from", source));
+        }
+        if let Some(revision) = revision {
+            words.extend(option("--to-revision", revision));
+        }
+        if let Some(path) = &self.identity {
+            words.extend(option("--identity", path.display()));
+        }
         command_line(words.iter().chain(&rest))
     }
 
@@ -128,13 +137,22 @@ impl Undo {
     pub(super) fn words(&self) -> (Vec<String>, Vec<String>) {
         let word = |typed: &[u8]| {
             let text = escaped(&unescaped_key(typed));
-            text.strip_prefix('-').map_or_else(|| text.clone(), |rest| format!(r"\x2d{rest}"))
+            match text.strip_prefix('-') {
+                Some(rest) => format!(r"\x2d{rest}"),
+                None => text,
+            }
         };
-        let values = [
-            ("--segment", self.segment.as_ref().map(|it| word(it.as_bytes()))),
-            ("--scratch", self.scratch.as_ref().map(|it| it.display().to_string())),
-        ];
-        let values = values.into_iter().filter_map(|(name, it)| Some(option(name, it?)));
+        let before = vec![NAME.to_owned(), word(self.prefix.as_bytes())];
+
+        let mut after = Vec::new();
+        if let Some(segment) = &self.segment {
+            after.extend(option("--segment", word(segment.as_bytes())));
+        }
+        if let Some(scratch) = &self.scratch {
+            after.extend(option("--scratch", scratch.display()));
+        }
+        let flags = environment::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
+        after.extend(flags.filter(|flag| flag != "--"));
         let switches = [
             ("--list", self.list),
             ("--skip-hash-check", self.skip_hash_check),
@@ -144,12 +162,11 @@ impl Undo {
             ("--json", self.json),
             ("--apply", self.apply),
         ];
-        let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(it, _)| it.into());
-        let flags = environment::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
-        let before = [NAME.to_owned(), word(self.prefix.as_bytes())];
-        (
-            before.into(),
-            values.flatten().chain(flags.filter(|it| it != "--")).chain(switches).collect(),
-        )
+        for (name, is_on) in switches {
+            if is_on {
+                after.push(name.to_owned());
+            }
+        }
+        (before, after)
     }
 }

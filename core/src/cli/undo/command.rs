@@ -42,7 +42,10 @@ impl Undo {
             let core = Running { socket: &settings.admin.socket, scope };
             let report = shown(|progress| self.run(&settings, &core, progress))?;
             print_result(&report, self.json, Report::text)?;
-            report.failure().map_or(Ok(()), |failure| Err(Fault::unavailable(failure)))
+            match report.failure() {
+                Some(failure) => Err(Fault::unavailable(failure)),
+                None => Ok(()),
+            }
         })
     }
 
@@ -59,6 +62,7 @@ impl Undo {
                 "this cluster is a standby; run the command at its source",
             ));
         }
+
         let mut report = Report::new(&core.scope.prefix, self.selection(), self.limit as usize);
         report.applied = self.apply;
         report.revision = state.revision;
@@ -81,6 +85,7 @@ impl Undo {
             self.compare(core, &then, &directory, &mut report, progress)?
         };
         warn(NAME, &report.warnings());
+
         let Some(plan) = plan else { return Ok(report) };
         if self.is_from_copy() && report.only_deletes_everything() {
             return Err(Fault::setting(
@@ -143,7 +148,7 @@ impl Undo {
         report: &mut Report,
         progress: &dyn Fn(Progress),
     ) -> Result<Option<Plan>, Fault> {
-        let mut plan = self.apply.then(|| Plan::new(directory)).transpose()?;
+        let mut plan = if self.apply { Some(Plan::new(directory)?) } else { None };
         let done = Cell::new(0);
         let counted = |page: Page| {
             let bytes: usize = page.keys.iter().map(|it| it.key.len() + it.value.len()).sum();
@@ -159,7 +164,8 @@ impl Undo {
                 "a compaction has interrupted a read; run the command again",
             )),
         };
-        pair(&core.scope.prefix, [&then, &now], |then, now| {
+
+        pair(&core.scope.prefix, &then, &now, |then, now| {
             if let Some(then) = &then {
                 report.add_object(then, now.as_ref());
             }
@@ -168,10 +174,16 @@ impl Undo {
                 return Ok(());
             };
             report.add(finding.difference, &finding.write.key);
-            let plan = plan.as_mut().filter(|_| self.selection().undoes(finding.difference));
-            plan.map_or(Ok(()), |plan| plan.add(finding.order, finding.write))
+            if let Some(plan) = &mut plan
+                && self.selection().undoes(finding.difference)
+            {
+                plan.add(finding.order, finding.write)?;
+            }
+            Ok(())
         })?;
-        plan.as_mut().map(Plan::finish).transpose()?;
+        if let Some(plan) = &mut plan {
+            plan.finish()?;
+        }
         Ok(plan)
     }
 
@@ -186,14 +198,16 @@ impl Undo {
             .map_err(|fault| self.naming_other_backups(fault))?;
         let copy = &mut past.copy;
         let own = state.cluster_id;
-        copy.warnings.extend(match copy.origin.cluster_id {
-            Some(id) => {
-                (id != own).then(|| format!("the source is of the cluster {id:x}, not {own:x}"))
+        match copy.origin.cluster_id {
+            Some(id) if id != own => {
+                copy.warnings.push(format!("the source is of the cluster {id:x}, not {own:x}"));
             }
-            None => (self.overwrite || self.delete).then(|| {
-                "the source does not name its cluster; check that it is this one".to_owned()
-            }),
-        });
+            None if self.overwrite || self.delete => {
+                let warning = "the source does not name its cluster; check that it is this one";
+                copy.warnings.push(warning.to_owned());
+            }
+            Some(_) | None => {}
+        }
         warn(NAME, &copy.warnings);
         Ok(past)
     }
@@ -240,11 +254,12 @@ impl Cursor<'_> {
 /// each state is in memory.
 fn pair(
     first: &Bytes,
-    states: [Pages<'_>; 2],
+    earlier: Pages<'_>,
+    present: Pages<'_>,
     mut visit: impl FnMut(Option<Key>, Option<Key>) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
-    let [mut then, mut now] =
-        states.map(|pages| Cursor { pages, keys: VecDeque::new(), next: Some(first.clone()) });
+    let mut then = Cursor { pages: earlier, keys: VecDeque::new(), next: Some(first.clone()) };
+    let mut now = Cursor { pages: present, keys: VecDeque::new(), next: Some(first.clone()) };
     loop {
         let order = match (then.key()?, now.key()?) {
             (None, None) => return Ok(()),
@@ -252,8 +267,10 @@ fn pair(
             (None, Some(_)) => Ordering::Greater,
             (Some(then), Some(now)) => then.cmp(now),
         };
-        let then = &mut then.keys;
-        let now = &mut now.keys;
-        visit(then.pop_front_if(|_| order.is_le()), now.pop_front_if(|_| order.is_ge()))?;
+        match order {
+            Ordering::Less => visit(then.keys.pop_front(), None)?,
+            Ordering::Equal => visit(then.keys.pop_front(), now.keys.pop_front())?,
+            Ordering::Greater => visit(None, now.keys.pop_front())?,
+        }
     }
 }

@@ -111,14 +111,19 @@ impl Listing {
         if let Some(command) = &self.backups_command {
             notes.push(format!("For earlier deletes and exact times, run: {}", harmless(command)));
         }
-        paragraphs.extend((!notes.is_empty()).then(|| notes.join("\n")));
+        if !notes.is_empty() {
+            paragraphs.push(notes.join("\n"));
+        }
         paragraphs.join("\n\n")
     }
 }
 
 impl Clock {
     fn time(self, moment: Moment) -> Option<String> {
-        moment.time_ms.filter(|_| matches!(self, Self::TimeOfDay)).map(shown_time)
+        match self {
+            Self::TimeOfDay => moment.time_ms.map(shown_time),
+            Self::Steady { .. } => None,
+        }
     }
 
     fn age_ms(self, moment: Moment) -> Option<u64> {
@@ -157,7 +162,9 @@ impl Listed {
         let mut lines = vec![format!("{keys} {}{}:", self.span.text(), age.unwrap_or_default())];
         lines.extend(self.keys.iter().map(|key| format!("  {key}")));
         let more = self.count - self.keys.len() as u64;
-        lines.extend((more > 0).then(|| format!("  ({} more)", count(more))));
+        if more > 0 {
+            lines.push(format!("  ({} more)", count(more)));
+        }
         lines.push(format!("  Undo: {}", harmless(&self.command)));
         lines.join("\n")
     }

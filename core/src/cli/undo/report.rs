@@ -83,7 +83,9 @@ impl Keys {
         let mut lines = vec![format!("{} {heading}:", counted(self.count, "key", "keys"))];
         lines.extend(self.keys.iter().map(|key| format!("  {key}")));
         let more = self.count - self.keys.len() as u64;
-        lines.extend((more > 0).then(|| format!("  ({} not listed; see --limit)", count(more))));
+        if more > 0 {
+            lines.push(format!("  ({} not listed; see --limit)", count(more)));
+        }
         lines
     }
 }
@@ -121,7 +123,9 @@ impl Report {
             Difference::Leased => &mut self.leased,
         };
         keys.add(key);
-        self.to_write += u64::from(keys.selected);
+        if keys.selected {
+            self.to_write += 1;
+        }
     }
 
     /// Notes what Kubernetes will do with a key of the earlier state.
@@ -141,19 +145,20 @@ impl Report {
 
     /// To be shown before the first write.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let then = self.was_terminating.summary().map(|keys| {
-            format!(
+        let mut warnings = Vec::new();
+        if let Some(keys) = self.was_terminating.summary() {
+            warnings.push(format!(
                 "Kubernetes was already deleting {keys} at revision {}, and will finish that after \
                  an undo; to prevent that, find an earlier revision with --list",
                 self.to_revision
-            )
-        });
-        let now = self.is_terminating.summary().map(|keys| {
-            format!(
+            ));
+        }
+        if let Some(keys) = self.is_terminating.summary() {
+            warnings.push(format!(
                 "Kubernetes is deleting {keys}, and will finish that unless you add --overwrite"
-            )
-        });
-        then.into_iter().chain(now).collect()
+            ));
+        }
+        warnings
     }
 
     /// Why the command fails although all writes were made.
@@ -189,24 +194,23 @@ impl Report {
             let action = if keys.selected { if_selected } else { otherwise };
             lines.extend(keys.lines(&format!("{name}, {action}")));
         }
-        lines.push(match (lines.len(), self.unchanged) {
-            (1, 0) => "No key matches, then or now; check the prefix and --segment.".to_owned(),
-            (_, keys) => format!("{} unchanged.", counted(keys, "key", "keys")),
+        let has_only_heading = lines.len() == 1;
+        lines.push(if has_only_heading && self.unchanged == 0 {
+            "No key matches, then or now; check the prefix and --segment.".to_owned()
+        } else {
+            format!("{} unchanged.", counted(self.unchanged, "key", "keys"))
         });
+
         lines.extend(self.was_terminating.lines("already being deleted at that revision"));
         lines.extend(self.is_terminating.lines("being deleted now, kept without --overwrite"));
-        lines.push(match (self.to_write, self.applied) {
-            (0, _) => "There is nothing to write.".to_owned(),
-            (keys, false) => {
-                format!(
-                    "Nothing was written. Add --apply to write {}.",
-                    counted(keys, "key", "keys")
-                )
-            }
-            (_, true) => format!(
-                "Wrote {}. The store is at revision {revision}.",
-                counted(self.written, "key", "keys")
-            ),
+        lines.push(if self.to_write == 0 {
+            "There is nothing to write.".to_owned()
+        } else if self.applied {
+            let keys = counted(self.written, "key", "keys");
+            format!("Wrote {keys}. The store is at revision {revision}.")
+        } else {
+            let keys = counted(self.to_write, "key", "keys");
+            format!("Nothing was written. Add --apply to write {keys}.")
         });
         lines.extend(self.deleted_again.lines("deleted again after the undo"));
         if self.is_kubernetes && self.has_puts() && !self.applied {

@@ -62,7 +62,8 @@ impl Running<'_> {
 
     pub(super) fn state(&self) -> Result<State, Fault> {
         // Core reads no key of a future revision, and reports its state nevertheless.
-        Ok(self.page(Bytes::new(), i64::MAX)?.1)
+        let (_page, state) = self.page(Bytes::new(), i64::MAX)?;
+        Ok(state)
     }
 
     /// The page that begins at `from`, or at the start of the history.
@@ -96,6 +97,6 @@ impl Running<'_> {
         // A page ends with a whole value, however large.
         let client = |channel| UndoClient::new(channel).max_decoding_message_size(usize::MAX);
         admin_call::call_service(self.socket, CALL_TIMEOUT, |channel| call(client(channel)))
-            .map_err(|none| Fault::unavailable(none.sentence(self.socket)))
+            .map_err(|error| Fault::unavailable(error.sentence(self.socket)))
     }
 }

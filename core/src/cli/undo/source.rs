@@ -13,7 +13,10 @@ use crate::cli::scratch;
 impl Undo {
     /// The directory for the copy of a source.
     pub(super) fn copy_directory(&self) -> Result<PathBuf, Fault> {
-        self.scratch.clone().map_or_else(scratch::default_directory, Ok).map_err(naming_the_chart)
+        match &self.scratch {
+            Some(directory) => Ok(directory.clone()),
+            None => scratch::default_directory().map_err(naming_the_chart),
+        }
     }
 
     /// The source in `--from`, or else `own_backups`, and the directory for its copy.

@@ -38,15 +38,16 @@ pub(super) fn write(
         progress(Progress { stage: Stage::Writing, done, total });
         let are_puts = writes.iter().any(|write| write.value.is_some());
         let response = core.write(UndoWriteRequest { writes, ..empty.clone() });
-        let response = response.map_err(|fault| unfinished(&fault.message(), false, report))?;
+        let response = response.map_err(|fault| unfinished(&fault.message(), report))?;
         response.conflicts.iter().for_each(|key| report.conflicts.add(key));
         report.written += response.written;
         report.revision = response.revision;
         if let Some(failure) = response.failure {
-            return Err(unfinished(&failure, response.has_no_space, report));
+            let describe = if response.has_no_space { out_of_space } else { unfinished };
+            return Err(describe(&failure, report));
         }
         report.is_unconfirmed |= are_puts && response.written > response.puts.len() as u64;
-        puts.add(response.puts).map_err(|fault| unfinished(&fault.message(), false, report))?;
+        puts.add(response.puts).map_err(|fault| unfinished(&fault.message(), report))?;
     }
 }
 
@@ -66,20 +67,22 @@ fn batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
     Ok(writes)
 }
 
-fn unfinished(why: &str, has_no_space: bool, report: &Report) -> Fault {
+fn out_of_space(why: &str, report: &Report) -> Fault {
     let written = count(report.written);
     let all = count(report.to_write);
-    Fault::unavailable(if has_no_space {
-        format!(
-            "stopped after {written} of {all} writes: {why}; raise the prefix's limit in \
-             METASTORE_PREFIX_QUOTAS or clear the alarm, and run the command again"
-        )
-    } else {
-        format!(
-            "stopped after {written} or more of {all} writes: {why}; run the command again to \
-             write the rest"
-        )
-    })
+    Fault::unavailable(format!(
+        "stopped after {written} of {all} writes: {why}; raise the prefix's limit in \
+         METASTORE_PREFIX_QUOTAS or clear the alarm, and run the command again"
+    ))
+}
+
+fn unfinished(why: &str, report: &Report) -> Fault {
+    let written = count(report.written);
+    let all = count(report.to_write);
+    Fault::unavailable(format!(
+        "stopped after {written} or more of {all} writes: {why}; run the command again to write \
+         the rest"
+    ))
 }
 
 /// A Kubernetes API server may replace a restored object of these resources with its own, if it

@@ -142,8 +142,12 @@ fn history(rows: &Rows<'_>, key: &[u8], limit: usize, with_values: bool) -> Resu
     let mut changes = key_history(rows, key, limit + 1)?;
     let has_more = changes.len() > limit;
     changes.truncate(limit);
+    if !with_values {
+        return Ok(Answer::History { key: key.to_vec(), changes, has_more });
+    }
+
     let mut bytes = 0;
-    for (number, change) in changes.iter_mut().enumerate().filter(|_| with_values) {
+    for (number, change) in changes.iter_mut().enumerate() {
         let KeyChange::Put(version) = change else { continue };
         if bytes > VALUE_BYTES_MAX {
             return Err(Fault::setting(format!(

@@ -30,10 +30,11 @@ pub fn export(
 ) -> Result<(Exported, Vec<String>), Fault> {
     let part = beside(file, ".part");
     let scratch = beside(file, ".metastore-scratch");
-    [file, &part].into_iter().try_for_each(|path| sources::refuse_inside(source, path))?;
+    sources::refuse_inside(source, file)?;
+    sources::refuse_inside(source, &part)?;
     check_target(file)?;
     let out = create_locked(&part)?;
-    let written = write_part(source, (&out, &part), Scratch { path: &scratch, progress });
+    let written = write_part(source, &out, &part, Scratch { path: &scratch, progress });
     let renamed = written.and_then(|written| {
         fs::rename(&part, file).map_err(|error| unwritable(file, &error))?;
         let parent = file.parent().filter(|it| !it.as_os_str().is_empty());
@@ -72,7 +73,8 @@ fn is_snapshot(file: &Path) -> bool {
 
 fn write_part(
     source: &RestoreSource,
-    (file, path): (&File, &Path),
+    file: &File,
+    path: &Path,
     scratch: Scratch<'_>,
 ) -> Result<(Exported, Vec<String>), Fault> {
     remove_if_exists(scratch.path)?;

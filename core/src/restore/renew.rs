@@ -56,6 +56,7 @@ pub(super) fn renew(
     // The old cluster may have ended a token since. Clients log in again by themselves.
     let ended = machine.auth.tokens.end(|_token| true);
     mutations.extend(ended.into_iter().map(|row| Mutation::Auth(Box::new(row))));
+
     if bump != 0 {
         let bumped =
             machine.revision.checked_add(bump).filter(|it| bump > 0 && *it <= REVISION_MAX);
@@ -70,6 +71,7 @@ pub(super) fn renew(
     if machine.marks.points().is_empty() {
         machine.marks.note(now_ms, machine.revision, &mut mutations);
     }
+
     let mut batch = Batch::default();
     mutations.iter().for_each(|mutation| batch.add(mutation));
     // The new log uses the same indexes and terms for other entries.
@@ -93,7 +95,11 @@ pub(crate) fn replace_members(batch: &mut Batch, machine: &Machine, members: Vec
     }
     let mut roles = Members { voters: Vec::new(), learners: Vec::new() };
     for member in members {
-        if member.is_learner { &mut roles.learners } else { &mut roles.voters }.push(member.id);
+        if member.is_learner {
+            roles.learners.push(member.id);
+        } else {
+            roles.voters.push(member.id);
+        }
         batch.add(&Mutation::SetMember(member));
     }
     roles.learners.sort_unstable();

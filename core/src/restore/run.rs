@@ -87,27 +87,22 @@ fn write_rows(
         Some(0) => Purpose::History,
         _ => Purpose::LiveKeys,
     };
-    let Loaded {
-        store,
-        origin: Origin { unix_ms, cluster_id, bump: source_bump, etcd_members, .. },
-        mut warnings,
-    } = sources::load(&request.source, purpose, scratch)?;
+    let Loaded { store, origin, mut warnings } = sources::load(&request.source, purpose, scratch)?;
+    let Origin { unix_ms, cluster_id, bump: source_bump, etcd_members, .. } = origin;
     let Machine { revision: source_revision, standby: promoted, .. } = store.recover()?.machine;
+
     let now_ms = crate::clock::unix_ms();
     let bump = match request.bump_revision {
         _ if request.follows => 0,
         Some(bump) => bump,
         None => {
             // Only backups have a time, and other clusters beside them.
-            let stored = unix_ms
-                .map(|_| backup::highest_revision(&request.source.location, scratch.progress));
-            let stored = stored.transpose().unwrap_or_else(|fault| {
-                warnings.push(format!(
-                    "the revisions of earlier restores cannot be read, so only this host's clock \
-                     keeps them from being used again: {fault}"
-                ));
-                None
-            });
+            let is_backup = unix_ms.is_some();
+            let stored = if is_backup {
+                highest_stored_revision(request, scratch, &mut warnings)
+            } else {
+                0
+            };
             if now_ms < EPOCH_MS {
                 warnings.push(
                     "the clock of this host is wrong, so this restore may use the revisions of an \
@@ -115,8 +110,7 @@ fn write_rows(
                         .to_owned(),
                 );
             }
-            first_unused_revision(source_revision.max(stored.unwrap_or(0)), now_ms)
-                - source_revision
+            first_unused_revision(source_revision.max(stored), now_ms) - source_revision
         }
     };
     if promoted.is_some() && bump == 0 {
@@ -126,8 +120,11 @@ fn write_rows(
                 .to_owned(),
         );
     }
-    let standby =
-        cluster_id.filter(|_| request.follows).map(|id| Standby { source_bump, ..Standby::of(id) });
+
+    let standby = match cluster_id {
+        Some(id) if request.follows => Some(Standby { source_bump, ..Standby::of(id) }),
+        Some(_) | None => None,
+    };
     let machine = renew(&store, identity.member_id, standby, bump, now_ms)?;
     Ok(Restored {
         cluster_id: identity.cluster_id,
@@ -140,6 +137,22 @@ fn write_rows(
         promoted,
         etcd_members: etcd_members.max(1),
         warnings,
+    })
+}
+
+/// The highest revision in the backups at the source. If that cannot be read, adds a warning and
+/// returns 0.
+fn highest_stored_revision(
+    request: &Request,
+    scratch: Scratch<'_>,
+    warnings: &mut Vec<String>,
+) -> i64 {
+    backup::highest_revision(&request.source.location, scratch.progress).unwrap_or_else(|fault| {
+        warnings.push(format!(
+            "the revisions of earlier restores cannot be read, so only this host's clock keeps \
+             them from being used again: {fault}"
+        ));
+        0
     })
 }
 

@@ -11,7 +11,7 @@ use super::progress::{Progress, Stage};
 use crate::disk::directories::remove_if_exists;
 use crate::store::Store;
 use crate::store::directory::Name;
-use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks::{OpenMode, RocksEngine};
 
 const CACHE_BYTES: usize = 64 << 20;
 
@@ -27,8 +27,12 @@ impl Scratch<'_> {
         self.path.join(Name::State)
     }
 
-    pub(super) fn open(&self, is_new: bool) -> Result<Store, Fault> {
-        Ok(Store::new(Arc::new(RocksEngine::open(&self.state(), is_new, CACHE_BYTES)?)))
+    pub(super) fn create_store(&self) -> Result<Store, Fault> {
+        Ok(Store::new(Arc::new(RocksEngine::open(&self.state(), OpenMode::Create, CACHE_BYTES)?)))
+    }
+
+    pub(super) fn open_store(&self) -> Result<Store, Fault> {
+        Ok(Store::new(Arc::new(RocksEngine::open(&self.state(), OpenMode::Existing, CACHE_BYTES)?)))
     }
 
     pub(super) fn report(&self, stage: Stage, done: u64, total: u64) {
@@ -71,12 +75,16 @@ pub struct Temporary {
 impl Temporary {
     /// Also removes the decrypted data that a killed run of this user has left.
     pub(super) fn new(parent: &Path, prefix: &str) -> Result<Self, Fault> {
-        let lock = |path: &Path| File::open(path).and_then(|it| Ok(it.try_lock().map(|()| it)?));
+        let lock = |path: &Path| -> std::io::Result<File> {
+            let directory = File::open(path)?;
+            directory.try_lock()?;
+            Ok(directory)
+        };
         for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let id = name.to_str().and_then(|name| name.strip_prefix(prefix));
-            let is_own = |it: std::fs::Metadata| {
-                it.is_dir() && it.uid() == rustix::process::geteuid().as_raw()
+            let is_own = |about: std::fs::Metadata| {
+                about.is_dir() && about.uid() == rustix::process::geteuid().as_raw()
             };
             // A run that has not locked its directory yet has nothing in it.
             if id.is_some_and(|id| u64::from_str_radix(id, 16).is_ok())
@@ -87,6 +95,7 @@ impl Temporary {
                 remove_if_exists(&entry.path())?;
             }
         }
+
         let path = parent.join(format!("{prefix}{:x}", rand::random::<u64>()));
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         let locked = created.and_then(|()| File::open(&path)).map_err(|error| {

@@ -21,7 +21,7 @@ use crate::restore::progress::{Progress, Stage};
 use crate::store::columns::FORMAT;
 use crate::store::directory::sync;
 use crate::store::engine::budget::Budget;
-use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks::{OpenMode, RocksEngine};
 use crate::store::snapshot::Summary;
 use crate::store::{Rows, Store, Thoroughness};
 
@@ -101,22 +101,27 @@ impl Fetch<'_> {
             state,
             progress,
             observer,
-            bytes: (0, 0),
+            done_bytes: 0,
+            total_bytes: 0,
             file: None,
             log: None,
             fault: None,
         };
+
         let holder = locks.then(|| Id(rand::random()));
         let avoids_damage = command.is_some();
-        let command =
-            &|source: &str, it| command.map(|command| command.of(source, it)).unwrap_or_default();
+        let command = &|source: &str, revision| match command {
+            Some(command) => command.of(source, revision),
+            None => String::new(),
+        };
         let restore =
             Restore { archive, identities, until, since_ms, avoids_damage, holder, retry, command };
         let restored = restore.run(&mut target);
         let outcome =
             restored.map_err(|error| target.fault.take().unwrap_or_else(|| fault(error)))?;
+
         let log = target.log.ok_or_else(|| Fault::system("the restore has opened no store"))?;
-        let (index, revision, last_ms) = log.finish()?;
+        let LogEnd { index, revision, last_ms } = log.finish()?;
         // A later backup may have the data of the time.
         let asked_ms = if let Until::Time(unix_ms) = until { unix_ms } else { i64::MAX };
         Ok(Fetched {
@@ -135,18 +140,24 @@ struct NewStore<'f, 'o> {
     state: &'f Path,
     progress: &'f dyn Fn(Progress),
     observer: Option<&'o mut dyn Observer>,
-    /// Those of the stage that are done, and all.
-    bytes: (u64, u64),
-    /// The file that is being written, and the bytes that it lacks.
-    file: Option<(File, u64)>,
+    /// The progress of the current stage.
+    done_bytes: u64,
+    total_bytes: u64,
+    file: Option<PartialFile>,
     log: Option<Log<'f>>,
     /// A failure of this machine. It has its own exit code.
     fault: Option<Fault>,
 }
 
+/// The file that is being written.
+struct PartialFile {
+    file: File,
+    missing_bytes: u64,
+}
+
 impl NewStore<'_, '_> {
     fn report(&self, stage: Stage) {
-        (self.progress)(Progress { stage, done: self.bytes.0, total: self.bytes.1 });
+        (self.progress)(Progress { stage, done: self.done_bytes, total: self.total_bytes });
     }
 
     fn attempt<T>(
@@ -156,7 +167,7 @@ impl NewStore<'_, '_> {
         step(self).map_err(|fault| {
             let kind = if is_damage(&fault) { ErrorKind::Damaged } else { ErrorKind::Local };
             let error = metastore_backups::Error::new(kind, fault.cause());
-            self.fault = Some(fault).filter(|_| kind == ErrorKind::Local);
+            self.fault = if kind == ErrorKind::Local { Some(fault) } else { None };
             error
         })
     }
@@ -164,7 +175,8 @@ impl NewStore<'_, '_> {
 
 impl Target for NewStore<'_, '_> {
     fn begin(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
-        self.bytes = (0, manifest.bytes());
+        self.done_bytes = 0;
+        self.total_bytes = manifest.bytes();
         self.file = None;
         self.log = None;
         self.attempt(|Self { state, .. }| {
@@ -183,26 +195,28 @@ impl Target for NewStore<'_, '_> {
 
     fn write(&mut self, stored: &StoredFile, piece: &[u8]) -> metastore_backups::Result<()> {
         let path = self.state.join(&stored.name);
-        let append = |open: &mut Option<(File, u64)>| {
-            let new = || File::create(&path).map(|file| (file, stored.bytes));
-            let (mut file, lacks) = open.take().map_or_else(new, Ok)?;
+        let append = |open: &mut Option<PartialFile>| {
+            let PartialFile { mut file, missing_bytes } = match open.take() {
+                Some(partial) => partial,
+                None => PartialFile { file: File::create(&path)?, missing_bytes: stored.bytes },
+            };
             file.write_all(piece)?;
-            match lacks.saturating_sub(piece.len() as u64) {
+            match missing_bytes.saturating_sub(piece.len() as u64) {
                 0 => file.sync_all()?,
-                lacks => *open = Some((file, lacks)),
+                missing_bytes => *open = Some(PartialFile { file, missing_bytes }),
             }
             Ok(())
         };
         self.attempt(|it| append(&mut it.file).map_err(|error| io_fault(&path, "write", &error)))?;
-        self.bytes.0 += piece.len() as u64;
+        self.done_bytes += piece.len() as u64;
         self.report(Stage::Downloading);
         Ok(())
     }
 
     fn open(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
-        self.bytes.0 = 0;
+        self.done_bytes = 0;
         self.report(Stage::Checking);
-        self.bytes = (0, 0);
+        self.total_bytes = 0;
         if let Some(observer) = &mut self.observer {
             observer.begin(&manifest.name);
         }
@@ -215,7 +229,8 @@ impl Target for NewStore<'_, '_> {
                 Some(_) => Budget::fixed(OBSERVED_BYTES + filters).with_memtables(OBSERVED_BYTES),
                 None => Budget::fixed(CACHE_BYTES + filters),
             };
-            let store = Store::new(Arc::new(RocksEngine::open_within(state, false, budget)?));
+            let store =
+                Store::new(Arc::new(RocksEngine::open_within(state, OpenMode::Existing, budget)?));
             compare(&store, manifest)?;
             *log = Some(Log::open(store, state)?);
             Ok(())
@@ -223,7 +238,7 @@ impl Target for NewStore<'_, '_> {
     }
 
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> metastore_backups::Result<i64> {
-        self.bytes.0 += entries.iter().map(Entry::bytes).sum::<u64>();
+        self.done_bytes += entries.iter().map(Entry::bytes).sum::<u64>();
         self.report(Stage::Applying);
         self.attempt(|Self { log, observer, .. }| {
             let Some(log) = log else { return Ok(0) };
@@ -248,8 +263,8 @@ fn compare(store: &Store, manifest: &Manifest) -> Result<(), Fault> {
         ("HashKV", keys.hash.into(), manifest.hash_kv.into()),
         ("compacted revision", state.compacted.into(), manifest.compacted_revision.into()),
         ("number of keys", state.totals.live_rows.into(), manifest.keys.into()),
-        ("number of changes of users", users.0.into(), manifest.auth_changes.into()),
-        ("checksum of users", users.1.into(), manifest.auth_checksum.into()),
+        ("number of changes of users", users.changes.into(), manifest.auth_changes.into()),
+        ("checksum of users", users.sum.into(), manifest.auth_checksum.into()),
     ];
     match numbers.into_iter().find(|(_, found, expected)| found != expected) {
         Some((name, found, expected)) => {
@@ -295,7 +310,8 @@ impl<'s> Log<'s> {
 
     /// Applies entries up to `last_revision`. Returns the revision that they lead to.
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> Result<i64, Fault> {
-        // Not afterwards, so that an observer can read the history of the last entries.
+        // Space is freed before the entries are applied, so that an observer can read their
+        // history afterwards.
         if self.unreclaimed > RECLAIM_BYTES {
             self.store.engine().flush()?;
             self.store.reclaim(self.replay.machine().compacted, Thoroughness::Thrifty)?;
@@ -312,11 +328,23 @@ impl<'s> Log<'s> {
         self.store.newest()
     }
 
-    /// Closes the store. Returns its index, its revision, and the last time that the entries have.
-    fn finish(self) -> Result<(u64, i64, Option<i64>), Fault> {
+    /// Closes the store.
+    fn finish(self) -> Result<LogEnd, Fault> {
         self.store.engine().flush()?;
-        Ok((self.replay.applied().index, self.replay.machine().revision, self.last_ms))
+        Ok(LogEnd {
+            index: self.replay.applied().index,
+            revision: self.replay.machine().revision,
+            last_ms: self.last_ms,
+        })
     }
+}
+
+/// The state after the last applied entry.
+struct LogEnd {
+    index: u64,
+    revision: i64,
+    /// The last time that the entries record.
+    last_ms: Option<i64>,
 }
 
 /// Stops after the entry that makes `last_revision`. Returns the last time that they have.

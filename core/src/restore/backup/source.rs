@@ -80,7 +80,8 @@ pub fn is_timeline(location: &str) -> bool {
 /// The highest revision that a cluster beside the backups at `location` has stored.
 pub fn highest_revision(location: &str, progress: &dyn Fn(Progress)) -> Result<i64, Fault> {
     let repository = open(location)?;
-    retrying(&repository, progress, |it| it.run(|| repository.highest_revision())).map_err(fault)
+    retrying(&repository, progress, |retry| retry.run(|| repository.highest_revision()))
+        .map_err(fault)
 }
 
 /// Copies the object at `url` to the file `to`.

@@ -73,7 +73,7 @@ fn verify_all(
 ) -> Result<Verified, Fault> {
     let mut verified = Verified::default();
     let mut faults = Vec::new();
-    let mut locked = Vec::new();
+    let mut encrypted = Vec::new();
     let mut proven = Vec::new();
     for archive in archives {
         match verify_one(archive, identities, retry, &scratch.path.join("state")) {
@@ -83,27 +83,26 @@ fn verify_all(
                 verified.proofs.push(proof);
             }
             Err(fault) if archives.len() == 1 => return Err(fault),
-            Err(fault) if fault.kind == FaultKind::Encrypted => locked.push((archive, fault)),
+            Err(fault) if fault.kind == FaultKind::Encrypted => encrypted.push((archive, fault)),
             Err(fault) => {
                 faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
             }
         }
     }
+
     // An older cluster, or one that runs beside, may have another key. A successor may not.
     let spans =
         |archive: &Archive| retry.run(|| archive.catalog()).map(|it| it.spans()).map_err(fault);
-    for (archive, fault) in locked {
+    for (archive, fault) in encrypted {
         let began_ms = spans(archive)?.iter().map(|it| it.first_ms).min().unwrap_or_default();
         let proven_spans = proven.iter().map(|it| spans(it)).collect::<Result<Vec<_>, _>>()?;
-        match proven_spans.iter().flatten().any(|it: &Span| it.last_ms >= began_ms) {
-            true => {
-                verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
-            }
-            false => {
-                faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
-            }
+        if proven_spans.iter().flatten().any(|span: &Span| span.last_ms >= began_ms) {
+            verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
+        } else {
+            faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
         }
     }
+
     let Some(&(kind, _)) = faults.first() else { return Ok(verified) };
     let passed =
         verified.proofs.iter().map(|it| format!("cluster {:x} is verified", it.fetched.cluster_id));
@@ -130,8 +129,11 @@ fn verify_one(
     if archive.is_one_timeline() {
         // The records in the object store are about the newest backup.
         let verified_ms = archive.clocks().now().earliest_ms();
-        return fetched.and_then(|fetched| removed.map(|()| Proof { fetched, verified_ms }));
+        let fetched = fetched?;
+        removed?;
+        return Ok(Proof { fetched, verified_ms });
     }
+
     let fetched = fetched.map_err(|it| record(archive, it))?;
     removed?;
     archive.read_clock();

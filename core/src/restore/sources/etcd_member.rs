@@ -60,6 +60,7 @@ pub(super) fn load(
     if purpose == Purpose::Inspection {
         return inspect(files, &bolt, &contents, scratch);
     }
+
     let applied = contents.applied_index;
     let tail = read_log(files.log, applied)?;
     let last = last_entry(member, &tail)?;
@@ -76,20 +77,22 @@ pub(super) fn load(
     if lacks_changes(entries, &store, contents.compacted, Revocations::Apply)? {
         return Err(lacks());
     }
+
     let etcd_members = count_members(files, &contents, &tail);
     let revision = store.recover()?.machine.revision;
-    let warning = (etcd_members > 1).then(|| {
-        format!(
+    let mut warnings = Vec::new();
+    if etcd_members > 1 {
+        warnings.push(format!(
             "{} is one of {} members, and has revision {}; a member that stopped before the others \
              lacks their last writes. Unless this one stopped last, restore the others into \
              temporary directories, and use the member with the highest revision",
             member.display(),
             etcd_members,
             revision
-        )
-    });
+        ));
+    }
     let origin = Origin { etcd_members, ..OriginKind::EtcdDirectory.into() };
-    Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
+    Ok(Loaded { store, origin, warnings })
 }
 
 /// The size of the member's cluster, with the member itself even if it was removed.
@@ -103,7 +106,9 @@ fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
         ids.retain(|id| known.contains(id));
     }
     ids.extend(tail.added.difference(&tail.removed));
-    ids.extend(tail.ids.map(|it| it.member));
+    if let Some(own) = tail.ids {
+        ids.insert(own.member);
+    }
     ids.len()
 }
 
@@ -111,8 +116,9 @@ fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
 /// files do not tell.
 fn known_to_raft(files: Files<'_>) -> Option<BTreeSet<u64>> {
     let snapshots = numbered(&files.member.join("snap"), ".snap").ok()?;
+    let (newest, _index) = snapshots.last()?;
     let mut bytes = Vec::new();
-    File::open(&snapshots.last()?.0).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    File::open(newest).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     let (index, mut ids) = members::in_snap_file(bytes.into())?;
     let log = read_log(files.log, index).ok()?;
     let continues = log.last <= index || !log.entries.is_empty();
@@ -138,13 +144,16 @@ fn inspect(
         Some(entries) => lacks_changes(entries, &store, contents.compacted, Revocations::Report)?,
         None => true,
     };
-    let warning = lacks_writes
-        .then(|| "only etcd's database is shown, and its log may contain later writes".to_owned());
+    let mut warnings = Vec::new();
+    if lacks_writes {
+        warnings
+            .push("only etcd's database is shown, and its log may contain later writes".to_owned());
+    }
     let ids = tail.and_then(|it| it.ids);
     let cluster_id = ids.map(|it| it.cluster);
     let member_id = ids.map(|it| it.member);
     let origin = Origin { cluster_id, member_id, etcd, ..OriginKind::EtcdDirectory.into() };
-    Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
+    Ok(Loaded { store, origin, warnings })
 }
 
 /// etcd acknowledges a write before its log says that it is committed. So each entry counts.
@@ -196,7 +205,9 @@ fn numbered(directory: &Path, suffix: &str) -> Result<Vec<(PathBuf, u64)>, Fault
         let name = entry.file_name();
         let index = name.to_str().and_then(|it| it.strip_suffix(suffix)?.rsplit('-').next());
         let index = index.and_then(|it| u64::from_str_radix(it, 16).ok());
-        files.extend(index.map(|index| (entry.path(), index)));
+        if let Some(index) = index {
+            files.push((entry.path(), index));
+        }
     }
     files.sort();
     Ok(files)

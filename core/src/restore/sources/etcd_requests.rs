@@ -105,7 +105,7 @@ pub(super) fn lacks_changes(
             command,
         )?;
         if machine.revision != stored.machine().revision {
-            // At once, because later entries must not find the deleted keys.
+            // The lease is revoked at once, because later entries must not find the deleted keys.
             let Some(id) = applicable else { return Ok(true) };
             revoke(&mut stored, id)?;
         }
@@ -179,8 +179,8 @@ fn decode(mut request: Bytes) -> Option<Effect> {
         if kind == WireType::Varint {
             continue;
         }
-        let body =
-            request.split_to(usize::try_from(number).ok().filter(|it| *it <= request.len())?);
+        let len = usize::try_from(number).ok().filter(|len| *len <= request.len())?;
+        let body = request.split_to(len);
         return Some(Effect::Command(match field {
             V2 => break,
             PUT => match PutRequest::decode(body).ok()? {

@@ -86,25 +86,27 @@ fn kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fau
             path.display()
         )));
     }
-    Ok(match etcd_member::find(&path) {
-        _ if stopped::is_at(&path) => Kind::Stopped(path),
-        Some(member) => Kind::Etcd(member),
-        None => below(&path)?.map_or(Kind::Backups, Kind::Etcd),
-    })
+    if stopped::is_at(&path) {
+        return Ok(Kind::Stopped(path));
+    }
+    if let Some(member) = etcd_member::find(&path) {
+        return Ok(Kind::Etcd(member));
+    }
+    Ok(below(&path)?.map_or(Kind::Backups, Kind::Etcd))
 }
 
 /// etcd starts empty if its `member` was renamed, and beside core's data if nothing stops it. Only
 /// the operator knows which of the two stores is the right one.
 fn refuse_two_stores(path: &Path) -> Result<(), Fault> {
     let member = path.join(Name::EtcdMember);
-    let of_core = stopped::is_at(path).then(|| path.to_owned());
-    match of_core.or_else(|| renamed_member(path)).filter(|_| member.is_dir()) {
-        Some(other) => Err(Fault::setting(format!(
+    let other = if stopped::is_at(path) { Some(path.to_owned()) } else { renamed_member(path) };
+    match other {
+        Some(other) if member.is_dir() => Err(Fault::setting(format!(
             "{} and {} contain different stores; name the first one as the source, or move it away",
             member.display(),
             other.display()
         ))),
-        None => Ok(()),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -113,10 +115,8 @@ fn refuse_two_stores(path: &Path) -> Result<(), Fault> {
 fn below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     let entries = || path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     // An operator may keep a copy of etcd's directory beside the backups.
-    if entries()
-        .chain([path.to_owned()])
-        .any(|it| it.join("backups").is_dir() && it.join("files").is_dir())
-    {
+    let has_backups = |path: PathBuf| path.join("backups").is_dir() && path.join("files").is_dir();
+    if entries().chain([path.to_owned()]).any(has_backups) {
         return Ok(None);
     }
     let mut found: Vec<_> = entries().filter(|it| it.join("member").is_dir()).collect();
@@ -171,7 +171,7 @@ fn load_kind(
             let cluster_id = Some(fetched.cluster_id);
             let unix_ms = Some(fetched.unix_ms);
             let origin = Origin { cluster_id, unix_ms, ..OriginKind::Backup.into() };
-            Ok(Loaded { store: scratch.open(false)?, origin, warnings: fetched.warnings })
+            Ok(Loaded { store: scratch.open_store()?, origin, warnings: fetched.warnings })
         }
         _ if until != Until::Newest => Err(Fault::setting(format!(
             "{location} contains only one state, and only backups can go back to {until}; omit \
@@ -186,7 +186,8 @@ fn load_kind(
         Kind::Running(urls) => {
             let path = scratch.path.join(Name::Downloaded);
             let to_follow = purpose == Purpose::Standby;
-            let (cluster_id, bump) = running::download(&urls, &access, to_follow, &path, scratch)?;
+            let running::Downloaded { cluster_id, bump } =
+                running::download(&urls, &access, to_follow, &path, scratch)?;
             let mut loaded = load_downloaded(&path, reading, scratch)?;
             loaded.origin.cluster_id = Some(cluster_id);
             loaded.origin.bump = bump.or(loaded.origin.bump);

@@ -11,8 +11,14 @@ use crate::restore::progress::Stage;
 use crate::restore::scratch::Scratch;
 use crate::source::{Access, SourceClient, SourceError};
 
-/// Writes the snapshot of the first member that responds to `path`. Returns the id of its cluster,
-/// and a bump that the snapshot lacks.
+/// What a running source reports beside its snapshot.
+pub(super) struct Downloaded {
+    pub cluster_id: u64,
+    /// A bump that the snapshot lacks.
+    pub bump: Option<i64>,
+}
+
+/// Writes the snapshot of the first member that responds to `path`.
 /// With `to_follow`, the source must accept writes, before and after the download.
 pub(super) fn download(
     urls: &[String],
@@ -20,7 +26,7 @@ pub(super) fn download(
     to_follow: bool,
     path: &Path,
     scratch: Scratch<'_>,
-) -> Result<(u64, Option<i64>), Fault> {
+) -> Result<Downloaded, Fault> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
         Fault::system(format!("cannot wait for the network: {error}; allow more open files"))
@@ -40,7 +46,7 @@ pub(super) fn download(
             _ => fault,
         })?;
         let bump = if to_follow { client.check_primary().await? } else { None };
-        Ok((client.cluster_id, bump))
+        Ok(Downloaded { cluster_id: client.cluster_id, bump })
     })
 }
 

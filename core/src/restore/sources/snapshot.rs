@@ -43,15 +43,18 @@ pub(super) fn load(
         let hash = || if reading.skip_hash_check { Ok(()) } else { check_hash(&file, len, name) };
         let hashing = std::thread::Builder::new().spawn_scoped(threads, hash);
         let contents = check(&bolt, scratch);
-        (contents, hashing.ok().and_then(|it| it.join().ok()).unwrap_or_else(hash))
+        // If the thread has failed, this one computes the hash.
+        let hashed = hashing.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(hash);
+        (contents, hashed)
     });
     // The error of a page comes first: it has the place.
     let contents = contents?;
     hashed?;
     // Only an inspection is worth another pass over the file.
-    let etcd = (reading.purpose == Purpose::Inspection).then(|| Description::read(&bolt));
+    let etcd =
+        if reading.purpose == Purpose::Inspection { Some(Description::read(&bolt)?) } else { None };
     let origin = Origin {
-        etcd: etcd.transpose()?,
+        etcd,
         bump: contents.bump,
         etcd_members: if has_hash(len) { 1 } else { contents.members.len() },
         ..OriginKind::EtcdSnapshot.into()
@@ -77,7 +80,7 @@ pub(super) fn write(
     let keeps_history = purpose != Purpose::LiveKeys;
     check_space(scratch.path, total + if keeps_history { contents.event_bytes } else { 0 })?;
     scratch.report(Stage::Importing, 0, total);
-    let store = scratch.open(true)?;
+    let store = scratch.create_store()?;
     let progress = |done| scratch.report(Stage::Importing, done, total);
     import(bolt, contents, keeps_history, &store, &progress)?;
     scratch.report(Stage::Importing, total, total);

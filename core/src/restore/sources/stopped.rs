@@ -21,7 +21,7 @@ use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
-use crate::store::directory::{self, Name};
+use crate::store::directory::{self, Identity, Name};
 use crate::store::snapshot::{Incoming, origin};
 
 /// Bytes of the log that are applied at once.
@@ -39,32 +39,35 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
         FaultKind::InUse => Fault { kind: FaultKind::CoreIsRunning, ..fault },
         _ => fault,
     })?;
-    let (cluster, member) = identity(path)?;
+    let Identity { cluster_id, member_id, .. } = identity(path)?;
+
     let log = scratch.path.join(Name::Log);
     copy(&path.join(Name::State), &scratch.state(), scratch)?;
     copy(&path.join(Name::Log), &log, scratch)?;
     origin::remove(&scratch.state());
-    let store = scratch.open(false)?;
+    let store = scratch.open_store()?;
     store.engine().verify()?;
     let mut log = FileLog::open(&log, Arc::new(Ballast::new(scratch.path, 0)))?;
-    let open = replay(&store, &mut log, member)?;
-    let warning = (open > 0).then(|| {
-        format!(
-            "the last {open} entries of the log were not known to be committed, and are applied \
-             too; if other members ran longer, use the one that stopped last"
-        )
-    });
+    let uncertain = replay(&store, &mut log, member_id)?;
+
+    let mut warnings = Vec::new();
+    if uncertain > 0 {
+        warnings.push(format!(
+            "the last {uncertain} entries of the log were not known to be committed, and are \
+             applied too; if other members ran longer, use the one that stopped last"
+        ));
+    }
     let origin = Origin {
-        cluster_id: Some(cluster),
-        member_id: Some(member),
+        cluster_id: Some(cluster_id),
+        member_id: Some(member_id),
         etcd_members: etcd_members(path),
         ..OriginKind::Directory.into()
     };
-    Ok(Loaded { store, origin, warnings: Vec::from_iter(warning) })
+    Ok(Loaded { store, origin, warnings })
 }
 
-/// The ids of the cluster and the member. Refuses data that core would not serve as it is.
-fn identity(path: &Path) -> Result<(u64, u64), Fault> {
+/// Refuses data that core would not serve as it is.
+fn identity(path: &Path) -> Result<Identity, Fault> {
     let name = path.display();
     let identity = directory::identity_of_any_format(path).ok().flatten();
     let identity = identity.ok_or_else(|| damaged(format!("{name}: IDENTITY cannot be read")))?;
@@ -81,7 +84,7 @@ fn identity(path: &Path) -> Result<(u64, u64), Fault> {
             "{name}: this member was replacing its data with a snapshot; use another member"
         )));
     }
-    Ok((identity.cluster_id, identity.member_id))
+    Ok(identity)
 }
 
 /// Tables never change, so a link serves as their copy where the file system allows one.
@@ -93,12 +96,13 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
         let path = entry.path();
         let copy = to.join(entry.file_name());
         let kind = path.extension().unwrap_or_default();
-        if kind == "spare" || kind == "sst" && fs::hard_link(&path, &copy).is_ok() {
+        if kind == "spare" || (kind == "sst" && fs::hard_link(&path, &copy).is_ok()) {
             continue;
         }
         let bytes = entry.metadata().map_err(|error| unreadable(&path, &error))?.len();
         files.push((path, copy, bytes));
     }
+
     let mut done = 0;
     let total = files.iter().map(|(.., bytes)| bytes).sum();
     check_space(scratch.path, total)?;
@@ -129,7 +133,8 @@ fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
         let entries = log.read(replay.applied().index + 1, last + 1, READ_BYTES)?;
         replay.apply(entries.into_iter().map(committed).collect::<Result<_, _>>()?)?;
     }
-    let votes_alone = replay.machine().membership.roles().0 == [member];
+    let (voters, _learners) = replay.machine().membership.roles();
+    let votes_alone = voters == [member];
     // The entries of a standby are committed at its source.
     let is_certain = votes_alone || replay.machine().standby.is_some();
     Ok(if is_certain { 0 } else { last.saturating_sub(commit) })

@@ -31,7 +31,10 @@ fn own_groups() -> String {
 
 /// The controllers of each hierarchy, and the path of the group in it. Version 2 names none.
 fn hierarchies(groups: &str) -> impl Iterator<Item = (&str, &str)> {
-    groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'))
+    groups.lines().filter_map(|line| {
+        let (_hierarchy_id, rest) = line.split_once(':')?;
+        rest.split_once(':')
+    })
 }
 
 /// `groups` is `/proc/self/cgroup`, `root` where cgroups are mounted.
@@ -74,18 +77,26 @@ impl Limits {
     }
 }
 
-/// The scheduler's periods so far, for each group that contains this process: those in which the
-/// group was throttled, and all in which it ran.
+/// Periods of the scheduler. A group with more throttled periods compares as greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Periods {
+    /// The periods in which a group was throttled.
+    pub throttled: u64,
+    /// All periods in which it ran.
+    pub all: u64,
+}
+
+/// The periods so far, for each group that contains this process.
 #[derive(Debug, Default)]
-pub(crate) struct Throttling(HashMap<PathBuf, (u64, u64)>);
+pub(crate) struct Throttling(HashMap<PathBuf, Periods>);
 
 impl Throttling {
-    /// The throttled periods and all periods since the last call, of the most throttled group.
-    pub(crate) fn sample(&mut self) -> (u64, u64) {
+    /// The periods since the last call, of the most throttled group.
+    pub(crate) fn sample(&mut self) -> Periods {
         self.sample_of(&own_groups(), Path::new(ROOT))
     }
 
-    fn sample_of(&mut self, groups: &str, root: &Path) -> (u64, u64) {
+    fn sample_of(&mut self, groups: &str, root: &Path) -> Periods {
         let groups = hierarchies(groups).flat_map(|(controllers, path)| match controllers {
             "" => chain(root, path),
             _ if controllers.split(',').any(|name| name == "cpu") => chain(&root.join("cpu"), path),
@@ -93,19 +104,22 @@ impl Throttling {
         });
         let totals = groups.filter_map(|group| Some((group.clone(), periods(&group)?)));
         let before = std::mem::replace(&mut self.0, totals.collect());
-        let increases = self.0.iter().filter_map(|(group, (throttled, all))| {
-            let (throttled_before, all_before) = before.get(group)?;
-            Some((throttled.checked_sub(*throttled_before)?, all.checked_sub(*all_before)?))
+        let increases = self.0.iter().filter_map(|(group, now)| {
+            let earlier = before.get(group)?;
+            Some(Periods {
+                throttled: now.throttled.checked_sub(earlier.throttled)?,
+                all: now.all.checked_sub(earlier.all)?,
+            })
         });
         increases.max().unwrap_or_default()
     }
 }
 
 /// Both versions have these two lines in `cpu.stat`.
-fn periods(group: &Path) -> Option<(u64, u64)> {
+fn periods(group: &Path) -> Option<Periods> {
     let text = read(&group.join("cpu.stat"))?;
     let number = |name| text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
-    number("nr_throttled ").zip(number("nr_periods "))
+    Some(Periods { throttled: number("nr_throttled ")?, all: number("nr_periods ")? })
 }
 
 /// The directories of a group and of those above it: the lowest of their limits holds. In a
@@ -192,10 +206,12 @@ mod tests {
         ] {
             let root = mounted(&[(pod, &stat(500, 400)), (core, &stat(500, 0))]);
             let mut throttling = Throttling::default();
-            assert_eq!(throttling.sample_of(groups, root.path()), (0, 0), "the past is ignored");
+            let first = throttling.sample_of(groups, root.path());
+            assert_eq!(first, Periods { throttled: 0, all: 0 }, "the past is ignored");
             std::fs::write(root.path().join(pod), stat(510, 408)).unwrap();
             std::fs::write(root.path().join(core), stat(510, 1)).unwrap();
-            assert_eq!(throttling.sample_of(groups, root.path()), (8, 10), "{groups}");
+            let second = throttling.sample_of(groups, root.path());
+            assert_eq!(second, Periods { throttled: 8, all: 10 }, "{groups}");
         }
     }
 

@@ -46,9 +46,10 @@ impl CacheMisses {
         let took_us = ended_us - began_us;
         if took_us >= SLOW_US && has_read_blocks() {
             let until_us = ended_us + RECENT_US.max(RECENT_READS * took_us);
-            for misses in other.into_iter().chain([self]) {
-                misses.recent_until_us.fetch_max(until_us, Ordering::Relaxed);
+            if let Some(other) = other {
+                other.recent_until_us.fetch_max(until_us, Ordering::Relaxed);
             }
+            self.recent_until_us.fetch_max(until_us, Ordering::Relaxed);
         }
         result
     }

@@ -67,8 +67,11 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
 /// The kernel reports the same error for a lack of bytes and of inodes. This names the inodes if
 /// the volume with `path` has few of them left.
 pub fn with_scarce_resource(mut fault: Fault, path: &Path) -> Fault {
+    if !fault.is_disk_full() {
+        return fault;
+    }
     let existing = path.ancestors().find(|ancestor| ancestor.exists());
-    let Some(path) = existing.filter(|_| fault.is_disk_full()) else { return fault };
+    let Some(path) = existing else { return fault };
     let Some((all, free)) = inodes(path).filter(|(_, free)| *free < INODES_FEW) else {
         return fault;
     };

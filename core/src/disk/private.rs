@@ -23,8 +23,10 @@ const SET_GROUP_ID: u32 = 0o2000;
 pub fn tighten(data_dir: &Path) {
     let guard = Some(Name::EtcdMember).filter(|name| data_dir.join(name).is_file());
     let names = Name::own().chain(guard);
-    let failed = names.filter_map(|name| Some((name, tighten_entry(data_dir, name).err()?)));
-    if let Some((name, error)) = failed.collect::<Vec<_>>().first() {
+    // All entries are tried, and only the first failure is reported.
+    let failures: Vec<_> =
+        names.filter_map(|name| Some((name, tighten_entry(data_dir, name).err()?))).collect();
+    if let Some((name, error)) = failures.first() {
         tracing::warn!(
             "cannot restrict the permissions of {}: {error}; make core's user the owner of the \
              files, or restrict access to the data directory",

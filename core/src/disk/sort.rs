@@ -63,7 +63,10 @@ impl Sorter {
 
     /// Creates the scratch file, unless it exists.
     pub fn create_file(&mut self, directory: &Path) -> io::Result<Arc<File>> {
-        let file = self.file.take().map_or_else(|| unnamed::create(directory).map(Arc::new), Ok)?;
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => Arc::new(unnamed::create(directory)?),
+        };
         Ok(Arc::clone(self.file.insert(file)))
     }
 
@@ -147,7 +150,8 @@ impl Read for Run {
             Self::Memory(bytes) => bytes.reader().read(buffer),
             Self::File(file, left) => {
                 let len = (left.end - left.start).min(buffer.len() as u64);
-                file.read_exact_at(buffer.split_at_mut(len as usize).0, left.start)?;
+                let (wanted, _rest) = buffer.split_at_mut(len as usize);
+                file.read_exact_at(wanted, left.start)?;
                 left.start += len;
                 Ok(len as usize)
             }

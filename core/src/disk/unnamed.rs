@@ -9,5 +9,6 @@ use std::path::Path;
 pub fn create(directory: &Path) -> io::Result<File> {
     let path = directory.join(format!(".scratch-{:x}", rand::random::<u64>()));
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(path).map(|()| file)
+    fs::remove_file(path)?;
+    Ok(file)
 }

@@ -76,13 +76,13 @@ impl OldLog {
 
     /// Appends the entries to `new`, which ends with the applied entry. Durable on return.
     pub(super) fn copy_to(&self, new: &mut dyn LogStore) -> Result<(), Fault> {
-        let until = |last: u64| {
+        let state_until = |last: u64| {
             let commit = self.hard_state.commit.min(last).max(self.applied.index);
             HardState { commit, ..self.hard_state }
         };
-        new.append(&LogWrite { entries: Vec::new(), hard_state: until(self.applied.index) })?;
+        new.append(&LogWrite { entries: Vec::new(), hard_state: state_until(self.applied.index) })?;
         self.visit(&mut |entry| {
-            new.append(&LogWrite { hard_state: until(entry.index), entries: vec![entry] })
+            new.append(&LogWrite { hard_state: state_until(entry.index), entries: vec![entry] })
         })?;
         new.sync()
     }

@@ -27,7 +27,7 @@ use crate::raft::log::files::FileLog;
 use crate::replica::{MemberStatus, Phase};
 use crate::store::columns::FORMAT;
 use crate::store::directory::{Directory, Identity, Name, Stage, identity_of_any_format};
-use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks::{OpenMode, RocksEngine};
 use crate::store::{Applied, Engine, Store};
 
 /// The new rows are written, and few of them are read.
@@ -40,7 +40,8 @@ pub fn is_due(data_dir: &Path, format: u32) -> bool {
     let is_marked = marker.is_ok_and(|it| it.is_file() && it.len() == 0);
     let has_rows = || new.path().join(Name::State).join("CURRENT").is_file();
     let has_only_marker = || new.path().read_dir().is_ok_and(|entries| entries.count() == 1);
-    format == rows::FORMAT || format == FORMAT && is_marked && (has_rows() || has_only_marker())
+    let is_interrupted = format == FORMAT && is_marked && (has_rows() || has_only_marker());
+    format == rows::FORMAT || is_interrupted
 }
 
 /// To be called if [`is_due`]. Blocks for as long as copying the data takes.
@@ -82,6 +83,7 @@ fn write_new(
     let applied = Applied { index: rows.state.applied_index, term: rows.state.applied_term };
     let log = OldLog::open(&directory.log(), applied)?;
     let unapplied = log.measure()?;
+
     let sizes = Sizes {
         file_bytes: file_bytes(&directory.state()),
         logical_bytes: rows.state.totals.logical_bytes().max(0).cast_unsigned(),
@@ -90,6 +92,7 @@ fn write_new(
     let ballast = Arc::new(Ballast::new(directory.path(), settings.store.ballast_bytes));
     let space =
         Space::reserve(directory.path(), sizes, settings.store.disk_capacity_bytes, &ballast)?;
+
     let total = rows.count()?;
     tracing::info!(
         rows = total,
@@ -105,7 +108,8 @@ fn write_new(
         log.copy_to(&mut FileLog::create(&new.path().join(Name::Log), base, ballast)?)?;
         // Frees its memory before the rows need theirs.
         drop(log);
-        let engine = Arc::new(RocksEngine::open(&new.path().join(Name::State), true, CACHE_BYTES)?);
+        let state_path = new.path().join(Name::State);
+        let engine = Arc::new(RocksEngine::open(&state_path, OpenMode::Create, CACHE_BYTES)?);
         rows.convert(&Store::new(engine.clone()), &mut |done| {
             progress.report(done);
             let files = engine.physical_bytes().saturating_sub(engine.unflushed_bytes());

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::api::telemetry::measured::is_quick;
 use crate::api::worker::context::Context;
-use crate::cgroup::Throttling;
+use crate::cgroup::{Periods, Throttling};
 use crate::clock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -51,10 +51,11 @@ impl Sampler {
         let status = &context.replica.status;
         let applied = context.newest_applied_index();
         let (sync_us, syncs) = self.syncs(context, now_ms);
-        let (throttled, periods) = self.throttling.sample();
+        let Periods { throttled, all: periods } = self.throttling.sample();
         let (timed_out, calls) = self.calls(context);
         let lag_ms = self.lag_ms(status.applied_index(), applied, now_ms);
-        let log_end = LogEnd { boot: context.replica.proposer.boot, index: status.log_end().1 };
+        let (_last_term, last_index) = status.log_end();
+        let log_end = LogEnd { boot: context.replica.proposer.boot, index: last_index };
         status.sidecar.count_second();
         context.peers.sample_links(now_ms);
         if context.reaches_leader() {
@@ -86,7 +87,7 @@ impl Sampler {
         let syncs = increase(&mut self.syncs, histogram.get_sample_count());
         let status = &context.replica.status;
         if syncs == 0 && status.disk_hangs() {
-            return ((1000 * now_ms).abs_diff(status.operation().1), 1);
+            return ((1000 * now_ms).abs_diff(status.disk_call().since_us), 1);
         }
         (sync_us, syncs)
     }

@@ -45,7 +45,7 @@ fn execute(command: Command) -> Result<()> {
     if command.needs_root() && !rustix::process::geteuid().is_root() {
         fail!("run this command as root");
     }
-    let _lock = command.needs_lock().then(records::lock).transpose()?;
+    let _lock = if command.needs_lock() { Some(records::lock()?) } else { None };
     match command {
         Command::Status => steps::status(),
         Command::MoveIn(step) => steps::run(&step.into()),

@@ -63,9 +63,9 @@ impl Client {
 
     fn urls(service: &Service) -> Vec<String> {
         let has_tls = variable("CACERT").or(variable("CERT")).is_some();
-        let with_scheme = |url: &str| match url.contains("://") {
-            true => url.to_owned(),
-            false => format!("{}://{url}", if has_tls { "https" } else { "http" }),
+        let scheme = if has_tls { "https" } else { "http" };
+        let with_scheme = |url: &str| {
+            if url.contains("://") { url.to_owned() } else { format!("{scheme}://{url}") }
         };
         let given = variable("ENDPOINTS").unwrap_or_default();
         let mut urls: Vec<_> = given.split_terminator(',').map(with_scheme).collect();
@@ -169,6 +169,7 @@ fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
     let skips_verification = tls.client.auto_tls
         || variable("INSECURE_SKIP_TLS_VERIFY")
             .is_some_and(|value| value == "true" || value == "1");
+
     let mut authorities = match given("CACERT", "ETCDCTL_CACERT") {
         _ if skips_verification => vec![None],
         Some(file) => vec![Some(file)],
@@ -182,6 +183,7 @@ fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
             .map(|port| own(&port.cert_file).zip(own(&port.key_file)))
             .into(),
     };
+
     let choice = |authority: &Option<TlsFile>, identity: &Option<(TlsFile, TlsFile)>| {
         let (client_cert_file, client_key_file) = identity.clone().unzip();
         PortTlsSettings {
@@ -192,6 +194,9 @@ fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
             ..PortTlsSettings::default()
         }
     };
-    let with = |authority| identities.iter().map(move |identity| choice(authority, identity));
-    authorities.iter().flat_map(with).collect()
+    let mut choices = Vec::new();
+    for authority in &authorities {
+        choices.extend(identities.iter().map(|identity| choice(authority, identity)));
+    }
+    choices
 }

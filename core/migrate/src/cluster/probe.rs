@@ -25,10 +25,18 @@ enum Response {
     Metastore,
 }
 
+/// The member whose peer URL is asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Owner {
+    ThisHost,
+    OtherHost,
+}
+
 /// `services` have the certificates with which this host calls its peers.
 pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec<Other> {
     let look = |member: &Member| {
-        let all: Vec<_> = member.peer_urls.iter().map(|url| ask(url, services, false)).collect();
+        let all: Vec<_> =
+            member.peer_urls.iter().map(|url| ask(url, services, Owner::OtherHost)).collect();
         Other { name: member.name.clone(), seen: verdict(all) }
     };
     std::thread::scope(|threads| {
@@ -60,7 +68,7 @@ pub(crate) fn look_at_client_ports(member: &Member) -> Seen {
 
 /// What responds at this host's own peer URLs.
 pub(crate) fn look_at_self(member: &Member, service: &Service) -> Seen {
-    verdict(member.peer_urls.iter().map(|url| ask(url, &[service], true)).collect())
+    verdict(member.peer_urls.iter().map(|url| ask(url, &[service], Owner::ThisHost)).collect())
 }
 
 /// A member is stopped only if all of its URLs refuse the connection.
@@ -79,7 +87,7 @@ fn verdict(responses: Vec<Result<Response, String>>) -> Seen {
 
 /// The cluster ids of those `members` at which etcd responds.
 pub(crate) fn etcd_cluster_ids(members: &[&Member], services: &[&Service]) -> Vec<u64> {
-    let id = |url: &String| match ask(url, services, false) {
+    let id = |url: &String| match ask(url, services, Owner::OtherHost) {
         Ok(Response::Etcd { cluster_id }) => Some(cluster_id),
         _ => None,
     };
@@ -131,14 +139,15 @@ fn connect(addresses: &[SocketAddr]) -> Result<Option<TcpStream>, String> {
     }
 }
 
-fn ask(url: &str, services: &[&Service], is_own: bool) -> Result<Response, String> {
+fn ask(url: &str, services: &[&Service], owner: Owner) -> Result<Response, String> {
     let (parsed, addresses) = addresses(url)?;
-    if !is_own && addresses.iter().any(|address| address.ip().to_canonical().is_loopback()) {
+    let is_loopback = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
+    if owner == Owner::OtherHost && addresses.iter().any(is_loopback) {
         return Err(format!("{url} leads to this host, and not to that member"));
     }
     let attempt = |service: Option<&Service>| {
         let Some(stream) = connect(&addresses)? else { return Ok(Response::Refused) };
-        let tls = (parsed.scheme() == "https").then(|| peer_tls(service)).transpose()?;
+        let tls = if parsed.scheme() == "https" { Some(peer_tls(service)?) } else { None };
         runtime().map_err(|refusal| refusal.reason)?.block_on(async {
             let identified = tokio::time::timeout(2 * TIMEOUT, identify(stream, &parsed, tls));
             identified.await.unwrap_or_else(|_late| Err("timeout".to_owned()))
@@ -193,7 +202,8 @@ fn recognised(head: &[u8]) -> Option<Response> {
         return Some(Response::Metastore);
     }
     let text = String::from_utf8_lossy(head).to_ascii_lowercase();
-    let (id, _rest) = text.split_once("\r\nx-etcd-cluster-id:")?.1.split_once("\r\n")?;
+    let (_before, value) = text.split_once("\r\nx-etcd-cluster-id:")?;
+    let (id, _rest) = value.split_once("\r\n")?;
     Some(Response::Etcd { cluster_id: u64::from_str_radix(id.trim(), 16).ok()? })
 }
 
@@ -212,7 +222,7 @@ mod tests {
             assert!(stream.read(&mut [0; 512]).unwrap() > 0);
             stream.write_all(reply).unwrap();
         });
-        verdict(vec![ask(&url, &[], true)])
+        verdict(vec![ask(&url, &[], Owner::ThisHost)])
     }
 
     #[test]
@@ -230,6 +240,7 @@ mod tests {
         let refused = || Ok(Response::Refused);
         assert_eq!(verdict(vec![refused(), refused()]), Seen::Stopped);
         assert!(matches!(verdict(vec![Err("timeout".to_owned()), refused()]), Seen::Unknown(_)));
-        assert!(matches!(verdict(vec![ask("http://127.0.0.1:1", &[], false)]), Seen::Unknown(_)));
+        let response = ask("http://127.0.0.1:1", &[], Owner::OtherHost);
+        assert!(matches!(verdict(vec![response]), Seen::Unknown(_)));
     }
 }

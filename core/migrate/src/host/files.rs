@@ -75,7 +75,11 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
 pub(crate) fn remove(path: &Path) -> Result<bool> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        removed => removed.on("remove", path).and_then(|()| sync_parent(path)).map(|()| true),
+        removed => {
+            removed.on("remove", path)?;
+            sync_parent(path)?;
+            Ok(true)
+        }
     }
 }
 
@@ -126,7 +130,8 @@ pub(crate) fn set_aside(
         return Ok(None);
     }
     require_unused(&chosen)?;
-    // A store that is half moved must not pass for a whole one.
+
+    // `IDENTITY` leaves first: a store that is half moved must not pass for a whole one.
     chosen.sort_by_key(|path| !path.ends_with(Name::Identity));
     fs::create_dir_all(part.join("old")).on("create", &part)?;
     fs::set_permissions(&part, Permissions::from_mode(0o700)).on("protect", &part)?;
@@ -137,6 +142,7 @@ pub(crate) fn set_aside(
         }
         rename(&path, &moved)?;
     }
+
     let left = tempfile::Builder::new().prefix("left.").tempdir_in(directory);
     let left = left.on("write to", directory)?.keep();
     rename(&part, &left)?;
@@ -157,7 +163,7 @@ pub(crate) fn move_store(
     is_chosen: impl Fn(&OsStr) -> bool,
 ) -> Result<()> {
     let mut entries = chosen_entries(from, is_chosen)?;
-    // A store that is half moved must not pass for a whole one.
+    // `IDENTITY` arrives last: a store that is half moved must not pass for a whole one.
     entries.sort_by_key(|path| path.ends_with(Name::Identity));
     for path in entries {
         rename(&path, &directory.join(path.file_name().unwrap_or_default()))?;
@@ -167,10 +173,14 @@ pub(crate) fn move_store(
 }
 
 /// Equal for two paths of the same file, also through a link or a bind mount.
-pub(crate) type FileId = (u64, u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FileId {
+    pub device: u64,
+    inode: u64,
+}
 
 pub(crate) fn id(file: &Metadata) -> FileId {
-    (file.dev(), file.ino())
+    FileId { device: file.dev(), inode: file.ino() }
 }
 
 /// `path` and all below it. Links are not followed.

@@ -104,9 +104,9 @@ impl Manifest {
 
     /// Edits the text, so that comments and unknown fields stay.
     fn replacing(&self, is_chosen: impl Fn(&str) -> bool, old: &str, new: &str) -> Result<Self> {
-        let edited = |line: &str| match line.rsplit_once(old).filter(|_| is_chosen(line)) {
-            Some((before, after)) => format!("{before}{new}{after}"),
-            None => line.to_owned(),
+        let edited = |line: &str| match line.rsplit_once(old) {
+            Some((before, after)) if is_chosen(line) => format!("{before}{new}{after}"),
+            Some(_) | None => line.to_owned(),
         };
         Self::parse(&self.path, self.text.split_inclusive('\n').map(edited).collect())
     }

@@ -32,10 +32,10 @@ pub(crate) fn stop(pod: &str) -> Result<()> {
         files::rename(&active, &stopped)?;
     }
     wait_until(|| {
-        Ok(match sandboxes(pod)?.is_empty() {
-            true => Progress::Done,
-            false => Progress::Waiting(format!("the kubelet has not stopped the Pod {pod}")),
-        })
+        if sandboxes(pod)?.is_empty() {
+            return Ok(Progress::Done);
+        }
+        Ok(Progress::Waiting(format!("the kubelet has not stopped the Pod {pod}")))
     })
 }
 

@@ -78,7 +78,10 @@ pub(crate) enum Progress {
 
 impl Progress {
     pub(crate) fn of<T>(attempt: Result<T>) -> Self {
-        attempt.map_or_else(|refusal| Self::Waiting(refusal.reason), |_value| Self::Done)
+        match attempt {
+            Ok(_) => Self::Done,
+            Err(refusal) => Self::Waiting(refusal.reason),
+        }
     }
 }
 

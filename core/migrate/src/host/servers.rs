@@ -34,17 +34,22 @@ impl Host {
         }
         let own = Self::new(Route::OwnUnits, image.clone());
         let local = own.local(Server::Metastore).unwrap_or_default();
-        match record {
-            _ if local.runs => own,
-            _ if Path::new(DROP_IN).exists() => Self::new(Route::EtcdUnit, image),
-            _ if local.has_data => own,
-            _ if manifest::path(manifest::ETCD).is_some() => Self::new(Route::Kubeadm, image),
-            Some(record) => Self::new(record.route, image),
-            None => own,
+        if local.runs {
+            own
+        } else if Path::new(DROP_IN).exists() {
+            Self::new(Route::EtcdUnit, image)
+        } else if local.has_data {
+            own
+        } else if manifest::path(manifest::ETCD).is_some() {
+            Self::new(Route::Kubeadm, image)
+        } else if let Some(record) = record {
+            Self::new(record.route, image)
+        } else {
+            own
         }
     }
 
-    /// Both servers have the same one, unless metastore runs in its own units.
+    /// Both servers have the same service, unless metastore runs in its own units.
     pub(crate) fn service(&self, server: Server) -> Result<&Service> {
         let read = match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => self
@@ -58,7 +63,7 @@ impl Host {
         read.as_ref().map_err(Clone::clone)
     }
 
-    /// Those whose certificates may be valid at the other members.
+    /// The services whose certificates may be valid at the other members.
     pub(crate) fn services(&self) -> Vec<&Service> {
         let both = [Server::Etcd, Server::Metastore].into_iter();
         both.filter_map(|server| self.service(server).ok()).collect()
@@ -67,10 +72,12 @@ impl Host {
     pub(crate) fn is_cores(&self, manifest: &Manifest) -> bool {
         let image = &manifest.container.image;
         let name = image.rsplit('/').next().unwrap_or_default();
-        self.image.as_ref() == Some(image)
-            || name.contains("metastore")
-            || self.service(Server::Metastore).is_ok_and(|service| has_store(&service.data))
-                && manifest.path == manifest::active_path(manifest::ETCD)
+        if self.image.as_ref() == Some(image) || name.contains("metastore") {
+            return true;
+        }
+        let has_data =
+            self.service(Server::Metastore).is_ok_and(|service| has_store(&service.data));
+        has_data && manifest.path == manifest::active_path(manifest::ETCD)
     }
 
     /// A server whose settings cannot be read has no known data.
@@ -79,7 +86,8 @@ impl Host {
             Server::Metastore => has_store(&service.data),
             Server::Etcd => {
                 has_database(&service.member_directory())
-                    || self.route != Route::OwnUnits && has_database(&service.data.join(OLD_MEMBER))
+                    || (self.route != Route::OwnUnits
+                        && has_database(&service.data.join(OLD_MEMBER)))
             }
         });
         let is_retired = Path::new(RETIRED).exists();

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::Manifest;
 use super::programs::{self, output, output_of};
-use super::systemd::Unit;
+use super::systemd::{Sandbox, Unit};
 use crate::failure::{OnPath, Result, fail};
 
 const DATA_DIR: &str = "METASTORE_DATA_DIR";
@@ -79,7 +79,7 @@ impl Service {
             );
         }
         let own = std::env::current_exe().on("find", "metastore-migrate")?;
-        let mut command = unit.command(&own, false)?;
+        let mut command = unit.command(&own, Sandbox::Without)?;
         let printed = output(command.arg(Invocation::COMMAND).args(&unit.arguments))?;
         let invocation = serde_json::from_str(&printed).on("read the settings of", name)?;
         Self::new(name.to_owned(), Some(unit), invocation)
@@ -141,7 +141,7 @@ impl Service {
     pub(crate) fn core(&self) -> Result<Command> {
         let core = programs::find("metastore-core")?;
         if let Some(unit) = &self.unit {
-            return unit.command(&core, true);
+            return unit.command(&core, Sandbox::OfUnit);
         }
         let mut command = Command::new(core);
         command.env_clear().envs(self.invocation.variables.iter().cloned());

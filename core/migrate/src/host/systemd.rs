@@ -53,7 +53,8 @@ pub(crate) fn is_loaded(unit: &str) -> Result<bool> {
 /// A unit that is about to start counts.
 pub(crate) fn is_running(unit: &str) -> Result<bool> {
     let state = property(unit, "ActiveState")?;
-    Ok(state != "inactive" && state != "failed" || !property(unit, "Job")?.is_empty())
+    let is_active = state != "inactive" && state != "failed";
+    Ok(is_active || !property(unit, "Job")?.is_empty())
 }
 
 pub(crate) fn is_enabled(unit: &str) -> Result<bool> {
@@ -69,6 +70,13 @@ pub(crate) fn retire_etcd() -> Result<()> {
     );
     files::write(Path::new(RETIRED), &text, 0o644)?;
     systemctl(&["daemon-reload"])
+}
+
+/// Whether a program runs with the restrictions of a unit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sandbox {
+    OfUnit,
+    Without,
 }
 
 /// A unit whose program and user exist.
@@ -90,6 +98,7 @@ impl Unit {
         if property(name, "NeedDaemonReload")? != "no" {
             fail!("{name} has changed; run systemctl daemon-reload");
         }
+
         // `systemctl show` does not tell where an argument ends.
         let escaped = name.replace('-', "_2d").replace('.', "_2e");
         let object = format!("/org/freedesktop/systemd1/unit/{escaped}");
@@ -100,8 +109,9 @@ impl Unit {
         let Ok(path) = programs::find(&program) else {
             fail!("{name} runs {program}, which is missing; install it");
         };
-        let user = Some(property(name, "User")?).filter(|user| !user.is_empty());
-        let user = user.unwrap_or_else(|| "root".to_owned());
+
+        let user = property(name, "User")?;
+        let user = if user.is_empty() { "root".to_owned() } else { user };
         if output_of("id", &[&user]).is_err() {
             fail!("{name} runs as the user {user}, who does not exist; reinstall its package");
         }
@@ -109,7 +119,7 @@ impl Unit {
     }
 
     /// Runs `program` with the user, the variables and the working directory of this unit.
-    pub(crate) fn command(&self, program: &Path, is_sandboxed: bool) -> Result<Command> {
+    pub(crate) fn command(&self, program: &Path, restrictions: Sandbox) -> Result<Command> {
         let mut properties = vec![format!("Environment={}", property(self.name, "Environment")?)];
         let directory = property(self.name, "WorkingDirectory")?;
         if !directory.is_empty() {
@@ -121,7 +131,7 @@ impl Unit {
             let optional = if rest.starts_with("yes") { "-" } else { "" };
             properties.push(format!("EnvironmentFile={optional}{file}"));
         }
-        if is_sandboxed {
+        if restrictions == Sandbox::OfUnit {
             let known = output_of("systemctl", &["show", "--all", self.name])?;
             properties.extend(sandbox(&output_of("systemctl", &["cat", self.name])?, &known));
         }
@@ -182,7 +192,7 @@ fn unescaped(rest: &mut impl Iterator<Item = u8>) -> u8 {
         b'r' => b'\r',
         b't' => b'\t',
         first @ b'0'..=b'3' => {
-            rest.take(2).fold(first - b'0', |octal, digit| octal << 3 | digit & 7)
+            rest.take(2).fold(first - b'0', |octal, digit| (octal << 3) | (digit & 7))
         }
         other => other,
     }

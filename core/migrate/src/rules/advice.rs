@@ -2,7 +2,7 @@
 
 use super::decide::decide;
 use super::facts::{Facts, Seen, names, not_running};
-use super::progress::{expected_server, pending_step};
+use super::progress::{Expected, expected_server, pending_step};
 use super::record::Record;
 use super::step::{Advice, Hosts, Refusal, Step};
 
@@ -11,13 +11,13 @@ pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refu
     if record.awaits_undo() || record.is_under_way() {
         return on_this_host(pending_step(record), facts);
     }
-    let (server, step, others) = expected_server(record, facts);
+    let Expected { server, start_step, others } = expected_server(record, facts);
     if !facts.local(server).runs {
-        return on_this_host(step, facts);
+        return on_this_host(start_step, facts);
     }
     let waiting = not_running(others, server);
     if !waiting.is_empty() {
-        return Ok(vec![Advice::run(step, Hosts::Named(waiting))]);
+        return Ok(vec![Advice::run(start_step, Hosts::Named(waiting))]);
     }
     let stopped = names(&facts.api_servers, |seen| *seen == Seen::Stopped);
     if !stopped.is_empty() {

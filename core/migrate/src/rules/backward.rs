@@ -11,11 +11,12 @@ use super::step::{Hosts, Refusal, Step};
 /// cannot get a quorum without that write.
 pub(super) fn cancel(facts: &Facts) -> Decision {
     let start = Action::Start(Server::Metastore);
-    let Some(record) = facts.record.as_ref().filter(|record| {
-        // Other hosts may have begun without this one.
+    // Other hosts may have begun without this one.
+    let may_cancel = |record: &&Record| {
         record.direction == Direction::Out
-            || record.stage == Stage::Started && facts.metastore.has_data
-    }) else {
+            || (record.stage == Stage::Started && facts.metastore.has_data)
+    };
+    let Some(record) = facts.record.as_ref().filter(may_cancel) else {
         return Err(Refusal::new("this host has not begun to move out"));
     };
     if facts.has_etcd_served {
@@ -30,6 +31,7 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
         require_not_undone(record, facts)?;
     }
     require_cancelled_converter(record, facts)?;
+
     if record.direction == Direction::In {
         return Ok(vec![Action::Record(Stage::Started), start]);
     }
@@ -53,7 +55,8 @@ fn require_no_etcd(facts: &Facts) -> Result<(), Refusal> {
         return Err(Refusal::new(format!("etcd runs on {}", with_etcd.join(", ")))
             .then(Step::Cancel, Hosts::Named(with_etcd)));
     }
-    require_known(&facts.sources).and_then(|()| require_known(&facts.targets))
+    require_known(&facts.sources)?;
+    require_known(&facts.targets)
 }
 
 /// The converter cancels first, so that the hosts do not go in different directions. A host whose
@@ -82,12 +85,16 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
 
 pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
     if !facts.metastore.runs && !facts.metastore.may_start {
-        return Vec::from_iter((!facts.etcd.runs).then_some(Action::RecordHalt));
+        return if facts.etcd.runs { Vec::new() } else { vec![Action::RecordHalt] };
     }
-    // An API server's caches would be ahead of etcd's older data.
-    let api_server = (facts.route == Route::Kubeadm).then_some(Action::StopApiServer);
+    let mut actions = Vec::new();
+    if facts.route == Route::Kubeadm {
+        // An API server's caches would be ahead of etcd's older data.
+        actions.push(Action::StopApiServer);
+    }
     // The record comes last, because a full disk must not prevent the stop.
-    api_server.into_iter().chain([Action::Stop(Server::Metastore), Action::RecordHalt]).collect()
+    actions.extend([Action::Stop(Server::Metastore), Action::RecordHalt]);
+    actions
 }
 
 pub(super) fn undo_start(facts: &Facts) -> Decision {
@@ -106,6 +113,7 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
     if facts.metastore.runs {
         return Err(Refusal::new("metastore runs on this host").then(Step::UndoStop, Hosts::This));
     }
+
     let members = match record.direction {
         Direction::In => &facts.targets,
         Direction::Out => &facts.sources,
@@ -116,6 +124,7 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
             .then(Step::UndoStop, Hosts::Named(still_running)));
     }
     require_known(members)?;
+
     let resume = match record.direction {
         Direction::In => Step::Start(Direction::In),
         Direction::Out => Step::Cancel,
@@ -133,8 +142,11 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
     if record.stage != Stage::Undoing && !facts.discards_writes {
         require_no_writes(record, facts, resume)?;
     }
-    let mut actions =
-        Vec::from_iter(facts.metastore.may_start.then_some(Action::Stop(Server::Metastore)));
+
+    let mut actions = Vec::new();
+    if facts.metastore.may_start {
+        actions.push(Action::Stop(Server::Metastore));
+    }
     actions.extend([Action::Record(Stage::Undoing), Action::Revert]);
     actions.extend([Action::Record(Stage::Idle), Action::Start(Server::Etcd)]);
     Ok(actions)
@@ -164,11 +176,11 @@ fn require_same_etcd(facts: &Facts) -> Result<(), Refusal> {
     }
     let reason =
         format!("this host's data of etcd does not belong to the cluster that runs on {with_etcd}");
-    Err(match facts.metastore.has_data {
-        true => Refusal::new(format!("{reason}, so this host must also move out"))
-            .then(Step::Prepare(Direction::Out), Hosts::This),
-        false => Refusal::new(format!("{reason}; replace this host's member in that cluster")),
-    })
+    if !facts.metastore.has_data {
+        return Err(Refusal::new(format!("{reason}; replace this host's member in that cluster")));
+    }
+    Err(Refusal::new(format!("{reason}, so this host must also move out"))
+        .then(Step::Prepare(Direction::Out), Hosts::This))
 }
 
 /// The converted member serves while the others still copy its data, so they cannot tell whether
@@ -183,7 +195,7 @@ fn require_no_writes(record: &Record, facts: &Facts, resume: Step) -> Result<(),
         .then(resume, Hosts::This));
     }
     let has_started = record.direction == Direction::In && record.stage == Stage::Started;
-    let is_copying = has_started && !facts.metastore.has_data || facts.has_begun_to_join;
+    let is_copying = (has_started && !facts.metastore.has_data) || facts.has_begun_to_join;
     if !is_copying || !facts.others_with_etcd().is_empty() {
         return Ok(());
     }
@@ -193,8 +205,8 @@ fn require_no_writes(record: &Record, facts: &Facts, resume: Step) -> Result<(),
     );
     let converter = Order::of(&record.sources).converter;
     // A move without this program may have converted the data of any member.
-    Err(match has_started && converter != record.name {
-        true => refusal.then(Step::UndoStart, Hosts::Named(vec![converter])),
-        false => refusal,
-    })
+    if has_started && converter != record.name {
+        return Err(refusal.then(Step::UndoStart, Hosts::Named(vec![converter])));
+    }
+    Err(refusal)
 }

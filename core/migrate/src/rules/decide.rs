@@ -5,7 +5,7 @@ use super::backward::{cancel, undo_start, undo_stop};
 use super::facts::{Facts, Seen, names};
 use super::forward::{convert, prepare, start, stop};
 use super::order::{Position, own_position};
-use super::progress::{expected_server, prepared, unfinished};
+use super::progress::{Expected, expected_server, prepared, unfinished};
 use super::record::{Direction, Record, Route, Stage};
 use super::step::{Hosts, Refusal, Step};
 
@@ -56,15 +56,17 @@ fn start_api_server(facts: &Facts) -> Decision {
         if record.is_in_outage() {
             return Err(unfinished(record));
         }
-        let (server, step, others) = expected_server(record, facts);
+        let Expected { server, start_step, others } = expected_server(record, facts);
         let mut stopped = names(others, |seen| *seen == Seen::Stopped);
-        stopped.extend((!facts.local(server).runs).then(|| record.name.clone()));
+        if !facts.local(server).runs {
+            stopped.push(record.name.clone());
+        }
         if !stopped.is_empty() {
             return Err(Refusal::new(format!(
                 "{server} does not run on {}; start it, or remove that member if it is lost",
                 stopped.join(", ")
             ))
-            .then(step, Hosts::Named(stopped)));
+            .then(start_step, Hosts::Named(stopped)));
         }
     }
     Ok(vec![Action::StartApiServer])

@@ -22,6 +22,7 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
             actions.push(Action::Record(Stage::Idle));
         }
     }
+
     // The others may have moved out without a host that was skipped, and was then stopped by hand.
     // The converter cannot be skipped, but the members may have changed since the record.
     let may_be_skipped = |record: &Record| {
@@ -191,7 +192,7 @@ pub(super) fn convert(record: &Record, facts: &Facts) -> Decision {
             .then(Step::Convert(direction), Hosts::Named(vec![converter])));
     }
     let is_lost = direction == Direction::Out && !facts.has_export;
-    if record.stage > Stage::Converted || record.stage == Stage::Converted && !is_lost {
+    if record.stage > Stage::Converted || (record.stage == Stage::Converted && !is_lost) {
         return Ok(Vec::new());
     }
     require_stopped_sources(record, facts)?;
@@ -214,8 +215,10 @@ pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     if record.stage == Stage::Started {
         return Ok(vec![Action::Record(Stage::Started), start]);
     }
-    let mut actions =
-        Vec::from_iter((direction == Direction::Out).then_some(Action::RestoreExport));
+    let mut actions = Vec::new();
+    if direction == Direction::Out {
+        actions.push(Action::RestoreExport);
+    }
     actions.extend([Action::Record(Stage::Switching), Action::Switch(direction)]);
     actions.extend([Action::Record(Stage::Started), start]);
     Ok(actions)
@@ -229,6 +232,7 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     if record.stage == Stage::Started && has_data {
         return Ok(());
     }
+
     let Order { first, converter, .. } = Order::of(&record.sources);
     if converter == record.name {
         let is_ready = record.stage >= Stage::Converted;
@@ -242,12 +246,14 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
             }
         };
     }
+
     if running(&facts.targets, target).is_empty() {
         require_known(&facts.targets)?;
         return Err(Refusal::new(format!("{target} must first start on {converter}"))
             .then(Step::Convert(direction), Hosts::Named(vec![converter.clone()]))
             .then(Step::Start(direction), Hosts::Named(vec![converter])));
     }
+
     // Unlike metastore, etcd does not wait for all members. It must not get a quorum without the
     // first ones, which start only if their stop was in order.
     let started = running(&facts.sources, target);
@@ -258,6 +264,7 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
         return Err(Refusal::new(format!("etcd must first start on {}", first.join(", ")))
             .then(Step::Start(direction), Hosts::Named(first)));
     }
+
     match direction {
         Direction::In if has_data => {
             Err(begin_again(direction, "another store has appeared in metastore's directory"))

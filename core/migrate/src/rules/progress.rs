@@ -20,16 +20,27 @@ pub(crate) fn pending_step(record: &Record) -> Step {
     }
 }
 
-/// Outside the outage: the server that all hosts should run, the step that starts it, and its other
-/// members.
-pub(super) fn expected_server<'f>(
-    record: &Record,
-    facts: &'f Facts,
-) -> (Server, Step, &'f [Other]) {
+/// The server that all hosts should run outside the outage.
+pub(super) struct Expected<'f> {
+    pub server: Server,
+    pub start_step: Step,
+    /// Its members on the other hosts.
+    pub others: &'f [Other],
+}
+
+pub(super) fn expected_server<'f>(record: &Record, facts: &'f Facts) -> Expected<'f> {
     let direction = record.direction;
     match record.stage {
-        Stage::Started => (direction.target(), Step::Start(direction), &facts.targets),
-        _ => (direction.source(), Step::abandon(direction), &facts.sources),
+        Stage::Started => Expected {
+            server: direction.target(),
+            start_step: Step::Start(direction),
+            others: &facts.targets,
+        },
+        _ => Expected {
+            server: direction.source(),
+            start_step: Step::abandon(direction),
+            others: &facts.sources,
+        },
     }
 }
 

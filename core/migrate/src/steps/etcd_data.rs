@@ -18,7 +18,8 @@ const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 /// The minor version in a text such as `etcd Version: 3.5.16` or `v3.5.16-0`.
 fn minor_version(text: &str) -> Option<u32> {
-    text.split_once("3.")?.1.split('.').next()?.parse().ok()
+    let (_before, rest) = text.split_once("3.")?;
+    rest.split('.').next()?.parse().ok()
 }
 
 /// etcd cannot start on what a newer tool has restored. etcd 3.4 has no etcdutl, and etcdctl 3.6
@@ -189,7 +190,7 @@ pub(super) fn require_convertible(etcd: &Service, is_running: bool) -> Result<()
         );
     }
     let segments = segments(&log_directory(etcd));
-    if segments.is_empty() || is_running && !files::is_in_use(&segments)? {
+    if segments.is_empty() || (is_running && !files::is_in_use(&segments)?) {
         fail!(
             "etcd's log is not in {}; correct --wal-dir in {label}",
             log_directory(etcd).display()

@@ -122,6 +122,7 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         refresh_members(host, Server::Etcd, request.step, facts);
     }
     let Some(record) = &facts.record else { return Ok(()) };
+
     let services = host.services();
     let look = |all: &[Member], own| {
         let others = members::without(all, own);
@@ -137,9 +138,10 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         seen
     };
     facts.sources = look(&record.sources, &record.name);
-    facts.targets = match record.targets == record.sources {
-        true => facts.sources.clone(),
-        false => look(&record.targets, &record.target_name),
+    facts.targets = if record.targets == record.sources {
+        facts.sources.clone()
+    } else {
+        look(&record.targets, &record.target_name)
     };
     if matches!(request.step, Step::UndoStart | Step::Prepare(_))
         && !facts.others_with_etcd().is_empty()
@@ -154,6 +156,7 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
             other.seen = Seen::Stopped;
         }
     }
+
     // The read proves nothing unless it follows the look at the others.
     let source = record.direction.source();
     if reads_cluster(request.step, facts) {
@@ -211,10 +214,9 @@ fn add_stored_members(host: &Host, record: &mut Record) -> Result<()> {
         Direction::Out => &mut record.sources,
     };
     for member in stored.others {
-        if !known
-            .iter()
-            .any(|other| other.name == member.name && other.peer_urls == member.peer_urls)
-        {
+        let is_same =
+            |other: &Member| other.name == member.name && other.peer_urls == member.peer_urls;
+        if !known.iter().any(is_same) {
             known.push(member);
         }
     }

@@ -34,7 +34,9 @@ pub(super) fn wait_for_all_voters(host: &Host, server: Server) -> Result<()> {
 pub(super) fn wait_for_start(host: &Host, server: Server, all: &[Member], own: &str) -> Result<()> {
     let service = host.service(server)?;
     let others = members::without(all, own);
-    if let Some(member) = members::named(all, own).filter(|_| !others.is_empty()) {
+    if !others.is_empty()
+        && let Some(member) = members::named(all, own)
+    {
         wait_until(|| {
             host.require_running(server)?;
             Ok(match look_at_self(member, service) {
@@ -46,10 +48,8 @@ pub(super) fn wait_for_start(host: &Host, server: Server, all: &[Member], own: &
             })
         })?;
     }
-    if look_at_members(&others, &host.services())
-        .iter()
-        .all(|other| other.seen == Seen::Runs(server))
-    {
+    let looked_at = look_at_members(&others, &host.services());
+    if looked_at.iter().all(|other| other.seen == Seen::Runs(server)) {
         say("Waiting until every member votes.");
         wait_for_all_voters(host, server)?;
     }

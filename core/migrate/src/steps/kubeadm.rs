@@ -90,11 +90,16 @@ fn parsed(configuration: &str) -> Result<Value> {
     serde_saphyr::from_str(configuration).on("read", "the ConfigMap kubeadm-config")
 }
 
-/// The repository and the tag that a configuration chooses for the store's image.
-fn chosen_image(configuration: &str) -> Result<[Option<String>; 2]> {
+/// What a configuration chooses for the store's image.
+struct ChosenImage {
+    repository: Option<String>,
+    tag: Option<String>,
+}
+
+fn chosen_image(configuration: &str) -> Result<ChosenImage> {
     let document = parsed(configuration)?;
     let field = |name| Some(document.pointer(&format!("/etcd/local/{name}"))?.as_str()?.to_owned());
-    Ok(["imageRepository", "imageTag"].map(field))
+    Ok(ChosenImage { repository: field("imageRepository"), tag: field("imageTag") })
 }
 
 fn with_image(configuration: &str, repository: Option<&str>, tag: Option<&str>) -> Result<String> {
@@ -109,7 +114,7 @@ fn with_etcds_image(configuration: &str, details: &Details) -> Result<String> {
 }
 
 fn names_core(configuration: &str, details: &Details) -> Result<bool> {
-    let [_repository, tag] = chosen_image(configuration)?;
+    let tag = chosen_image(configuration)?.tag;
     let is_recorded = |tag: &str| details.image.as_ref().is_some_and(|image| image.ends_with(tag));
     Ok(tag.is_some_and(|tag| tag.contains("metastore") || is_recorded(&format!(":{tag}"))))
 }
@@ -117,7 +122,9 @@ fn names_core(configuration: &str, details: &Details) -> Result<bool> {
 pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
     let configuration = cluster_configuration()?;
     if !names_core(&configuration, details)? {
-        [details.etcd_image_repository, details.etcd_image_tag] = chosen_image(&configuration)?;
+        let image = chosen_image(&configuration)?;
+        details.etcd_image_repository = image.repository;
+        details.etcd_image_tag = image.tag;
     }
     Ok(())
 }

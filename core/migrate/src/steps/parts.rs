@@ -143,8 +143,11 @@ pub(crate) fn check_metastore() -> Result<()> {
     let validation = metastore.validate()?;
     // The next restore replaces what a killed one has left.
     let is_interrupted = metastore.data.join(Name::Restoring).exists();
-    let of_data = validation.errors_of_data().filter(|_| !is_interrupted);
-    require_no_errors(validation.errors_of_settings().chain(of_data), SETTINGS_FILE)?;
+    let mut errors: Vec<_> = validation.errors_of_settings().collect();
+    if !is_interrupted {
+        errors.extend(validation.errors_of_data());
+    }
+    require_no_errors(errors.into_iter(), SETTINGS_FILE)?;
     require_no_store(metastore)?;
     require_existing_state(metastore)?;
     require_current_list(&host, metastore, "METASTORE_INITIAL_CLUSTER")
@@ -228,6 +231,7 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
         fail!("{source} is running; stop it, and export the leader again");
     }
     require_newer_than_log(file, metastore)?;
+
     let etcd = host.service(Server::Etcd)?;
     etcd_data::restore(tool, file, etcd, &all)?;
     // Debian starts an empty etcd when its package is installed.

@@ -32,10 +32,10 @@ impl Performer<'_> {
             Action::RecordHalt => {
                 let Some(record) = &mut self.record else { return Ok(()) };
                 record.is_halted = true;
-                records::save(record).or_else(|failure| {
+                if let Err(failure) = records::save(record) {
                     say(&format!("metastore is stopped, but: {}", failure.reason));
-                    Ok(())
-                })
+                }
+                Ok(())
             }
             Action::Rehearse(direction) => {
                 let details = self.record.take().map(|record| record.details).unwrap_or_default();
@@ -96,11 +96,11 @@ impl Performer<'_> {
         }
         self.host.start(server)?;
         say(&format!("Started {server}."));
-        let (all, own) = match server == record.direction.target() {
-            true => (&record.targets, &record.target_name),
-            false => (&record.sources, &record.name),
-        };
-        health::wait_for_start(self.host, server, all, own)
+        if server == record.direction.target() {
+            health::wait_for_start(self.host, server, &record.targets, &record.target_name)
+        } else {
+            health::wait_for_start(self.host, server, &record.sources, &record.name)
+        }
     }
 
     fn convert(&self) -> Result<()> {
@@ -178,10 +178,10 @@ impl Performer<'_> {
         let mut ids = Vec::new();
         wait_until(|| {
             ids = etcd_cluster_ids(&others, &self.host.services());
-            Ok(match ids.is_empty() {
-                true => Progress::Waiting("etcd responds on no other member".to_owned()),
-                false => Progress::Done,
-            })
+            if ids.is_empty() {
+                return Ok(Progress::Waiting("etcd responds on no other member".to_owned()));
+            }
+            Ok(Progress::Done)
         })?;
         Ok(ids)
     }

@@ -54,11 +54,12 @@ fn first_purged<'p>(purged: &Path, needed: &'p [PathBuf]) -> Result<Option<&'p P
 /// Whether the way to `path` leads through one of these directories, links or files.
 fn depends_on(path: &Path, doomed: &BTreeSet<FileId>, links_left: u32) -> bool {
     path.ancestors().any(|part| {
-        let is_doomed =
-            part.symlink_metadata().is_ok_and(|file| doomed.contains(&files::id(&file)));
-        let target = part.read_link().ok().filter(|_| links_left > 0);
+        if part.symlink_metadata().is_ok_and(|file| doomed.contains(&files::id(&file))) {
+            return true;
+        }
+        let Ok(target) = part.read_link() else { return false };
         let parent = part.parent().unwrap_or(part);
-        is_doomed || target.is_some_and(|to| depends_on(&parent.join(to), doomed, links_left - 1))
+        links_left > 0 && depends_on(&parent.join(target), doomed, links_left - 1)
     })
 }
 

@@ -119,7 +119,8 @@ impl Rehearsal<'_> {
         let others = look_at_members(&members::without(&view.members, name), &self.host.services());
         self.problems.extend(obstacles(self.record.direction, &view, &others));
         // A start waits until it finds its own member there.
-        if let Some(own) = members::named(&view.members, name).filter(|_| !others.is_empty())
+        if !others.is_empty()
+            && let Some(own) = members::named(&view.members, name)
             && let Seen::Unknown(cause) = look_at_self(own, source)
         {
             self.problem(format!("this host cannot reach its own peer URL: {cause}"));
@@ -130,9 +131,10 @@ impl Rehearsal<'_> {
         self.record.sources = view.members;
         client.view()?;
         for alarm in client.alarms()? {
-            match alarm.contains("CORRUPT") {
-                true => self.problem(format!("the cluster reports {alarm}; repair it first")),
-                false => self.notes.push(format!("this alarm is not carried over: {alarm}")),
+            if alarm.contains("CORRUPT") {
+                self.problem(format!("the cluster reports {alarm}; repair it first"));
+            } else {
+                self.notes.push(format!("this alarm is not carried over: {alarm}"));
             }
         }
         self.client = Some(client);
@@ -151,6 +153,7 @@ impl Rehearsal<'_> {
         {
             self.problem(format!("in {}, {}; move it away", etcd.data.display(), foreign.reason));
         }
+
         let configured;
         let metastore = match self.host.route {
             Route::OwnUnits => {
@@ -173,6 +176,7 @@ impl Rehearsal<'_> {
                 &configured
             }
         };
+
         if metastore.settings.member.force_new_cluster > 0 {
             self.problem(format!("{} has --force-new-cluster; remove it", metastore.label));
         }
@@ -193,7 +197,8 @@ impl Rehearsal<'_> {
             ));
         }
         let is_ignored = |warning: &&Finding| !warning.variable.starts_with("METASTORE_");
-        self.note_warnings(&Vec::from_iter(etcd.warnings.iter().filter(is_ignored).cloned()));
+        let ignored: Vec<_> = etcd.warnings.iter().filter(is_ignored).cloned().collect();
+        self.note_warnings(&ignored);
         self.notes.push(
             "the cluster and its members get new ids, leases begin their full time again, and \
              clients log in again"
@@ -228,6 +233,7 @@ impl Rehearsal<'_> {
         if before.data.join(Name::Restoring).exists() {
             set_own_store_aside(before)?;
         }
+
         // etcd ignores its own values of these once it has data, so they may be outdated.
         let mut actual = BTreeMap::from([(INITIAL_CLUSTER, members::listed(&self.record.sources))]);
         if let Some(own) = members::named(&self.record.sources, &self.record.name) {
@@ -237,6 +243,7 @@ impl Rehearsal<'_> {
         if etcd.errors.is_empty() {
             settings::copy(etcd, before, actual)?;
         }
+
         let metastore = Service::of_unit(CORE)?;
         metastore.create_directory(&metastore.data)?;
         if etcd.errors.is_empty() {
@@ -251,7 +258,8 @@ impl Rehearsal<'_> {
                 "{sidecar} is in use; change METASTORE_SIDECAR_LISTEN in {SETTINGS_FILE}"
             ));
         }
-        let volume = |path: &Path| path.metadata().ok().map(|directory| files::id(&directory).0);
+        let volume =
+            |path: &Path| path.metadata().ok().map(|directory| files::id(&directory).device);
         if volume(&etcd.data) != volume(&metastore.data) {
             self.notes.push(format!(
                 "the data moves from the disk of {} to the disk of {}. To keep etcd's disk, see \
@@ -356,7 +364,10 @@ impl Rehearsal<'_> {
 
     fn restore_a_snapshot(&mut self, tool: &str, etcd: &Service) -> Result<()> {
         let is_listed = members::named(&self.record.targets, &self.record.target_name).is_some();
-        let Some(client) = self.client.as_ref().filter(|_| is_listed) else { return Ok(()) };
+        if !is_listed {
+            return Ok(());
+        }
+        let Some(client) = &self.client else { return Ok(()) };
         etcd.create_directory(&etcd.data)?;
         let snapshot = files::new_scratch(&etcd.data)?.join("snapshot.db");
         let bytes = client.save_snapshot(&snapshot)?;

@@ -13,8 +13,10 @@ use crate::rules::{
 
 pub(crate) fn run(request: &Request) -> Result<()> {
     let is_undo_stop = request.step == Step::UndoStop;
-    let stored =
-        records::load().or_else(|error| if is_undo_stop { Ok(None) } else { Err(error) })?;
+    let stored = match records::load() {
+        Err(_unreadable) if is_undo_stop => None,
+        loaded => loaded?,
+    };
     // A kill may have come between a change of the drop-in and its reload.
     if stored
         .as_ref()
@@ -22,6 +24,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     {
         systemd::systemctl(&["daemon-reload"])?;
     }
+
     let mut host = Host::detect(stored.as_ref());
     let mut facts = local_facts(&host, stored.clone())?;
     if !is_undo_stop {
@@ -34,6 +37,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     if request.route.is_some_and(|route| route != Route::Kubeadm) && host.route == Route::Kubeadm {
         fail!("etcd runs as a static Pod on this host; add --kubeadm IMAGE");
     }
+
     let actions = decide(request.step, &facts)?;
     if actions.is_empty() {
         say(&format!("`{}` has nothing to do on this host.", request.step.command()));
@@ -41,12 +45,18 @@ pub(crate) fn run(request: &Request) -> Result<()> {
         host = Host::new(route, None);
     }
     let mut performer = Performer { host: &host, request, record: facts.record };
-    actions.into_iter().try_for_each(|action| performer.perform(action))?;
+    for action in actions {
+        performer.perform(action)?;
+    }
+
     if is_undo_stop {
         say("When all members of metastore are stopped, run `metastore-migrate undo start`.");
     }
-    if let Err(refusal) = current_facts().map(|facts| say_what_is_next(&facts)) {
-        say(&format!("The step is done, but the next one is unknown: {}", refusal.reason));
+    match current_facts() {
+        Ok(facts) => say_what_is_next(&facts),
+        Err(refusal) => {
+            say(&format!("The step is done, but the next one is unknown: {}", refusal.reason));
+        }
     }
     Ok(())
 }
@@ -149,7 +159,8 @@ fn describe(record: &Record, facts: &Facts) {
     if (Stage::Prepared..Stage::Started).contains(&record.stage) {
         say(&Order::of(&record.sources).to_string());
     }
-    for other in if record.stage == Stage::Started { &facts.targets } else { &facts.sources } {
+    let others = if record.stage == Stage::Started { &facts.targets } else { &facts.sources };
+    for other in others {
         say(&match &other.seen {
             Seen::Runs(server) => format!("{} runs {server}.", other.name),
             Seen::Unknown(cause) => format!("{} cannot be checked: {cause}", other.name),

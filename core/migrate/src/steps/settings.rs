@@ -33,7 +33,7 @@ fn chosen(service: &Service) -> Values {
 
 /// A value that the file already has stays, unless `actual` has one: those describe the cluster.
 pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Result<()> {
-    let own = chosen(metastore);
+    let present = chosen(metastore);
     let mut added = chosen(etcd);
     added.insert(STATE, "existing".to_owned());
     added.retain(|name, value| {
@@ -41,13 +41,13 @@ pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Resul
         if LEFT_OUT.contains(&short) || short.starts_with("DEFAULT_") || actual.contains_key(name) {
             return false;
         }
-        let Some(kept) = own.get(name) else { return true };
+        let Some(kept) = present.get(name) else { return true };
         if kept != value && !kept.contains(COPIES) {
             say(&format!("{name} remains as it is in {SETTINGS_FILE}, although etcd's differs."));
         }
         false
     });
-    added.extend(actual.into_iter().filter(|(name, value)| own.get(name) != Some(value)));
+    added.extend(actual.into_iter().filter(|(name, value)| present.get(name) != Some(value)));
     if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\'', '\n'])) {
         fail!("cannot copy {name}; add it to {SETTINGS_FILE}");
     }
@@ -81,7 +81,7 @@ fn files_of(name: &str, value: &str) -> Vec<(String, String)> {
         return keys.map(|(option, path)| (format!("jwt-{option}"), path.to_owned())).collect();
     }
     let copy = name.trim_start_matches("METASTORE_").to_lowercase().replace('_', "-");
-    Vec::from_iter(name.ends_with("_FILE").then(|| (copy, value.to_owned())))
+    if name.ends_with("_FILE") { vec![(copy, value.to_owned())] } else { Vec::new() }
 }
 
 fn stays_readable(etcd: &Service, path: &str) -> bool {

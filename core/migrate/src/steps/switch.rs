@@ -50,8 +50,8 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     let is_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
     files::set_aside(&etcd.data, |name| {
         name == OLD_MEMBER
-            || is_restored && name == Name::EtcdMember.as_str()
-            || is_half_moved && is_data(name)
+            || (is_restored && name == Name::EtcdMember.as_str())
+            || (is_half_moved && is_data(name))
     })?;
     if !has_store(&metastore.data) {
         if files::is_setting_aside(&metastore.data) {

@@ -41,10 +41,12 @@ pub use space::quota::Quota;
 pub use space::scratch::Scratch;
 pub use space::transfer_cost::TransferCost;
 pub use status::delays::Late;
-pub use status::quotas::Sum;
+pub use status::quotas::{Listed, Sum};
 pub use status::reservations::{Level, Measured, SpaceReservations};
 pub use status::scale::Drain;
-pub use status::{MemberState, MemberStatus, Operation, Phase, Unfit, Waiting, Withheld};
+pub use status::{
+    DiskCall, MemberState, MemberStatus, Operation, Phase, ReplayProgress, Unfit, Waiting, Withheld,
+};
 pub use step::job::Job;
 pub use step::replica::Replica;
 pub use timing::stages::Replicated;

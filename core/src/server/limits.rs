@@ -10,7 +10,7 @@ use rustix::thread::transparent_huge_pages_are_disabled;
 
 use crate::cgroup::{self, ONE_CPU};
 use crate::replica::MemberStatus;
-use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_FILES};
+use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_TABLES_MAX, OPEN_TABLES_MIN};
 
 /// Below this limit of open files there is a warning: each client needs one.
 const OPEN_FILES_MIN: u64 = 8192;
@@ -159,10 +159,9 @@ pub(super) fn store_budget(settings: &Settings) -> Budget {
 
 /// The most table files that stay open in a process with this limit of open files.
 fn table_files(limit: u64) -> u16 {
-    let (usual_min, most) = OPEN_FILES;
     let share = limit / TABLE_FILES_SHARE;
-    let least = (2 * share).clamp(TABLE_FILES_MIN, usual_min.into());
-    share.clamp(least, most.into()) as u16
+    let least = (2 * share).clamp(TABLE_FILES_MIN, OPEN_TABLES_MIN.into());
+    share.clamp(least, OPEN_TABLES_MAX.into()) as u16
 }
 
 fn store_files(limit: u64) -> u64 {

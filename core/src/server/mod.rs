@@ -88,5 +88,5 @@ mod threads;
 pub use net::authority::rewriter::Rewriter;
 pub use run::run;
 pub use signals::on_stop_signal;
-pub use standby::follow_warnings;
+pub use standby::{DataRole, follow_warnings};
 pub use start::explain::{explain_start, start_warnings};

@@ -28,7 +28,7 @@ use crate::replica::{
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{Directory, Environment, Identity, Incarnation, Name};
 use crate::store::engine::leftovers;
-use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks::{OpenMode, RocksEngine};
 use crate::store::snapshot::{Incoming, origin};
 use crate::store::{Applied, Store};
 
@@ -374,7 +374,7 @@ pub(super) fn create(
 
 /// Reads the applied entry and the cluster's members from the store in `state`.
 pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Member>), Fault> {
-    let engine = RocksEngine::open_within(state, false, store_budget(settings))?;
+    let engine = RocksEngine::open_within(state, OpenMode::Existing, store_budget(settings))?;
     let recovered = Store::new(Arc::new(engine)).recover()?;
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
 }
@@ -423,7 +423,8 @@ pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
             return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
         }
     }
-    let engine = RocksEngine::open_within(&directory.state(), false, store_budget(settings))?;
+    let engine =
+        RocksEngine::open_within(&directory.state(), OpenMode::Existing, store_budget(settings))?;
     let log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
     Ok((Store::new(Arc::new(engine)), log))
 }
@@ -431,7 +432,8 @@ pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
 /// Creates an empty store and an empty log.
 fn create_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
     let Opening { settings, directory, ballast, .. } = opening;
-    let engine = RocksEngine::open_within(&directory.state(), true, store_budget(settings))?;
+    let engine =
+        RocksEngine::open_within(&directory.state(), OpenMode::Create, store_budget(settings))?;
     // See `FIRST_BASE`: the log does not begin with index 1.
     let base = LogPosition { index: FIRST_BASE.index, term: FIRST_BASE.term };
     let log = FileLog::create(&directory.log(), base, Arc::clone(ballast))?;

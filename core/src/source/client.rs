@@ -91,6 +91,20 @@ pub struct Hashed {
     pub compacted: i64,
 }
 
+/// The time to live of a lease, in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaseTime {
+    pub granted: i64,
+    pub left: i64,
+}
+
+impl LeaseTime {
+    /// A lease that has all of its time left.
+    pub const fn full(granted: i64) -> Self {
+        Self { granted, left: granted }
+    }
+}
+
 impl SourceClient {
     /// Connects, logs in, and asks for the id of the cluster.
     pub async fn connect(url: &str, access: &Access) -> Result<Self, SourceError> {
@@ -198,16 +212,17 @@ impl SourceClient {
 
     /// The granted time to live in seconds; `None` if the lease does not exist.
     pub async fn granted_ttl(&self, id: i64) -> Result<Option<i64>, SourceError> {
-        Ok(self.time_to_live(id).await?.map(|(granted, _left)| granted))
+        Ok(self.time_to_live(id).await?.map(|time| time.granted))
     }
 
-    /// The granted and the remaining seconds; `None` if the lease does not exist.
-    pub async fn time_to_live(&self, id: i64) -> Result<Option<(i64, i64)>, SourceError> {
+    /// Returns `None` if the lease does not exist.
+    pub async fn time_to_live(&self, id: i64) -> Result<Option<LeaseTime>, SourceError> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let send =
             async |channel, request| LeaseClient::new(channel).lease_time_to_live(request).await;
         let lease = self.call(TIMEOUT, request, send).await?;
-        Ok((lease.granted_ttl > 0).then_some((lease.granted_ttl, lease.ttl)))
+        let time = LeaseTime { granted: lease.granted_ttl, left: lease.ttl };
+        Ok((time.granted > 0).then_some(time))
     }
 
     /// The hash at the member's newest revision.
@@ -306,7 +321,10 @@ impl SourceClient {
             Err(status) => match CallFailure::of(&status) {
                 CallFailure::Refused(Refusal::AuthIsOff) => None,
                 _ => {
-                    return Err(with_cause(self.explain(&status), invisible_in_password(&password)));
+                    return Err(with_cause(
+                        self.explain(&status),
+                        invisible_in_password(&password),
+                    ));
                 }
             },
         };

@@ -40,6 +40,13 @@ pub enum Connected {
     Failed,
 }
 
+/// The requests that a connection is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Traffic {
+    Renewals,
+    OtherRequests,
+}
+
 impl Connected {
     pub fn is_to(&self, source: &Arc<SourceClient>) -> bool {
         matches!(self, Self::To(current) if Arc::ptr_eq(current, source))
@@ -80,9 +87,9 @@ impl Link {
         self.renewing.borrow().is_to(source)
     }
 
-    /// Returns when renewals, or the other requests, no longer use this connection.
-    pub async fn until_given_up(&self, source: &Arc<SourceClient>, is_for_renewals: bool) {
-        drop(self.subscribe(is_for_renewals).wait_for(|now| !now.is_to(source)).await);
+    /// Returns when this traffic no longer uses this connection.
+    pub async fn until_given_up(&self, source: &Arc<SourceClient>, traffic: Traffic) {
+        drop(self.subscribe(traffic).wait_for(|now| !now.is_to(source)).await);
     }
 
     /// Returns when renewals no longer use this connection.
@@ -98,8 +105,11 @@ impl Link {
         matches!(*self.connected.borrow(), Connected::Failed)
     }
 
-    pub fn subscribe(&self, is_for_renewals: bool) -> watch::Receiver<Connected> {
-        if is_for_renewals { self.renewing.subscribe() } else { self.connected.subscribe() }
+    pub fn subscribe(&self, traffic: Traffic) -> watch::Receiver<Connected> {
+        match traffic {
+            Traffic::Renewals => self.renewing.subscribe(),
+            Traffic::OtherRequests => self.connected.subscribe(),
+        }
     }
 
     /// Renews a lease. That it has ended counts only once the source's history is verified: the

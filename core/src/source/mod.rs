@@ -19,11 +19,11 @@ mod snapshot;
 mod take_over;
 mod watch;
 
-pub use client::{ANY_KEY, AuthStatus, Hashed, Past, SourceClient, Token};
+pub use client::{ANY_KEY, AuthStatus, Hashed, LeaseTime, Past, SourceClient, Token};
 pub use connect::Access;
 pub use error::{SourceError, Unchanged};
 pub use limits::Space;
-pub use link::{Connected, Link};
+pub use link::{Connected, Link, Traffic};
 pub use raw::framed;
 pub use relay::{Incoming, Unanswered, take_header};
 pub use snapshot::Download;

@@ -8,7 +8,7 @@ use metastore_domain::{KeyRange, Machine, Mutation};
 
 use super::columns::{META_HAS_USERS, META_LEVEL, META_STANDBY};
 use super::engine::memory::MemoryEngine;
-use super::read::users::digest;
+use super::read::users::{Digest, digest};
 use super::{Applied, Batch, Column, Store};
 
 const SWITCH: &[u8] = b"auth/switch";
@@ -135,8 +135,8 @@ fn a_damaged_or_missing_row_stops_the_member() {
 fn the_digest_tells_other_permissions_apart() {
     let of = |store: &Store| digest(store.engine().newest()).unwrap();
     let (store, _auth) = with_users();
-    let (changes, sum) = of(&store);
+    let Digest { changes, sum } = of(&store);
     change(&store, b"auth/role/r", Some(b""));
-    assert!(of(&store).0 == changes && of(&store).1 != sum);
-    assert_eq!(of(&empty()), (0, 0));
+    assert!(of(&store).changes == changes && of(&store).sum != sum);
+    assert_eq!(of(&empty()), Digest { changes: 0, sum: 0 });
 }

@@ -60,7 +60,7 @@ pub use settings::follow::{FollowSettings, Login, source_urls};
 pub use settings::http::{Allowed, HttpSettings};
 pub use settings::leader::{LeaderSettings, Priority};
 pub use settings::log::{LogOutput, LogRotation, LogSettings};
-pub use settings::pod::PodSettings;
+pub use settings::pod::{PodSettings, RecoverFrom};
 pub use settings::quotas::{PrefixQuota, QuotaSettings};
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::restore::RestoreSettings;

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use metastore_core::store::engine::rocks::RocksEngine;
+use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
 use metastore_core::store::{Batch, Column, Engine};
 use metastore_tests::client::numbered;
 use metastore_tests::client::requests::{prefix, put};
@@ -171,7 +171,7 @@ async fn a_member_whose_compaction_finds_damage_installs_a_snapshot() {
     flip(&table_of(members.cores[0].data(), "latest"));
     // A second table that overlaps the first one, with the same rows: RocksDB merges the two.
     let state = members.cores[0].data().join("state");
-    let engine = RocksEngine::open(&state, false, 1 << 20).unwrap();
+    let engine = RocksEngine::open(&state, OpenMode::Existing, 1 << 20).unwrap();
     let mut batch = Batch::default();
     for key in [numbered("s", 0), numbered("v", VALUES - 1)] {
         let row = engine.newest().get(Column::Latest, &key).unwrap().unwrap();

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use metastore_core::store::columns::Column;
-use metastore_core::store::engine::rocks::RocksEngine;
+use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
 use metastore_core::store::{Batch, Engine};
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::http;
@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 /// Changes the value of a key in a member's store.
 fn alter(data: &Path, key: &str) {
-    let engine = RocksEngine::open(&data.join("state"), false, 1 << 20).unwrap();
+    let engine = RocksEngine::open(&data.join("state"), OpenMode::Existing, 1 << 20).unwrap();
     let row = engine.newest().get(Column::Latest, key.as_bytes()).unwrap();
     let mut row = row.expect("the key is there").to_vec();
     *row.last_mut().unwrap() ^= 1;

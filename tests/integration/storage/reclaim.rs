@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use metastore_core::store::codec::{encode_position, escape_key};
 use metastore_core::store::engine::memory::MemoryEngine;
-use metastore_core::store::engine::rocks::RocksEngine;
+use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
 use metastore_core::store::{Applied, Batch, Column, Store, Thoroughness};
 use metastore_domain::{Machine, Revision};
 use metastore_tests::data::Values;
@@ -32,7 +32,9 @@ fn compact(store: &Store, compacted: i64, newest: i64, bytes: i64) -> bool {
 #[test]
 fn history_is_written_again_only_when_half_of_it_goes() {
     let directory = tempfile::tempdir().unwrap();
-    let store = Store::new(Arc::new(RocksEngine::open(directory.path(), true, 1 << 20).unwrap()));
+    let store = Store::new(Arc::new(
+        RocksEngine::open(directory.path(), OpenMode::Create, 1 << 20).unwrap(),
+    ));
     // Four files that overlap.
     for first in 1..=4 {
         let mut batch = Batch::default();
@@ -53,7 +55,7 @@ fn history_is_written_again_only_when_half_of_it_goes() {
 fn files_with_a_few_values_that_stay_are_merged() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
-    let store = Store::new(Arc::new(RocksEngine::open(&state, true, 1 << 20).unwrap()));
+    let store = Store::new(Arc::new(RocksEngine::open(&state, OpenMode::Create, 1 << 20).unwrap()));
     let values = Values::of(VALUE_BYTES);
     // Of each ten values, one is never overwritten.
     for file in 0..40 {
@@ -79,10 +81,9 @@ fn files_with_a_few_values_that_stay_are_merged() {
 #[test]
 fn the_rows_of_each_file_are_known_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let open = |is_new| {
-        Store::new(Arc::new(RocksEngine::open(directory.path(), is_new, 1 << 20).unwrap()))
-    };
-    let store = open(true);
+    let open =
+        |mode| Store::new(Arc::new(RocksEngine::open(directory.path(), mode, 1 << 20).unwrap()));
+    let store = open(OpenMode::Create);
     let values = Values::of(VALUE_BYTES / 2);
     // More files than RocksDB looks at. Half of each value compresses away.
     for file in 0..30 {
@@ -95,7 +96,7 @@ fn the_rows_of_each_file_are_known_after_a_restart() {
         store.engine().flush().unwrap();
     }
     drop(store);
-    let files = open(false).engine().files(Column::Values).unwrap();
+    let files = open(OpenMode::Existing).engine().files(Column::Values).unwrap();
     let rows: Vec<_> = files.iter().map(|file| file.rows).collect();
     assert!(rows.len() == 30 && rows.iter().all(|rows| (50..=70).contains(rows)), "{rows:?}");
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use metastore_core::store::columns::Column;
-use metastore_core::store::engine::rocks::RocksEngine;
+use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
 use metastore_core::store::{Batch, Engine};
 use metastore_tests::bucket::LIMIT;
 use metastore_tests::data::{manifest_bytes, tables};
@@ -14,7 +14,7 @@ const KEYS: usize = 60;
 
 /// Stores the row of each key in a file of its own.
 fn split(data: &Path, keys: &[String]) {
-    let engine = RocksEngine::open(&data.join("state"), false, 1 << 20).unwrap();
+    let engine = RocksEngine::open(&data.join("state"), OpenMode::Existing, 1 << 20).unwrap();
     let row = |key: &String| engine.newest().get(Column::Latest, key.as_bytes()).unwrap().unwrap();
     let rows: Vec<_> = keys.iter().map(row).collect();
     let mut deletes = Batch::default();

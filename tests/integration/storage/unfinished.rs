@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use metastore_core::api::etcd::convert;
-use metastore_core::store::engine::rocks::RocksEngine;
+use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
 use metastore_core::store::snapshot::has_unfinished_change;
 use metastore_core::store::{Batch, Engine, Store};
 use metastore_domain::auth::Caller;
@@ -39,7 +39,8 @@ impl Spill for EarlyRows<'_> {
 }
 
 fn begin_to_apply(core: &Core, request: pb::TxnRequest, revision: i64) {
-    let engine = RocksEngine::open(&core.data().join("state"), false, 1 << 20).unwrap();
+    let engine =
+        RocksEngine::open(&core.data().join("state"), OpenMode::Existing, 1 << 20).unwrap();
     let store = Store::new(Arc::new(engine));
     let mut machine = store.recover().unwrap().machine;
     let rows = store.newest();
@@ -97,7 +98,8 @@ async fn the_early_rows_of_a_large_delete_without_its_entry_are_refused() {
     let ended = None;
     let event = LoggedEvent { at, key, is_delete: true, dead_rows: 0, dead_bytes: 0, ended };
     batch.add(&Mutation::LogEvent(event));
-    let engine = RocksEngine::open(&core.data().join("state"), false, 1 << 20).unwrap();
+    let engine =
+        RocksEngine::open(&core.data().join("state"), OpenMode::Existing, 1 << 20).unwrap();
     engine.write(&batch).and_then(|()| engine.flush()).unwrap();
     drop(engine);
     site.assert_refused(core.data(), &[], 65, "in the middle of a large delete").await;
@@ -117,7 +119,7 @@ async fn no_checkpoint_has_a_part_of_a_large_delete() {
     let held = stream.get_mut().message().await.unwrap().unwrap();
     let state = copy.path().join("state");
     copy_directory(Path::new(&held.directory), &state);
-    let engine = RocksEngine::open(&state, false, 1 << 20).unwrap();
+    let engine = RocksEngine::open(&state, OpenMode::Existing, 1 << 20).unwrap();
     assert!(!has_unfinished_change(engine.newest()).unwrap(), "{} keys", held.keys);
     deleting.abort();
 }

@@ -8,7 +8,7 @@ use metastore_messages::admin as pb;
 
 use crate::api::facts;
 use crate::clock;
-use crate::replica::{MemberStatus, Operation, Phase, Role};
+use crate::replica::{DiskCall, MemberStatus, Operation, Phase, ReplayProgress, Role};
 
 /// Identifies this process. Known before the store is open.
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ pub fn observe(
         history: Some(history(status)),
         disk: Some(pb::Disk {
             logical_bytes: status.logical_bytes(),
-            history_bytes: Some(status.history_bytes().0),
+            history_bytes: Some(status.kept_history_bytes()),
             physical_bytes: physical,
             quota_bytes: status.quota_bytes(),
             writable: status.state().is_writable,
@@ -79,7 +79,7 @@ fn process_of(status: &MemberStatus, process: &Process) -> pb::Process {
         Phase::Migrating => pb::Phase::Migrating,
         Phase::Restoring => pb::Phase::Restoring,
     };
-    let (done, total) = status.replay();
+    let ReplayProgress { done, total } = status.replay();
     pb::Process {
         boot_id: process.boot,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -164,9 +164,11 @@ fn operations(status: &MemberStatus) -> Vec<pb::LongOperation> {
 fn liveness(status: &MemberStatus) -> pb::Liveness {
     let now = clock::monotonic_ms();
     let age = |at: i64| (now - at).max(0).cast_unsigned();
-    let (ticked_at, applied_at) = status.moved_at();
-    let (local_read_ok, local_read_at) = status.local_read();
-    let (operation, since_us) = status.operation();
+    let ticked_at = status.ticked_at();
+    let applied_at = status.applied_at();
+    let local_read_ok = status.is_local_read_ok();
+    let local_read_at = status.local_read_at();
+    let DiskCall { operation, since_us } = status.disk_call();
     let has_work = status.commit_index() > status.applied_index();
     pb::Liveness {
         tick_age_ms: age(ticked_at),

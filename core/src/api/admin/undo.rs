@@ -175,8 +175,8 @@ async fn write(
     };
     let propose = |(key, is_put, command, reservation)| async move {
         let options = ProposeOptions { in_prefixes: Some(reservation), ..AS_MEMBER };
-        let (applied, revision) = worker.propose(command, options).await.map_err(fail).ok()?;
-        Some((key, is_put, applied, revision))
+        let executed = worker.propose(command, options).await.map_err(fail).ok()?;
+        Some((key, is_put, executed.response, executed.revision))
     };
     let writes = stream::iter(writes).take_while(|_| future::ready(failure.get().is_none()));
     let mut outcomes = writes.filter_map(admit).map(propose).buffered(IN_FLIGHT).boxed();

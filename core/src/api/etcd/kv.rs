@@ -173,9 +173,8 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse,
         return Ok(EncodedResponse::of(&pb::PutResponse { header: Some(header), prev_kv: None }));
     };
     let rows = StoredRows::of_put(previous.as_ref());
-    let fill = move |builder: &mut _, reader: &_| {
-        responses::put(builder, (reader, &kept), previous, header)
-    };
+    let fill =
+        move |builder: &mut _, reader: &_| responses::put(builder, reader, &kept, previous, header);
     applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
 }
 
@@ -207,7 +206,7 @@ pub async fn delete(
     let header = header::at(context, revision);
     let rows = deleted.stored_rows();
     let fill = move |builder: &mut _, reader: &_| {
-        responses::deleted(builder, (reader, &kept), deleted, header)
+        responses::deleted(builder, reader, &kept, deleted, header)
     };
     applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
 }
@@ -238,9 +237,8 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
         }
     };
     let rows = response.stored_rows();
-    let fill = move |builder: &mut _, reader: &_| {
-        responses::txn(builder, (reader, &kept), response, header)
-    };
+    let fill =
+        move |builder: &mut _, reader: &_| responses::txn(builder, reader, &kept, response, header);
     let response = respond(&call, &context.admission.read_pools.txns, rows, fill).await;
     if is_read { response } else { applied(response) }
 }

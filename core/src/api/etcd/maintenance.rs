@@ -106,8 +106,8 @@ fn listed(replica: &ReplicaHandles, kind: WireAlarm) -> Vec<Alarm> {
 }
 
 async fn propose(call: &Call, command: Command) -> Result<Vec<Alarm>, Status> {
-    match call.propose(command).await? {
-        (Response::Alarms(alarms), _) => Ok(alarms),
+    match call.propose(command).await?.response {
+        Response::Alarms(alarms) => Ok(alarms),
         _ => Err(status::unexpected()),
     }
 }

@@ -38,7 +38,8 @@ pub fn range(
 /// The response to a put. `kept` keeps the replaced version readable; it was made before the put.
 pub fn put(
     builder: &mut ResponseBuilder,
-    (reader, kept): (&Reader, &Kept),
+    reader: &Reader,
+    kept: &Kept,
     previous: Option<KeyValue>,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
@@ -54,7 +55,8 @@ pub fn put(
 /// The response to a delete. `kept` keeps the deleted rows readable; it was made before the delete.
 pub fn deleted(
     builder: &mut ResponseBuilder,
-    (reader, kept): (&Reader, &Kept),
+    reader: &Reader,
+    kept: &Kept,
     deleted: Deleted,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
@@ -70,14 +72,15 @@ pub fn deleted(
 /// before the transaction.
 pub fn txn(
     builder: &mut ResponseBuilder,
-    rows: (&Reader, &Kept),
+    reader: &Reader,
+    kept: &Kept,
     response: TxnResponse,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
     let TxnResponse { succeeded, results } = response;
     builder.put(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
     for outcome in results {
-        builder.message(RESPONSES_TAG, |builder| operation(builder, rows, outcome))?;
+        builder.message(RESPONSES_TAG, |builder| operation(builder, reader, kept, outcome))?;
     }
     Ok(())
 }
@@ -85,10 +88,10 @@ pub fn txn(
 /// The response to one operation of a transaction. Its header has only the revision.
 fn operation(
     builder: &mut ResponseBuilder,
-    rows: (&Reader, &Kept),
+    reader: &Reader,
+    kept: &Kept,
     outcome: OperationOutcome,
 ) -> Result<(), Unreadable> {
-    let (reader, kept) = rows;
     let header = pb::ResponseHeader { revision: outcome.revision, ..Default::default() };
     match outcome.response {
         OperationResponse::Range(at) => {
@@ -96,15 +99,15 @@ fn operation(
             builder.message(RANGE_TAG, |builder| range(builder, &mut found, |_newest| header))
         }
         OperationResponse::Put { previous } => {
-            builder.message(PUT_TAG, |builder| put(builder, rows, previous, header))
+            builder.message(PUT_TAG, |builder| put(builder, reader, kept, previous, header))
         }
         OperationResponse::DeleteRange(outcome) => {
-            builder.message(DELETE_TAG, |builder| deleted(builder, rows, outcome, header))
+            builder.message(DELETE_TAG, |builder| deleted(builder, reader, kept, outcome, header))
         }
         OperationResponse::Txn(nested) => {
             // As in etcd, the header of a nested transaction has no revision either.
             let header = pb::ResponseHeader::default();
-            builder.message(TXN_TAG, |builder| txn(builder, rows, nested, header))
+            builder.message(TXN_TAG, |builder| txn(builder, reader, kept, nested, header))
         }
     }
 }

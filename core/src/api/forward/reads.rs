@@ -69,7 +69,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
             // A member that hangs, or has been fenced, does not respond.
             let outcome = tokio::select! {
                 outcome = call(SourceConnection::clone(&source)) => outcome,
-                () = link.until_given_up(&source, kind == Kind::Renewal) => continue,
+                () = link.until_given_up(&source, kind.traffic()) => continue,
                 () = worker.context.until(|state| state.standby.is_none()) => break,
             };
             if let Ok(response) = outcome {

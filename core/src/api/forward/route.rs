@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::api::status;
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
-use crate::source::{Connected, SourceClient};
+use crate::source::{Connected, SourceClient, Traffic};
 
 /// The pause before a request that has had no effect is sent again.
 pub(super) const RETRY: Duration = Duration::from_millis(20);
@@ -24,6 +24,15 @@ pub enum Kind {
     Renewal,
     Read,
     Write,
+}
+
+impl Kind {
+    pub(super) const fn traffic(self) -> Traffic {
+        match self {
+            Self::Renewal => Traffic::Renewals,
+            Self::Read | Self::Write => Traffic::OtherRequests,
+        }
+    }
 }
 
 /// Whether this is a standby that forwards nothing.
@@ -49,7 +58,7 @@ pub(super) async fn source(
     kind: Kind,
 ) -> Result<Option<SourceConnection>, Status> {
     let status = &worker.context.replica.status;
-    let mut link = worker.context.following.link.subscribe(kind == Kind::Renewal);
+    let mut link = worker.context.following.link.subscribe(kind.traffic());
     loop {
         let state = Arc::clone(&status.state());
         let Some(standby) = state.standby else { return Ok(None) };

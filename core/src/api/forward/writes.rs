@@ -57,7 +57,7 @@ impl Written {
 /// Checks the caller's rights, and executes a command in this cluster or at its source. It is not
 /// `async`, and the rare case is boxed, so that the future of a write stays small.
 pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Written, RequestError>> {
-    let here = |command| call.propose(command).map_ok(|(reply, rev)| Written::Here(reply, rev));
+    let here = |command| call.propose(command).map_ok(|it| Written::Here(it.response, it.revision));
     if !call.worker.context.settings().follow.forward {
         return Either::Left(here(command));
     }

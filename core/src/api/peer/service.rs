@@ -289,8 +289,9 @@ pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashRespons
     let origin = replica.status.state().origin;
     // The users are hashed first: the members begin at the same time, and end at different times.
     let hash = move || Ok((reader.auth_digest()?, reader.hash_kv(revision)?.0));
-    let ((auth_changes, auth_hash), hashed) =
-        context.admission.read_pools.hashes.read(None, hash).await?;
+    let (users, hashed) = context.admission.read_pools.hashes.read(None, hash).await?;
+    let auth_changes = users.changes;
+    let auth_hash = users.sum;
     let compacted = hashed.compacted;
     let hash = hashed.hash;
     Ok(pb::HashResponse { revision, compacted, hash, auth_changes, auth_hash, origin })

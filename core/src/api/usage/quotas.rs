@@ -8,7 +8,7 @@ use prometheus::{IntCounterVec, Opts};
 
 use super::metrics::{self, Gauge};
 use crate::clock;
-use crate::replica::MemberStatus;
+use crate::replica::{Listed, MemberStatus};
 
 const LABELS: [&str; 2] = ["prefix", "trial"];
 const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
@@ -44,12 +44,13 @@ pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
     let quota =
         |PrefixQuota { name, prefix, bytes, keys }| (prefix.into(), name, Limit { keys, bytes });
     let lists = [&settings.enforced, &settings.trial];
-    status.quotas.change(lists.map(|list| list.iter().cloned().map(quota).collect()));
+    let [enforced, trial] = lists.map(|list| list.iter().cloned().map(quota).collect());
+    status.quotas.change(enforced, trial);
 }
 
 pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
     let lists = status.quotas.lists();
-    let quotas = lists.all().map(|(is_trial, quota)| {
+    let quotas = lists.all().map(|Listed { quota, is_trial }| {
         let used = quota.sum.used();
         pb::PrefixQuota {
             prefix: quota.name.clone(),

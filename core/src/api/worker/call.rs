@@ -6,7 +6,6 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use metastore_domain::auth::{Caller, Need, Needs};
-use metastore_domain::effects::Response;
 use metastore_domain::rejection::AuthError;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::rpcs::Right;
@@ -16,7 +15,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::context::Context;
-use super::state::{ProposeOptions, Worker};
+use super::state::{Executed, ProposeOptions, Worker};
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::{Credentials, Remote};
 use crate::api::error::RequestError;
@@ -184,9 +183,8 @@ impl Call {
         self.authorize(request).await
     }
 
-    /// Checks the caller's rights, replicates a command and waits until it is applied. Returns its
-    /// response, and the newest revision at that moment.
-    pub async fn propose(&self, command: Command) -> Result<(Response, i64), RequestError> {
+    /// Checks the caller's rights, replicates a command and waits until it is applied.
+    pub async fn propose(&self, command: Command) -> Result<Executed, RequestError> {
         let caller = self.authorize_write(&command).await?;
         let is_about_users = matches!(command, Command::Auth(_));
         match self.worker.propose(command, ProposeOptions::for_call(&self.record, caller)).await {

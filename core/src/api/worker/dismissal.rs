@@ -27,7 +27,7 @@ impl Context {
         }
         let cause = if status.leader() == 0 {
             "there is no leader"
-        } else if !status.local_read().0 {
+        } else if !status.is_local_read_ok() {
             "the store cannot be read"
         } else if status.commit_index() > status.applied_index() {
             "committed entries are not applied yet"
@@ -183,7 +183,7 @@ impl Logged {
         let has_hung = replace(&mut self.disk, hangs);
         match (has_hung, hangs) {
             (false, true) => tracing::error!(
-                operation = status.operation().0.name(),
+                operation = status.disk_call().operation.name(),
                 "the disk of this member hangs; check the disk"
             ),
             (true, false) => tracing::info!("the disk answers again"),

@@ -45,7 +45,7 @@ fn is_overload(context: &Context) -> bool {
     let is_recent = |at_ms: i64| clock::monotonic_ms() - at_ms <= INTERVAL.as_millis() as i64;
     // A transaction that compares large ranges reads for a long time before it writes.
     let is_applying =
-        is_recent(status.moved_at().1) || status.operation().0 == Operation::StoreRead;
+        is_recent(status.applied_at()) || status.disk_call().operation == Operation::StoreRead;
     if is_applying && status.role() == Role::Leader {
         readiness.note_overload();
     }

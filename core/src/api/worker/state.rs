@@ -54,6 +54,14 @@ pub struct Worker {
     is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
+/// The result of a command that this member has applied.
+#[derive(Debug)]
+pub struct Executed {
+    pub response: Response,
+    /// The newest revision at that moment.
+    pub revision: i64,
+}
+
 /// The options of a proposal.
 #[derive(Debug)]
 pub struct ProposeOptions<'c> {
@@ -201,15 +209,15 @@ impl Worker {
         }
     }
 
-    /// Replicates a command, and waits until it is applied. Returns its response, and the newest
-    /// revision at that moment. Dropping the future withdraws the proposal.
+    /// Replicates a command, and waits until it is applied. Dropping the future withdraws the
+    /// proposal.
     ///
     /// A command for which there is no space is refused here, so that it takes no space in the log.
     pub async fn propose(
         &self,
         command: Command,
         mut options: ProposeOptions<'_>,
-    ) -> Result<(Response, i64), RequestError> {
+    ) -> Result<Executed, RequestError> {
         let ReplicaHandles { status, quota, .. } = &self.context.replica;
         if status.is_standby() && command.needs_primary() {
             return Err(Rejection::Standby.into());
@@ -290,7 +298,7 @@ impl Worker {
         command: Command,
         ProposeOptions { caller, call, deadline, in_prefixes }: ProposeOptions<'_>,
         needed: u64,
-    ) -> Result<(Response, i64), RequestError> {
+    ) -> Result<Executed, RequestError> {
         let context = &self.context;
         let replica = &context.replica;
         let metrics = &context.telemetry.metrics;
@@ -328,7 +336,7 @@ impl Worker {
                 if let Some(call) = call {
                     call.written(times);
                 }
-                return Ok((result?, revision));
+                return Ok(Executed { response: result?, revision });
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
             Ok(None) => Unavailable::Stopping,

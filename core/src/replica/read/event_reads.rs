@@ -21,7 +21,8 @@ impl Reader {
     /// Compactions after `hold` was made do not count while it lasts.
     pub fn events(
         &self,
-        (from, until): (i64, i64),
+        from: i64,
+        until: i64,
         pass: &Pass,
         hold: Option<&Hold>,
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,

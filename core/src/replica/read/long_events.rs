@@ -40,7 +40,7 @@ impl LongEvents {
     }
 
     /// The events from the position `first` to `last`, which an earlier read has returned.
-    pub fn between(&self, (first, last): (Revision, Revision)) -> Self {
+    pub fn between(&self, first: Revision, last: Revision) -> Self {
         Self { next: Some(first), last, ..self.clone() }
     }
 

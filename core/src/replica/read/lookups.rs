@@ -44,7 +44,7 @@ impl Reader {
     }
 
     /// The number of changes of users and roles, and a checksum of their stored rows.
-    pub fn auth_digest(&self) -> Result<(u64, u32), Fault> {
+    pub fn auth_digest(&self) -> Result<users::Digest, Fault> {
         self.report(users::digest(self.store.engine().snapshot().as_ref()))
     }
 

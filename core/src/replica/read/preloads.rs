@@ -51,7 +51,7 @@ impl Reader {
 
     /// Reads the events of the pass that are in `wanted`.
     pub fn load_events(&self, plan: &PassPlan, wanted: &BTreeMap<Revision, Wanted>) {
-        drop(self.events((plan.from, plan.until), &plan.pass, plan.hold.as_ref(), &mut |event| {
+        drop(self.events(plan.from, plan.until, &plan.pass, plan.hold.as_ref(), &mut |event| {
             wanted.get(&event.at).copied().unwrap_or(Wanted::No)
         }));
     }

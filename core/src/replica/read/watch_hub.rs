@@ -483,19 +483,15 @@ impl WatchHub {
         let next_of = |id| self.next_in(plan, id);
         let mut sharing = Sharing::new(&self.behind, &next_of);
         let mut skipped = 0;
-        let (events, revision) = reader.events(
-            (plan.from, plan.until),
-            &plan.pass,
-            plan.hold.as_ref(),
-            &mut |event| {
+        let (events, revision) =
+            reader.events(plan.from, plan.until, &plan.pass, plan.hold.as_ref(), &mut |event| {
                 let specs = sharing.groups(event.key, event.at.main).map(|(_, spec)| spec);
                 let wanted = Wanted::by(specs, event.is_delete);
                 if wanted == Wanted::No {
                     skipped += 1;
                 }
                 wanted
-            },
-        )?;
+            })?;
         let shares = sharing.shares(&events);
         Ok(CaughtUp { events, shares, revision, skipped, again: true, ..CaughtUp::default() })
     }

@@ -136,8 +136,9 @@ fn a_watcher_with_a_future_start_needs_no_pass() {
 #[test]
 fn a_part_of_a_long_revision_is_read_without_the_rest() {
     let (_hub, reader) = store_with((0..5000).map(|sub| Revision::new(2, sub)));
-    let span = (Revision::new(2, 3000), Revision::new(2, 3001));
-    let mut part = LongEvents::new(&reader, 2, None).between(span);
+    let first = Revision::new(2, 3000);
+    let last = Revision::new(2, 3001);
+    let mut part = LongEvents::new(&reader, 2, None).between(first, last);
     let mut read = 0;
     let events = part.read(256 << 10, &mut |_event| {
         read += 1;

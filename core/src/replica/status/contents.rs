@@ -11,7 +11,6 @@ use metastore_domain::cluster::member::Member;
 use metastore_domain::role::Standby;
 
 use super::MemberStatus;
-use super::numbers::Contents;
 
 /// The size of a store without keys, as clients see it.
 const EMPTY_BYTES: i64 = 4096;
@@ -37,10 +36,14 @@ impl MemberStatus {
         self.space.fits_all(self.contents.end_bytes.load(Ordering::Relaxed))
     }
 
-    /// Bytes of history that can be read, and of all history that was ever compacted.
-    pub fn history_bytes(&self) -> (i64, i64) {
-        let Contents { kept_bytes, compacted_bytes, .. } = &self.contents;
-        (kept_bytes.load(Ordering::Relaxed), compacted_bytes.load(Ordering::Relaxed))
+    /// Bytes of history that can be read.
+    pub fn kept_history_bytes(&self) -> i64 {
+        self.contents.kept_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of all history that was ever compacted.
+    pub fn compacted_history_bytes(&self) -> i64 {
+        self.contents.compacted_bytes.load(Ordering::Relaxed)
     }
 
     pub fn alarms(&self) -> Vec<Alarm> {

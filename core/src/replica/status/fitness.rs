@@ -67,13 +67,13 @@ impl MemberStatus {
 
     /// Whether a disk call that is under way has taken more than `limit_ms`.
     pub fn has_waited_for_disk(&self, limit_ms: i64) -> bool {
-        let (operation, since_us) = self.operation();
-        let limit_ms = match operation {
+        let call = self.disk_call();
+        let limit_ms = match call.operation {
             Operation::None => return false,
             Operation::StoreRead => limit_ms + READ_EXTRA_MS,
             _ => limit_ms,
         };
-        clock::monotonic_ms() - since_us / 1000 > limit_ms
+        clock::monotonic_ms() - call.since_us / 1000 > limit_ms
     }
 
     /// Returns `None` if this member serves data. Takes no lock, because each RPC calls it.

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use super::MemberStatus;
-use super::numbers::DiskCall;
+use super::numbers::SharedDiskCall;
 use crate::clock;
 
 /// A disk call that a thread is inside of.
@@ -32,50 +32,63 @@ impl Operation {
     }
 }
 
+/// The disk call that a thread is inside of, and when it began.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskCall {
+    pub operation: Operation,
+    /// Microseconds of the monotonic clock.
+    pub since_us: i64,
+}
+
 /// A consensus loop that has not ticked for 5 seconds counts as stalled.
 const STILL_MS: i64 = 5000;
 
 impl MemberStatus {
-    /// When the consensus loop last ticked, and when it last applied something, on the monotonic
-    /// clock.
-    pub fn moved_at(&self) -> (i64, i64) {
-        (self.ticked_at(), self.liveness.applied_at.load(Ordering::Relaxed))
-    }
-
-    pub(in crate::replica) fn ticked_at(&self) -> i64 {
+    /// When the consensus loop last ticked, on the monotonic clock.
+    pub fn ticked_at(&self) -> i64 {
         self.liveness.ticked_at.load(Ordering::Relaxed)
     }
 
-    /// The oldest disk call that is under way, and since when, in microseconds of the monotonic
-    /// clock. A sync of the log in the background counts, too.
-    pub fn operation(&self) -> (Operation, i64) {
+    /// When the consensus loop last applied something, on the monotonic clock.
+    pub fn applied_at(&self) -> i64 {
+        self.liveness.applied_at.load(Ordering::Relaxed)
+    }
+
+    /// The oldest disk call that is under way. A sync of the log in the background counts, too.
+    pub fn disk_call(&self) -> DiskCall {
         // A background sync cannot explain a stalled loop, unless that waits for the same log.
         let is_ticking = clock::monotonic_ms() - self.ticked_at() < STILL_MS;
-        let is_appending = matches!(self.liveness.consensus.get(), (Operation::LogAppend, _));
+        let is_appending = self.liveness.consensus.get().operation == Operation::LogAppend;
         let syncing = match self.syncing_since() {
-            Some(since_ms) if is_ticking || is_appending => (Operation::LogSync, 1000 * since_ms),
-            _ => (Operation::None, 0),
+            Some(since_ms) if is_ticking || is_appending => {
+                DiskCall { operation: Operation::LogSync, since_us: 1000 * since_ms }
+            }
+            _ => DiskCall { operation: Operation::None, since_us: 0 },
         };
         let consensus = self.liveness.consensus.get();
         let apply = self.liveness.apply.get();
         let calls = [consensus, apply, syncing].into_iter();
-        let under_way = calls.filter(|(operation, _)| *operation != Operation::None);
-        under_way.min_by_key(|(_, since_us)| *since_us).unwrap_or(consensus)
+        let under_way = calls.filter(|call| call.operation != Operation::None);
+        under_way.min_by_key(|call| call.since_us).unwrap_or(consensus)
     }
 
     /// For how long the job that applies entries has been inside of one disk call.
     pub(in crate::replica) fn apply_call_ms(&self) -> i64 {
-        match self.liveness.apply.get() {
-            (Operation::None, _) => 0,
-            (_, since_us) => (clock::monotonic_us() - since_us) / 1000,
+        let call = self.liveness.apply.get();
+        match call.operation {
+            Operation::None => 0,
+            _ => (clock::monotonic_us() - call.since_us) / 1000,
         }
     }
 
-    /// Whether the newest test read of the thread `upkeep` succeeded, and when that was.
-    pub fn local_read(&self) -> (bool, i64) {
-        let is_ok = &self.liveness.local_read_ok;
-        let at = &self.liveness.local_read_at;
-        (is_ok.load(Ordering::Relaxed), at.load(Ordering::Relaxed))
+    /// Whether the newest test read of the thread `upkeep` succeeded.
+    pub fn is_local_read_ok(&self) -> bool {
+        self.liveness.local_read_ok.load(Ordering::Relaxed)
+    }
+
+    /// When the newest test read was, on the monotonic clock.
+    pub fn local_read_at(&self) -> i64 {
+        self.liveness.local_read_at.load(Ordering::Relaxed)
     }
 
     pub fn set_local_read(&self, is_ok: bool, now_ms: i64) {
@@ -117,22 +130,22 @@ impl MemberStatus {
 
     /// The job's call has returned.
     pub(in crate::replica) fn leave_apply(&self) {
-        let (was, since_us) = self.liveness.apply.get();
+        let ended = self.liveness.apply.get();
         self.liveness.apply.operation.store(Operation::None as u8, Ordering::Release);
-        if was == Operation::StoreWrite {
-            let took_us = (clock::monotonic_us() - since_us).max(0).cast_unsigned();
+        if ended.operation == Operation::StoreWrite {
+            let took_us = (clock::monotonic_us() - ended.since_us).max(0).cast_unsigned();
             self.disk.last_write_us.store(took_us, Ordering::Relaxed);
         }
     }
 }
 
-impl DiskCall {
+impl SharedDiskCall {
     fn enter(&self, operation: Operation) {
         self.since_us.store(clock::monotonic_us(), Ordering::Relaxed);
         self.operation.store(operation as u8, Ordering::Release);
     }
 
-    fn get(&self) -> (Operation, i64) {
+    fn get(&self) -> DiskCall {
         let operation = match self.operation.load(Ordering::Acquire) {
             1 => Operation::LogSync,
             2 => Operation::StoreWrite,
@@ -141,6 +154,6 @@ impl DiskCall {
             5 => Operation::StoreRead,
             _ => Operation::None,
         };
-        (operation, self.since_us.load(Ordering::Relaxed))
+        DiskCall { operation, since_us: self.since_us.load(Ordering::Relaxed) }
     }
 }

@@ -36,7 +36,8 @@ mod stored_log;
 mod waiting;
 
 pub use fitness::{Unfit, Withheld};
-pub use liveness::Operation;
+pub use liveness::{DiskCall, Operation};
 pub use numbers::MemberStatus;
+pub use process::ReplayProgress;
 pub use state::{MemberState, Phase};
 pub use waiting::Waiting;

@@ -152,8 +152,8 @@ pub(super) struct Liveness {
     pub(super) ticked_at: AtomicI64,
     pub(super) applied_at: AtomicI64,
     /// The disk calls of the consensus thread, and of the job that applies entries.
-    pub(super) consensus: DiskCall,
-    pub(super) apply: DiskCall,
+    pub(super) consensus: SharedDiskCall,
+    pub(super) apply: SharedDiskCall,
     /// When the background sync of the log began, in milliseconds. 0: no sync is under way.
     pub(super) syncing_since: AtomicI64,
     pub(super) local_read_ok: AtomicBool,
@@ -161,7 +161,7 @@ pub(super) struct Liveness {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct DiskCall {
+pub(super) struct SharedDiskCall {
     pub(super) operation: AtomicU8,
     pub(super) since_us: AtomicI64,
 }

@@ -5,17 +5,23 @@ use std::sync::atomic::Ordering;
 use super::MemberStatus;
 use super::state::Phase;
 
+/// The replay of the log counts entries, a migration counts rows, and a restore counts bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReplayProgress {
+    pub done: u64,
+    pub total: u64,
+}
+
 impl MemberStatus {
     pub fn phase(&self) -> Phase {
         self.state().phase
     }
 
-    /// Returns how much is done, and the total. The replay of the log counts entries, a migration
-    /// counts rows, and a restore counts bytes.
-    pub fn replay(&self) -> (u64, u64) {
-        let done = &self.process.replay_done;
-        let total = &self.process.replay_total;
-        (done.load(Ordering::Relaxed), total.load(Ordering::Relaxed))
+    pub fn replay(&self) -> ReplayProgress {
+        ReplayProgress {
+            done: self.process.replay_done.load(Ordering::Relaxed),
+            total: self.process.replay_total.load(Ordering::Relaxed),
+        }
     }
 
     pub fn set_replay(&self, done: u64, total: u64) {

@@ -27,6 +27,13 @@ pub struct Lists {
     pub trial: Prefixes<PrefixQuota>,
 }
 
+/// A quota, and the list that contains it.
+#[derive(Debug, Clone, Copy)]
+pub struct Listed<'l> {
+    pub quota: &'l PrefixQuota,
+    pub is_trial: bool,
+}
+
 #[derive(Debug)]
 pub struct PrefixQuota {
     /// The prefix as it is written in the settings.
@@ -66,9 +73,13 @@ impl PrefixQuotas {
     }
 
     /// Replaces the quotas. Each is a prefix, its name and its limit. Calls must not overlap.
-    pub fn change(&self, [enforced, trial]: [Vec<(Bytes, String, Limit)>; 2]) {
+    pub fn change(
+        &self,
+        enforced: Vec<(Bytes, String, Limit)>,
+        trial: Vec<(Bytes, String, Limit)>,
+    ) {
         let old = self.lists();
-        let mut sums: Vec<_> = old.all().map(|(_, quota)| Arc::clone(&quota.sum)).collect();
+        let mut sums: Vec<_> = old.all().map(|listed| Arc::clone(&listed.quota.sum)).collect();
         let mut list = |quotas: Vec<(Bytes, String, Limit)>, before: &Prefixes<PrefixQuota>| {
             let quota = |(prefix, name, limit): (Bytes, String, Limit)| {
                 let known = sums.iter().find(|sum| sum.prefix == prefix).cloned();
@@ -111,10 +122,10 @@ impl PrefixQuotas {
 }
 
 impl Lists {
-    /// Returns the enforced quotas first. The flag is set for a trial.
-    pub fn all(&self) -> impl Iterator<Item = (bool, &PrefixQuota)> {
-        let enforced = self.enforced.values().map(|quota| (false, quota));
-        enforced.chain(self.trial.values().map(|quota| (true, quota)))
+    /// Returns the enforced quotas first.
+    pub fn all(&self) -> impl Iterator<Item = Listed<'_>> {
+        let enforced = self.enforced.values().map(|quota| Listed { quota, is_trial: false });
+        enforced.chain(self.trial.values().map(|quota| Listed { quota, is_trial: true }))
     }
 }
 
@@ -188,7 +199,8 @@ impl Changes {
     /// Adds the changes to the sums, once they are written.
     pub(crate) fn publish(self) {
         let enforced = &self.lists.enforced;
-        for ((is_trial, quota), change) in self.lists.all().zip(self.amounts.iter().flatten()) {
+        let changes = self.amounts.iter().flatten();
+        for (Listed { quota, is_trial }, change) in self.lists.all().zip(changes) {
             if *change == Amount::ZERO {
                 continue;
             }

@@ -32,7 +32,7 @@ use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::outputs::Outputs;
 use crate::replica::space::alarms::AlarmLog;
 use crate::replica::status::delays::Delays;
-use crate::replica::status::{MemberStatus, Operation};
+use crate::replica::status::{MemberStatus, Operation, ReplayProgress};
 use crate::replica::timing::stages::{ReadyTimes, ReplicationTimes, WriteTimes};
 use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::write::groups::Backlog;
@@ -412,10 +412,10 @@ impl Replica {
         self.driver.is_alone()
     }
 
-    /// The applied index, and the index that must be applied before anything is served.
-    pub fn replay_progress(&self) -> (u64, u64) {
+    /// The total is the index that must be applied before anything is served.
+    pub fn replay_progress(&self) -> ReplayProgress {
         let commit = self.driver.raft_status().commit;
-        (self.applied.index, self.replay_until.max(commit))
+        ReplayProgress { done: self.applied.index, total: self.replay_until.max(commit) }
     }
 
     /// Whether the replay of the log has ended. A sole voter has then applied every write that was

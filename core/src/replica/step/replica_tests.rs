@@ -32,7 +32,7 @@ struct Recorder {
 
 impl Recorder {
     fn record(&self, call: &'static str) {
-        self.calls.lock().push((call, self.status.operation().0));
+        self.calls.lock().push((call, self.status.disk_call().operation));
     }
 }
 
@@ -248,7 +248,7 @@ fn every_disk_call_is_declared() {
     for call in ["append", "start_sync", "sync", "get", "write", "truncate"] {
         assert!(calls.iter().any(|(name, _)| *name == call), "{call} was not tried");
     }
-    assert_eq!(recorder.status.operation().0, Operation::None, "and each ends");
+    assert_eq!(recorder.status.disk_call().operation, Operation::None, "and each ends");
 }
 
 #[test]

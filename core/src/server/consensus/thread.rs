@@ -165,8 +165,8 @@ impl Consensus {
         }
         self.mailboxes.deliver(&self.context, outputs);
         if !*self.recovered.borrow() {
-            let (done, total) = self.replica.replay_progress();
-            status.set_replay(done, total);
+            let progress = self.replica.replay_progress();
+            status.set_replay(progress.done, progress.total);
             if self.replica.is_recovered() {
                 self.recovered.send_replace(true);
             }

@@ -82,7 +82,8 @@ pub(crate) fn start(
     freed: watch::Sender<Freed>,
     faults: mpsc::Sender<Fault>,
 ) -> Result<Reclamation, Fault> {
-    let (kept, compacted_bytes) = context.replica.status.history_bytes();
+    let kept = context.replica.status.kept_history_bytes();
+    let compacted_bytes = context.replica.status.compacted_history_bytes();
     let counted = store.newest().state()?;
     let task = Arc::new(Task {
         is_due: AtomicBool::new(false),
@@ -138,7 +139,8 @@ impl Reclamation {
         self.defragmentations = asked;
         let is_waited_for = has_new_defragmentation || has_new_compaction;
 
-        let (kept, compacted) = self.context.replica.status.history_bytes();
+        let kept = self.context.replica.status.kept_history_bytes();
+        let compacted = self.context.replica.status.compacted_history_bytes();
         let is_worth_it =
             compacted - self.task.compacted_bytes.load(Ordering::Acquire) > worth_bytes(kept);
         let is_short = self.is_space_short() || (has_new_compaction && self.is_disk_short());
@@ -160,7 +162,7 @@ impl Reclamation {
     /// Wakes the thread. The record of the compaction to `compacted` must be durable.
     pub(crate) fn begin(&self, compacted: i64) {
         self.task.revision.fetch_max(compacted, Ordering::AcqRel);
-        let (_kept, compacted_bytes) = self.context.replica.status.history_bytes();
+        let compacted_bytes = self.context.replica.status.compacted_history_bytes();
         self.task.compacted_bytes.store(compacted_bytes, Ordering::Release);
         // After the revision, which the thread reads after this number.
         self.task.defragmentations.store(self.defragmentations, Ordering::Release);
@@ -178,7 +180,8 @@ impl Reclamation {
 
     /// About the most that history takes on the disk, with compacted history that is not reclaimed.
     pub(super) fn history_disk_bytes(&self) -> u64 {
-        let (kept, compacted) = self.context.replica.status.history_bytes();
+        let kept = self.context.replica.status.kept_history_bytes();
+        let compacted = self.context.replica.status.compacted_history_bytes();
         let unreclaimed = compacted - self.task.reclaimed_bytes.load(Ordering::Acquire);
         u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
     }
@@ -216,7 +219,7 @@ impl Reclamation {
         let kept = status.logical_bytes();
         let deleted = self.context.replica.quota.physical_bytes() - kept;
         let is_full = self.lacks_space() && deleted > worth_bytes(kept);
-        let (_kept, compacted_bytes) = status.history_bytes();
+        let compacted_bytes = status.compacted_history_bytes();
         let is_compacted = compacted_bytes > self.thorough_bytes;
         let is_short = is_full || (is_compacted && status.space.has_refused_lately(now));
         is_short

@@ -12,8 +12,9 @@ use metastore_domain::Fault;
 use tokio::sync::mpsc;
 
 use crate::clock;
-use crate::replica::{MemberStatus, Operation};
+use crate::replica::{DiskCall, MemberStatus, Operation};
 use crate::store::Store;
+use crate::store::engine::Stall;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A write that waits longer than this, while flushes fail, does not return.
@@ -24,7 +25,7 @@ pub(crate) async fn watch(status: Arc<MemberStatus>, store: Store, faults: mpsc:
     let mut failures = 0;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (operation, since_us) = status.operation();
+        let DiskCall { operation, since_us } = status.disk_call();
         let age_ms = clock::monotonic_ms() - since_us / 1000;
         if is_forever(operation, age_ms, store.engine().stall(), &mut failures) {
             let why = "a write waits for a flush that has failed; free some space";
@@ -35,10 +36,10 @@ pub(crate) async fn watch(status: Arc<MemberStatus>, store: Store, faults: mpsc:
     }
 }
 
-/// Whether the write waits for a failed flush. `stall` is [`crate::store::Engine::stall`]; `before`
-/// keeps the number of failures before the write.
-fn is_forever(operation: Operation, age_ms: i64, stall: (bool, u64), before: &mut u64) -> bool {
-    let (is_stopped, failures) = stall;
+/// Whether the write waits for a failed flush. `before` keeps the number of failures before the
+/// write.
+fn is_forever(operation: Operation, age_ms: i64, stall: Stall, before: &mut u64) -> bool {
+    let Stall { is_stopped, failures } = stall;
     if operation != Operation::StoreWrite || !is_stopped {
         *before = failures;
     }
@@ -53,7 +54,7 @@ mod tests {
     fn a_write_that_waits_for_a_failed_flush_is_noticed() {
         const LATER: i64 = TIMEOUT_MS + 1;
         let mut before = 0;
-        for (why, operation, age_ms, stall, expected) in [
+        for (why, operation, age_ms, (is_stopped, failures), expected) in [
             ("an old failure", Operation::None, LATER, (false, 3), false),
             ("a slow disk", Operation::StoreWrite, LATER, (true, 3), false),
             ("it may yet recover", Operation::StoreWrite, TIMEOUT_MS, (true, 4), false),
@@ -61,6 +62,7 @@ mod tests {
             ("another one begins", Operation::StoreWrite, 0, (true, 5), false),
             ("it waits for what failed", Operation::StoreWrite, LATER, (true, 5), true),
         ] {
+            let stall = Stall { is_stopped, failures };
             assert_eq!(is_forever(operation, age_ms, stall, &mut before), expected, "{why}");
         }
     }

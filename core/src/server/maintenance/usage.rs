@@ -229,7 +229,7 @@ impl QuotaScans {
             return;
         }
         let lists = Arc::clone(&context.replica.status.quotas.lists());
-        for (_, quota) in lists.all().filter(|(_, quota)| quota.sum.used().is_none()) {
+        for quota in lists.all().map(|it| it.quota).filter(|it| it.sum.used().is_none()) {
             let prefix = quota.name.as_str();
             let began = Instant::now();
             match scan(context, store, &quota.sum) {
@@ -250,7 +250,7 @@ impl QuotaScans {
 /// Returns `false` if core stops, or if the quota was removed meanwhile.
 fn scan(context: &Context, store: &Store, sum: &Arc<Sum>) -> Result<bool, Fault> {
     let quotas = &context.replica.status.quotas;
-    let is_wanted = || quotas.lists().all().any(|(_, quota)| Arc::ptr_eq(&quota.sum, sum));
+    let is_wanted = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.sum, sum));
     let mut pending = Pending::default();
     let mut began = Instant::now();
     let mut goes_on = || {

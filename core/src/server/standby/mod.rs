@@ -19,5 +19,5 @@ mod thread;
 pub(super) mod unwritten;
 mod users;
 
-pub use role::follow_warnings;
+pub use role::{DataRole, follow_warnings};
 pub(super) use thread::supervise;

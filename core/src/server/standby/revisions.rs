@@ -234,8 +234,7 @@ impl<'s> Watches<'s> {
         let source = &self.session.source;
         let status = &self.session.context.replica.status;
         let logical_bytes = status.logical_bytes();
-        let (history_bytes, _compacted) = status.history_bytes();
-        let live_bytes = logical_bytes - history_bytes;
+        let live_bytes = logical_bytes - status.kept_history_bytes();
         let revision_bytes = usize::try_from(live_bytes / status.keys().max(1)).unwrap_or(0);
         let segments = catch_up::segments(self.next, source.revision().await?, revision_bytes);
         let watches =

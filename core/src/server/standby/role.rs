@@ -127,11 +127,18 @@ fn second_primary(settings: &Settings, id: u64) -> Finding {
     settings.finding("METASTORE_FOLLOW", reason, remedy)
 }
 
-/// What `validate` warns of if the data is not that of a standby. `running` returns whether a
-/// running core is one, and its revision. Blocks for up to 3 seconds.
+/// Whether a member's data is that of a standby, and its newest revision.
+#[derive(Debug, Clone, Copy)]
+pub struct DataRole {
+    pub is_standby: bool,
+    pub revision: i64,
+}
+
+/// What `validate` warns of if the data is not that of a standby. `running` asks a running core;
+/// without one, the files are read. Blocks for up to 3 seconds.
 pub fn follow_warnings(
     settings: &Settings,
-    running: impl FnOnce() -> Option<(bool, i64)>,
+    running: impl FnOnce() -> Option<DataRole>,
 ) -> Option<Vec<Finding>> {
     let data = &settings.member.data_dir;
     let state = data.join(Name::State);
@@ -139,8 +146,11 @@ pub fn follow_warnings(
     if settings.follow.urls.is_empty() {
         return None;
     }
-    let stored = || was_standby(&state).ok().zip(flushed_revision(&state).ok());
-    let (is_standby, revision) = running().or_else(stored)?;
+    let stored = || match (was_standby(&state), flushed_revision(&state)) {
+        (Ok(is_standby), Ok(revision)) => Some(DataRole { is_standby, revision }),
+        _ => None,
+    };
+    let DataRole { is_standby, revision } = running().or_else(stored)?;
     if is_standby {
         return None;
     }

@@ -28,6 +28,13 @@ pub struct Aside {
     kept: Stage,
 }
 
+/// Why and when the data in `set-aside` was put there.
+#[derive(Debug, Clone, Copy)]
+pub struct KeptData {
+    pub reason: Option<Rejoin>,
+    pub at: SystemTime,
+}
+
 impl Aside {
     pub fn of(data_dir: &Path) -> Self {
         Self { data_dir: data_dir.to_owned(), kept: Stage::of(data_dir, Name::SetAside) }
@@ -61,10 +68,10 @@ impl Aside {
         sync(&self.data_dir)
     }
 
-    /// Why and when the data in `set-aside` was put there. `None`: there is none.
-    pub fn kept(&self) -> Option<(Option<Rejoin>, SystemTime)> {
+    /// Returns `None` if no data is set aside.
+    pub fn kept(&self) -> Option<KeptData> {
         let record = self.kept.record(Name::Rejoin);
-        Some((reason(&record), record.written_at()?))
+        Some(KeptData { reason: reason(&record), at: record.written_at()? })
     }
 
     /// Deletes the data, and keeps the record of why and when it was set aside. Returns whether
@@ -112,7 +119,7 @@ mod tests {
             assert_eq!(foreign(dir.path()).unwrap(), None);
             aside.set_aside().unwrap();
             assert!(present.iter().all(|name| aside.path().join(name).exists()), "{moved}");
-            assert_eq!(aside.kept().unwrap().0, Some(Rejoin::Damaged));
+            assert_eq!(aside.kept().unwrap().reason, Some(Rejoin::Damaged));
             assert_eq!((aside.requested(), part.exists()), (None, false));
             assert_eq!(Directory::take(dir.path()).unwrap().identity().unwrap(), None);
         }

@@ -13,7 +13,7 @@ mod locked;
 mod record;
 mod stage;
 
-pub use aside::Aside;
+pub use aside::{Aside, KeptData};
 pub use locked::{
     Directory, Environment, Identity, Incarnation, cluster_id, identity, identity_of_any_format,
     read_incarnation,

@@ -30,7 +30,8 @@ const FILES_OF_COMPACTION: u64 = 8;
 /// For a volume below 40 MiB, or one whose size is not known.
 const COMPACTION_BYTES_MIN: u64 = 8 * MIB;
 /// The least and the most table files that stay open.
-pub const OPEN_FILES: (u16, u16) = (512, 16_384);
+pub const OPEN_TABLES_MIN: u16 = 512;
+pub const OPEN_TABLES_MAX: u16 = 16_384;
 /// One file stays open for this much memory, because an open file of `values` holds its index.
 const MEMORY_PER_OPEN_FILE: u64 = MIB / 2;
 
@@ -78,7 +79,7 @@ impl Budget {
             cache_bytes_max: (spare / 4).max(CACHE_BYTES_USUAL),
             memtable_bytes_max: (spare / 16).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
             compaction_threads: threads.clamp(1, COMPACTION_THREADS_MAX.into()) as u8,
-            open_files: files.clamp(OPEN_FILES.0.into(), OPEN_FILES.1.into()) as u16,
+            open_files: files.clamp(OPEN_TABLES_MIN.into(), OPEN_TABLES_MAX.into()) as u16,
         }
     }
 

@@ -107,11 +107,18 @@ pub trait Engine: Send + Sync {
         0
     }
 
-    /// Whether writes wait for the disk, and how many errors of background work there were since
-    /// the start.
-    fn stall(&self) -> (bool, u64) {
-        (false, 0)
+    fn stall(&self) -> Stall {
+        Stall { is_stopped: false, failures: 0 }
     }
+}
+
+/// Whether the engine holds up writes, and whether its background work has failed.
+#[derive(Debug, Clone, Copy)]
+pub struct Stall {
+    /// Writes wait for the disk.
+    pub is_stopped: bool,
+    /// The number of errors of background work since the start.
+    pub failures: u64,
 }
 
 /// A file with neighbouring rows of one column.

@@ -17,4 +17,4 @@ mod small_files;
 mod warm_order;
 mod write_load;
 
-pub use interface::{Cursor, Engine, NotCached, Pinned, Purpose, Reads, TableFile};
+pub use interface::{Cursor, Engine, NotCached, Pinned, Purpose, Reads, Stall, TableFile};

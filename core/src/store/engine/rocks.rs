@@ -22,7 +22,7 @@ use rocksdb::{
 };
 
 use super::budget::{Budget, DataBytes};
-use super::interface::{Engine, NotCached, Pinned, Reads, TableFile};
+use super::interface::{Engine, NotCached, Pinned, Reads, Stall, TableFile};
 use super::level_zero::{FILES_FOR_READS, LevelZero};
 use super::manifest;
 use super::read_ahead::ReadAhead;
@@ -45,6 +45,15 @@ const FIRST_COLUMNS: usize = 12;
 /// RocksDB creates this column family in each database. It stays empty.
 const DEFAULT_COLUMN: &str = "default";
 
+/// Whether a missing database is created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OpenMode {
+    /// The data directory is new, and the database is created.
+    Create,
+    /// The database must exist, and its columns are checked.
+    Existing,
+}
+
 pub struct RocksEngine {
     db: Arc<DB>,
     removals: Removals,
@@ -65,12 +74,12 @@ impl std::fmt::Debug for RocksEngine {
 
 impl RocksEngine {
     /// As [`Self::open_within`], with a block cache of a fixed size.
-    pub fn open(path: &Path, is_new: bool, cache_bytes: usize) -> Result<Self, Fault> {
-        Self::open_within(path, is_new, Budget::fixed(cache_bytes as u64))
+    pub fn open(path: &Path, mode: OpenMode, cache_bytes: usize) -> Result<Self, Fault> {
+        Self::open_within(path, mode, Budget::fixed(cache_bytes as u64))
     }
 
     /// Opens the database at `path`, or creates it when the data directory is new.
-    pub fn open_within(path: &Path, is_new: bool, budget: Budget) -> Result<Self, Fault> {
+    pub fn open_within(path: &Path, mode: OpenMode, budget: Budget) -> Result<Self, Fault> {
         // The directory itself may not exist yet.
         let volume = path.parent().map_or(0, volume_bytes);
         let removals = Removals::default();
@@ -81,6 +90,7 @@ impl RocksEngine {
                 of_column(column, &memory, &removals).map_err(|error| fault(path, &error))?;
             columns.push((column.name(), options));
         }
+        let is_new = mode == OpenMode::Create;
         let db = open_columns(path, is_new, &memory, columns)?;
         let mut engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
         let db = Arc::clone(&engine.db);
@@ -454,9 +464,9 @@ impl Engine for RocksEngine {
         self.sum(CUR_SIZE_ALL_MEM_TABLES)
     }
 
-    fn stall(&self) -> (bool, u64) {
+    fn stall(&self) -> Stall {
         let number = |name| self.db.property_int_value(name).ok().flatten().unwrap_or_default();
-        (number(IS_WRITE_STOPPED) > 0, number(BACKGROUND_ERRORS))
+        Stall { is_stopped: number(IS_WRITE_STOPPED) > 0, failures: number(BACKGROUND_ERRORS) }
     }
 }
 

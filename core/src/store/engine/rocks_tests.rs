@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_column() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let mut batch = Batch::default();
     batch.put(Column::Latest, &[b"key"], &[b"row"]);
     engine.write(&batch).unwrap();
@@ -25,7 +25,7 @@ fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_colum
     newer.put_cf(of("later"), b"new", b"row").unwrap();
     drop(newer);
 
-    let refused = RocksEngine::open(dir.path(), false, 1 << 20).unwrap_err();
+    let refused = RocksEngine::open(dir.path(), OpenMode::Existing, 1 << 20).unwrap_err();
     assert!(refused.detail.contains("the column later is unknown"), "{refused}");
 }
 
@@ -42,7 +42,7 @@ fn a_lost_column_does_not_come_back_empty() {
 #[test]
 fn what_is_flushed_is_of_one_moment_and_comes_back() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let write = |row: &[u8]| {
         let mut batch = Batch::default();
         batch.put(Column::Latest, &[b"key"], &[row]);
@@ -81,7 +81,7 @@ fn write_during_a_flush(engine: &RocksEngine, row: &[u8]) {
 #[test]
 fn a_flush_during_another_one_makes_the_newest_rows_durable() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     for round in 0..10 {
         write_during_a_flush(&engine, &[round]);
         engine.flush().unwrap();
@@ -93,12 +93,12 @@ fn a_flush_during_another_one_makes_the_newest_rows_durable() {
 #[test]
 fn a_checkpoint_during_a_flush_has_the_newest_rows() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(&dir.path().join("state"), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(&dir.path().join("state"), OpenMode::Create, 1 << 20).unwrap();
     for round in 0..10 {
         let path = dir.path().join(round.to_string());
         write_during_a_flush(&engine, &[round]);
         engine.checkpoint(&path).unwrap();
-        let copy = RocksEngine::open(&path, false, 1 << 20).unwrap();
+        let copy = RocksEngine::open(&path, OpenMode::Existing, 1 << 20).unwrap();
         let copied = copy.get(Column::Meta, b"key").unwrap().unwrap();
         assert!(copied == [round][..], "round {round}: the checkpoint has an older row");
     }
@@ -107,7 +107,7 @@ fn a_checkpoint_during_a_flush_has_the_newest_rows() {
 #[test]
 fn rows_are_dropped_from_a_file_and_a_file_without_others_goes() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let key = |number: u8| [number; 16];
     let fill = |numbers: std::ops::Range<u8>| {
         let mut batch = Batch::default();
@@ -132,7 +132,7 @@ fn rows_are_dropped_from_a_file_and_a_file_without_others_goes() {
 #[test]
 fn rows_that_are_gone_already_take_no_others_with_them() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let mut batch = Batch::default();
     [1, 4].iter().for_each(|it| batch.put(Column::Values, &[&[*it; 16]], &[b"value"]));
     engine.write(&batch).unwrap();
@@ -149,7 +149,7 @@ fn rows_that_are_gone_already_take_no_others_with_them() {
 #[test]
 fn rows_of_a_file_that_cannot_be_written_again_are_not_reported_as_gone() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let key = |number: u8| Bytes::copy_from_slice(&[number; 16]);
     let mut batch = Batch::default();
     (0..10).for_each(|it| batch.put(Column::Values, &[&key(it)], &[b"value"]));
@@ -167,7 +167,7 @@ fn rows_of_a_file_that_cannot_be_written_again_are_not_reported_as_gone() {
 #[test]
 fn files_of_events_go_whole_however_few_there_are() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     for number in 0..3 {
         let mut batch = Batch::default();
         (0..10).for_each(|it| batch.put(Column::Events, &[&[number, it]], &[&[it; 100]]));
@@ -182,7 +182,7 @@ fn files_of_events_go_whole_however_few_there_are() {
 #[test]
 fn many_rows_read_at_once_are_what_each_is_by_itself() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let mut rng = StdRng::seed_from_u64(7);
     for round in 0..60 {
         let mut batch = Batch::default();
@@ -214,7 +214,7 @@ fn many_rows_read_at_once_are_what_each_is_by_itself() {
 #[test]
 fn rows_come_from_the_end_within_their_bounds() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     for keys in [["a", "c", "e"], ["b", "d", "f"]] {
         let mut batch = Batch::default();
         keys.iter().for_each(|key| batch.put(Column::Latest, &[key.as_bytes()], &[b"row"]));
@@ -265,7 +265,7 @@ fn cached_mib(engine: &RocksEngine) -> usize {
 #[test]
 fn blocks_of_replaced_files_leave_the_cache() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 64 << 20).unwrap();
     write_and_read(&engine, 1024);
     assert_eq!(cached_mib(&engine), 4);
     let [file] = &engine.files(Column::Latest).unwrap()[..] else { panic!("one flush, one file") };
@@ -281,7 +281,7 @@ fn blocks_of_replaced_files_leave_the_cache() {
 #[test]
 fn values_stay_in_the_cache_after_single_reads_but_not_after_a_list() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 64 << 20).unwrap();
     let mut batch = Batch::default();
     let keys = [[1], [2], [3]];
     keys.iter().for_each(|key| batch.put(Column::Values, &[key], &[&vec![7; 1 << 20]]));
@@ -298,7 +298,7 @@ fn values_stay_in_the_cache_after_single_reads_but_not_after_a_list() {
 #[test]
 fn flushed_files_wait_for_a_compaction_until_they_are_scanned_often_or_space_is_needed() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 64 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 64 << 20).unwrap();
     let waiting = || {
         let files = engine.db.live_files().unwrap();
         files.iter().filter(|it| it.column_family_name == "latest" && it.level == 0).count()
@@ -332,7 +332,7 @@ fn flushed_files_wait_for_a_compaction_until_they_are_scanned_often_or_space_is_
 fn the_cache_grows_with_the_live_rows() {
     let dir = tempfile::tempdir().unwrap();
     let budget = Budget::of_process(64 << 30, 16);
-    let engine = RocksEngine::open_within(dir.path(), true, budget).unwrap();
+    let engine = RocksEngine::open_within(dir.path(), OpenMode::Create, budget).unwrap();
     let capacity_mib = |engine: &RocksEngine| {
         let bytes = engine.db.property_int_value_cf(
             engine.family(Column::Latest).unwrap(),
@@ -344,14 +344,17 @@ fn the_cache_grows_with_the_live_rows() {
     write_and_read(&engine, 10 * 1024);
     assert_eq!(capacity_mib(&engine), 40);
     drop(engine);
-    assert_eq!(capacity_mib(&RocksEngine::open_within(dir.path(), false, budget).unwrap()), 40);
+    assert_eq!(
+        capacity_mib(&RocksEngine::open_within(dir.path(), OpenMode::Existing, budget).unwrap()),
+        40
+    );
 }
 
 #[test]
 fn the_small_files_of_an_earlier_process_are_merged_in_every_column() {
     const FLUSHES: u32 = 24;
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     for number in 0..FLUSHES {
         let mut batch = Batch::default();
         for column in Column::ALL {
@@ -364,7 +367,7 @@ fn the_small_files_of_an_earlier_process_are_merged_in_every_column() {
     assert_eq!(engine.files(Column::Events).unwrap().len(), FLUSHES as usize);
     drop(engine);
 
-    let engine = RocksEngine::open(dir.path(), false, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Existing, 1 << 20).unwrap();
     while engine.merge_small_files() {}
     let merged = engine.db.live_files().unwrap().into_iter().filter(|file| file.level > 0);
     assert_eq!(merged.count(), Column::ALL.len());
@@ -378,7 +381,7 @@ fn the_small_files_of_an_earlier_process_are_merged_in_every_column() {
 fn tombstones_are_compacted_after_a_start_and_when_they_are_a_quarter_of_the_rows() {
     const COLUMN: Column = Column::LeaseKeys;
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(dir.path(), true, 1 << 20).unwrap();
+    let engine = RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap();
     let mut batch = Batch::default();
     (0..10_000_u32).for_each(|key| batch.put(COLUMN, &[&key.to_be_bytes()], &[]));
     engine.write(&batch).unwrap();

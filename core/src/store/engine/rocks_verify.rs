@@ -68,7 +68,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     use super::*;
-    use crate::store::engine::rocks::{RocksEngine, verify_closed};
+    use crate::store::engine::rocks::{OpenMode, RocksEngine, verify_closed};
     use crate::store::{Batch, Column, Engine};
 
     /// Flips a bit in place, as a disk would.
@@ -85,7 +85,7 @@ mod tests {
         const FOOTER_BYTES: u64 = 53;
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
-        let engine = RocksEngine::open(&state, true, 8 << 20).unwrap();
+        let engine = RocksEngine::open(&state, OpenMode::Create, 8 << 20).unwrap();
         let mut batch = Batch::default();
         for column in Column::ALL {
             batch.put(column, &[b"key"], &[b"row"]);

@@ -261,7 +261,7 @@ mod tests {
     use crate::store::batch::Batch;
     use crate::store::engine::Engine;
     use crate::store::engine::memory::MemoryEngine;
-    use crate::store::engine::rocks::RocksEngine;
+    use crate::store::engine::rocks::{OpenMode, RocksEngine};
     use crate::store::state::Applied;
     use crate::store::{Store, Thoroughness};
 
@@ -332,7 +332,8 @@ mod tests {
     #[test]
     fn a_hash_that_has_begun_outlasts_a_compaction() {
         let directory = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(&directory.path().join("state"), true, 1 << 20).unwrap();
+        let engine =
+            RocksEngine::open(&directory.path().join("state"), OpenMode::Create, 1 << 20).unwrap();
         let store = Store::new(Arc::new(engine));
         fill(store.engine());
         store.engine().flush().unwrap();

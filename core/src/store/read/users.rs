@@ -31,8 +31,16 @@ pub fn token(reads: &dyn Reads, hash: &TokenHash) -> Result<Option<Token>, Fault
     row.map(|row| decode_token(&row).ok_or_else(|| damaged_row(Column::Meta, TOKEN))).transpose()
 }
 
-/// The number of changes of users and roles, and a checksum of their rows. Both are 0 without rows.
-pub fn digest(reads: &dyn Reads) -> Result<(u64, u32), Fault> {
+/// The numbers by which the users and roles of two stores are compared. Both are 0 without rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Digest {
+    /// The number of changes of users and roles.
+    pub changes: u64,
+    /// A checksum of their rows.
+    pub sum: u32,
+}
+
+pub fn digest(reads: &dyn Reads) -> Result<Digest, Fault> {
     let mut changes = 0;
     let mut sum = 0;
     for row in read_all(reads, TABLES)? {
@@ -41,7 +49,7 @@ pub fn digest(reads: &dyn Reads) -> Result<(u64, u32), Fault> {
             changes = switch.changes;
         }
     }
-    Ok((changes, sum))
+    Ok(Digest { changes, sum })
 }
 
 fn read_all(reads: &dyn Reads, keys: Range<&[u8]>) -> Result<Vec<Row>, Fault> {

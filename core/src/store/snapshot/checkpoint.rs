@@ -90,11 +90,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::store::engine::rocks::RocksEngine;
+    use crate::store::engine::rocks::{OpenMode, RocksEngine};
     use crate::store::{Batch, Column};
 
     fn open(path: &Path) -> Store {
-        Store::new(Arc::new(RocksEngine::open(path, true, 1 << 20).unwrap()))
+        Store::new(Arc::new(RocksEngine::open(path, OpenMode::Create, 1 << 20).unwrap()))
     }
 
     /// Writes a row, and makes a checkpoint with it.

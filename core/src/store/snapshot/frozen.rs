@@ -74,8 +74,7 @@ pub struct Summary {
     pub state: StateRow,
     /// HashKV at the newest revision.
     pub keys: KvHash,
-    /// The number of changes of users and roles, and a checksum of their rows.
-    pub users: (u64, u32),
+    pub users: users::Digest,
 }
 
 impl Summary {

@@ -20,9 +20,16 @@ pub struct PodSettings {
     pub service_account_dir: PathBuf,
     pub leave_timeout: Duration,
     pub auto_rejoin: bool,
-    /// The ordinal of the pod that survives a lost majority, and the number of that recovery.
-    pub recover_from: Option<(u32, u32)>,
+    pub recover_from: Option<RecoverFrom>,
     pub restore: Option<RestoreSettings>,
+}
+
+/// The pod that survives a lost majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecoverFrom {
+    pub ordinal: u32,
+    /// The recoveries from one pod are numbered from 1.
+    pub number: u32,
 }
 
 /// What stands before and after a pod's name in its peer URL.
@@ -65,8 +72,11 @@ impl PodSettings {
         };
 
         pod.stateful_set = stateful_set;
-        pod.recover_from =
-            survivor.as_ref().and_then(|(name, number)| Some((pod.ordinal_of(name)?, *number)));
+        if let Some((survivor_name, number)) = &survivor
+            && let Some(ordinal) = pod.ordinal_of(survivor_name)
+        {
+            pod.recover_from = Some(RecoverFrom { ordinal, number: *number });
+        }
         let no_pod = format!("this is no pod of the StatefulSet {}", pod.stateful_set);
         let example = format!("write a name such as {}", pod.name_of(0));
         if survivor.is_some() && pod.recover_from.is_none() {
@@ -167,7 +177,10 @@ mod tests {
     #[test]
     fn siblings_have_the_url_of_this_pod_with_their_name() {
         let pod = pod(&[("METASTORE_RECOVER_FROM", "a-1-0")]).unwrap();
-        assert_eq!((pod.ordinal, pod.recover_from), (2, Some((0, 1))));
+        assert_eq!(
+            (pod.ordinal, pod.recover_from),
+            (2, Some(RecoverFrom { ordinal: 0, number: 1 }))
+        );
         assert_eq!(pod.url_of(10), "http://a-1-10.a-1-headless.ns:2380");
         assert_eq!(pod.ordinal_at(&[pod.url_of(10)]), Some(10));
         for other in ["a-1-2.a-1-headless.other:2380", "a-1-02.a-1-headless.ns:2380", "a-1:2380"] {

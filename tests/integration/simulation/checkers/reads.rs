@@ -68,7 +68,7 @@ pub(crate) fn check_events(
         // Sometimes the bytes end a page, sometimes the number does.
         let bytes = 150 * max;
         let pass = Pass { events: max, bytes, bytes_max: bytes, revision_bytes: usize::MAX };
-        let page = reader.events((next, until), &pass, None, &mut |_| Wanted::WithPrevious);
+        let page = reader.events(next, until, &pass, None, &mut |_| Wanted::WithPrevious);
         let page = rejected(page)?;
         if next < model.compacted {
             let compacted = Rejection::Compacted { asked: next, compacted: model.compacted };

@@ -51,7 +51,7 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
             Err(status::USERS_AT_SOURCE.into())
         }
         Err(error) => Err(error.into()),
-        Ok((_response, revision)) => Ok(revision),
+        Ok(executed) => Ok(executed.revision),
     }
 }
 

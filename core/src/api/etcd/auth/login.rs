@@ -131,7 +131,7 @@ async fn attempt(
     let hash = simple::hash(token.as_bytes()).ok_or_else(status::unexpected)?;
     let command = Command::Tokens(TokenChange::Issue { hash, user: user.to_owned(), issued_at });
     let options = ProposeOptions::for_call(record, Caller::Member);
-    let (Response::Evictions(evictions), _) = worker.propose(command, options).await? else {
+    let Response::Evictions(evictions) = worker.propose(command, options).await?.response else {
         return Ok(Some(token));
     };
     evict(worker, user, evictions).await;

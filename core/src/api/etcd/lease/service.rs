@@ -32,6 +32,7 @@ use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
+use crate::source::LeaseTime;
 
 /// The length of a lease in the list of all leases.
 const LISTED_LEASE_BYTES: usize = 12;
@@ -136,7 +137,7 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     if found.as_ref().is_err_and(leases::is_refusal) {
         found = ask(worker, &call.authorize_write(&need).await?, id, Question::Renew).await;
     }
-    let renewed = found?.map(|(ttl, _left)| ttl);
+    let renewed = found?.map(|time| time.granted);
     if renewed.is_some() {
         worker.context.telemetry.metrics.leases_renewed.inc();
     }
@@ -151,18 +152,17 @@ enum Question {
     TimeToLive,
 }
 
-/// Returns the granted and the remaining seconds as [`leases::ask`] does, wherever the leases are
-/// kept now.
+/// Asks about a lease, wherever the leases are kept now. Returns `None` if it does not exist.
 async fn ask(
     worker: &Worker,
     caller: &Caller,
     id: i64,
     question: Question,
-) -> Result<Option<(i64, i64)>, Status> {
+) -> Result<Option<LeaseTime>, Status> {
     let link = &worker.context.following.link;
     let renew = question == Question::Renew;
     let at_source = async |source: SourceConnection| match question {
-        Question::Renew => Ok(link.renew(source, id).await?.map(|ttl| (ttl, ttl))),
+        Question::Renew => Ok(link.renew(source, id).await?.map(LeaseTime::full)),
         Question::TimeToLive => source.time_to_live(id).await,
     };
     let kind = if renew { Kind::Renewal } else { Kind::Read };
@@ -172,12 +172,12 @@ async fn ask(
         }
         if forward::is_read_only(&worker.context) {
             // No time passes for the leases of a standby.
-            let found = worker.context.replica.leases.granted_ttl(id).map(|ttl| (ttl, ttl));
+            let found = worker.context.replica.leases.granted_ttl(id).map(LeaseTime::full);
             return if renew { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
         }
         match leases::ask(worker, caller, id, renew).await {
             Err(RequestError::Rejected(Rejection::Standby)) => Box::pin(worker.linearize()).await?,
-            found => return Ok(found?),
+            found => return Ok(found?.map(|(granted, left)| LeaseTime { granted, left })),
         }
     }
 }
@@ -198,7 +198,7 @@ pub async fn time_to_live(
     let caller = call.authorize(&need).await?;
     let found = ask(&call.worker, &caller, id, Question::TimeToLive).await?;
     let header = Some(header::now(context));
-    let Some((granted_ttl, ttl)) = found else {
+    let Some(LeaseTime { granted: granted_ttl, left: ttl }) = found else {
         let gone = pb::LeaseTimeToLiveResponse {
             header,
             id,

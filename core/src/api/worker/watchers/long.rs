@@ -146,7 +146,7 @@ impl Measuring {
                 Some(kept) if memory.can_grow(len) => Some(kept.finish(memory.another())),
                 _ => None,
             };
-            let events = self.events.between((first, last));
+            let events = self.events.between(first, last);
             measured.push(Measured { watchers, spec, len, longest, count, events, kept });
         }
         measured

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
-use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks::{OpenMode, RocksEngine};
 use crate::store::read::counts::ChunkChanges;
 use crate::store::{Applied, Batch, Reads, Rows, Store};
 
@@ -44,7 +44,8 @@ fn prefix(prefix: &str) -> KeyRange {
 impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::new(Arc::new(RocksEngine::open(dir.path(), true, 1 << 20).unwrap()));
+        let store =
+            Store::new(Arc::new(RocksEngine::open(dir.path(), OpenMode::Create, 1 << 20).unwrap()));
         store.counts().load(store.engine().newest()).unwrap();
         let (live, batch, changes) = Default::default();
         Self { store, live, next: Revision::start_of(2), batch, changes, _dir: dir }

@@ -1,7 +1,8 @@
 //! Generates the types and services of the `.proto` files into `OUT_DIR`, without protoc.
 //!
-//! Clients for everything (tests and tools use them); servers for the admin API and for peers:
-//! core serves etcd's services from its own handlers.
+//! Clients are generated for all services, because tests and tools use them. Servers are generated
+//! only for the admin API and the peer protocol, because core implements etcd's services with its
+//! own handlers.
 
 use std::error::Error;
 use std::path::Path;
@@ -26,7 +27,7 @@ const PEER: &str = "metastore/peer/v1/peer.proto";
 const ADMIN: &str = "metastore/admin/v1/admin.proto";
 const TAKE_OVER: &str = "metastore/admin/v1/take_over.proto";
 const UNDO: &str = "metastore/admin/v1/undo.proto";
-/// The messages with a password or a token. `src/secrets.rs` has their `Debug`.
+/// The messages that contain a password or a token. `src/secrets.rs` implements `Debug` for them.
 const WITH_SECRETS: [&str; 4] = [
     ".etcdserverpb.AuthenticateRequest",
     ".etcdserverpb.AuthenticateResponse",

@@ -1,4 +1,4 @@
-//! Why a backup, or reading one, has failed. No message has a credential or a key.
+//! The errors of writing and reading backups. No message contains a credential or a private key.
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -11,11 +11,11 @@ pub struct Error {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// A wrong URL or setting, or a moment before or after all that is stored.
+    /// A URL or a setting is wrong, or the moment to restore is outside the stored range.
     Usage,
     /// An object is encrypted, and its key was not given.
     Encrypted,
-    /// A time that may mean several revisions. The message names them.
+    /// The time to restore may correspond to several revisions. The message lists them.
     Ambiguous,
     /// The object store does not respond. Another attempt may succeed.
     Unavailable,
@@ -48,7 +48,7 @@ impl Error {
         Self::new(ErrorKind::Damaged, format!("{object} is damaged: {reason}"))
     }
 
-    /// A failed `action`, such as "read", on a local file.
+    /// Builds the error for an `action`, such as "read", that has failed on a local file.
     pub fn local(action: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
         use std::io::ErrorKind::{QuotaExceeded, StorageFull};
         let is_full = matches!(error.kind(), StorageFull | QuotaExceeded);

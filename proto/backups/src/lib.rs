@@ -1,8 +1,8 @@
 //! Backups in an object store: the sidecar writes them, and core restores them.
 //!
-//! `format/` has the names and bytes, `rules/` decides what a restore needs and what retention
-//! keeps, and `store/` does the requests. The functions of [`Repository`] and [`Archive`] block:
-//! call them from a plain thread, or with `spawn_blocking`.
+//! `format/` defines the names and contents of the objects. `rules/` decides what a restore needs
+//! and what retention keeps. `store/` sends the requests. The functions of [`Repository`] and
+//! [`Archive`] block: call them from a plain thread, or with `spawn_blocking`.
 //!
 //! For a restore, [`Location::parse`], [`Repository::open`] and [`Repository::only_archive`] find
 //! the cluster, and [`Restore::run`] passes a backup and its log to a [`Target`].

@@ -1,4 +1,4 @@
-//! The moment to which a restore goes, and times as operators read and write them.
+//! The target of a point-in-time recovery, and the parsing and formatting of times.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -6,9 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+/// The moment at which a restore stops applying the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Until {
-    /// All that is stored.
+    /// The end of the stored log.
     #[default]
     Newest,
     /// The last entry that is not later than this, in milliseconds since the epoch.
@@ -42,16 +43,16 @@ pub fn shown_time(unix_ms: i64) -> String {
     }
 }
 
-/// The milliseconds since the epoch of a time in RFC 3339. The seconds and the colon of the zone
-/// may be left out, as ISO 8601 allows.
+/// Parses an RFC 3339 time into milliseconds since the epoch. As in ISO 8601, the seconds and the
+/// colon in the zone offset are optional: `2026-03-01T13:30+0130` is accepted.
 pub fn parse_time(text: &str) -> Option<i64> {
     let (local, zone) = text.split_at(text.rfind(['Z', 'z', '+', '-'])?);
-    let seconds = if local.matches(':').count() == 1 { ":00" } else { "" };
+    let missing_seconds = if local.matches(':').count() == 1 { ":00" } else { "" };
     let zone = match zone.split_at_checked("+00".len()) {
         Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
         _ => zone.to_owned(),
     };
-    let time = OffsetDateTime::parse(&format!("{local}{seconds}{zone}"), &Rfc3339).ok()?;
+    let time = OffsetDateTime::parse(&format!("{local}{missing_seconds}{zone}"), &Rfc3339).ok()?;
     i64::try_from(time.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
 }
 

@@ -1,16 +1,16 @@
-//! Why a call of core's admin socket has no response.
+//! Finds out why a request to core's admin socket has received no response.
 
 use std::error::Error;
 use std::io;
 
-/// The first cause of an error.
+/// Returns the innermost cause of an error.
 pub fn root<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     error.source().map_or(error, root)
 }
 
-/// The kind of the error, if no process listens on the socket: the socket file is missing or stale.
-/// Core listens from before it opens its store until it ends, so `Some` means that core does not
-/// run.
+/// Returns the kind of the I/O error if it shows that the socket file is missing or has no
+/// listener. `Some` means that core is not running, because core listens from before it opens its
+/// store until it exits.
 pub fn nothing_listens(error: &(dyn Error + 'static)) -> Option<io::ErrorKind> {
     let kind = root(error).downcast_ref::<io::Error>()?.kind();
     matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused).then_some(kind)

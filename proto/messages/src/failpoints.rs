@@ -1,7 +1,9 @@
-//! Named points at which a test crashes or pauses core, and limits that it shrinks.
+//! Fault injection for tests: named points at which a test can crash or pause core, and limits that
+//! a test can shrink.
 //!
-//! A test controls them with files in the directory that [`DIRECTORY`] names, so it can arm a point
-//! before a process starts. Without debug assertions, the calls of core compile to nothing.
+//! A test controls both with files in the directory that [`DIRECTORY`] names, so it can arm a point
+//! before the process starts. Without debug assertions, core's calls to this module compile to
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,16 +17,19 @@ use rustix::process::{Signal, getpid, kill_process};
 /// The environment variable that names the directory. If it is not set, everything is off.
 pub const DIRECTORY: &str = "FAILPOINTS_DIRECTORY";
 
-/// The text of a file that arms a crash. The text of a pause is its length in microseconds.
+/// The content of a file that arms a crash. For a pause, the file contains the duration in
+/// microseconds.
 const CRASH: &str = "crash";
 
 static OWN_DIRECTORY: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::var_os(DIRECTORY).map(PathBuf::from));
-/// The files are read once, because a queue must see the same bound when it fills and drains.
+/// The limits that the test has shrunk. They are read once, because a queue must see the same bound
+/// when it fills and when it drains.
 static SHRUNK: LazyLock<BTreeMap<Limit, usize>> =
     LazyLock::new(|| OWN_DIRECTORY.as_deref().map(read_limits).unwrap_or_default());
 
-/// What must happen in a cluster so that a point is reached.
+/// The activity that a test must cause for a point to be reached. In a take-over, a standby cluster
+/// (the successor) replaces the cluster that it copies (the source).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Write,
@@ -169,25 +174,25 @@ impl Failpoint {
             Action::Crash => CRASH.to_owned(),
             Action::Pause(pause) => pause.as_micros().to_string(),
         };
-        write_atomically(&self.armed(directory), &text)
+        write_atomically(&self.armed_file(directory), &text)
     }
 
     pub fn disarm(self, directory: &Path) {
         // The file is missing if the point has fired.
-        drop(fs::remove_file(self.armed(directory)));
+        drop(fs::remove_file(self.armed_file(directory)));
     }
 
     /// Whether this point has fired since the last call. Its action may still be under way.
     pub fn take_reached(self, directory: &Path) -> bool {
-        fs::remove_file(self.reached(directory)).is_ok()
+        fs::remove_file(self.reached_file(directory)).is_ok()
     }
 
     fn fire(self, directory: &Path) {
-        let armed = self.armed(directory);
+        let armed = self.armed_file(directory);
         // The file is read first, because the test may remove it right after the rename.
         let Ok(text) = fs::read_to_string(&armed) else { return };
         // Only one thread can rename the file.
-        if fs::rename(&armed, self.reached(directory)).is_err() {
+        if fs::rename(&armed, self.reached_file(directory)).is_err() {
             return;
         }
         if text == CRASH {
@@ -197,12 +202,12 @@ impl Failpoint {
         }
     }
 
-    fn armed(self, directory: &Path) -> PathBuf {
+    fn armed_file(self, directory: &Path) -> PathBuf {
         directory.join(format!("{self:?}"))
     }
 
-    fn reached(self, directory: &Path) -> PathBuf {
-        self.armed(directory).with_extension("reached")
+    fn reached_file(self, directory: &Path) -> PathBuf {
+        self.armed_file(directory).with_extension("reached")
     }
 }
 
@@ -240,9 +245,11 @@ pub enum Limit {
     SnapshotPartBytes,
     /// The memory limit by which core sizes itself, as if its cgroup had it.
     MemoryBytes,
-    /// Milliseconds in a minute of the waits and the backoff of leadership transfers.
+    /// The length of a "minute", in milliseconds, in the delays and the backoff of leadership
+    /// transfers.
     LeadershipMinuteMs,
-    /// In one of this many seconds, core behaves as if reads had just missed the page cache.
+    /// For one second in each interval of this many seconds, core behaves as if reads had just
+    /// missed the page cache.
     MissIntervalSeconds,
 }
 

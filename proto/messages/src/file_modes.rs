@@ -35,8 +35,9 @@ pub fn restore_umask() {
     }
 }
 
-/// Lets all users read the files that this process creates from now on. For a directory of which
-/// [`is_private_to_another_user`] holds.
+/// Lets all users read the files that this process creates from now on. Use it only to write into a
+/// directory for which [`is_private_to_another_user`] is true: the directory's owner can then read
+/// the files, and the directory's mode keeps everyone else out.
 pub fn open_umask() {
     umask(Mode::from_raw_mode(0o022));
 }
@@ -54,8 +55,9 @@ pub fn is_private_to_another_user(directory: &Path) -> bool {
     directory.metadata().is_ok_and(is_foreign)
 }
 
-/// Creates a missing directory for another user, if root runs this: for the owner of its parent, or
-/// if that is root, for the owner of `like`. Does nothing if the parent is no directory.
+/// If this process runs as root, creates a missing directory and gives it to an ordinary user. That
+/// user is the owner of the parent directory or, if root owns the parent, the owner of `like`. Does
+/// nothing if root owns both, or if the parent is not a directory.
 pub fn create_for_owner(directory: &Path, like: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent() else { return Ok(()) };
     if !parent.is_dir() || !geteuid().is_root() || directory.exists() {
@@ -70,7 +72,7 @@ pub fn create_for_owner(directory: &Path, like: &Path) -> io::Result<()> {
 /// Removes the permissions `bits` from a file or a directory, if it exists. Follows a symbolic
 /// link.
 pub fn deny(path: &Path, bits: u32) -> io::Result<()> {
-    unless_missing(path.metadata().and_then(|found| remove_bits(path, &found, bits)))
+    ignore_not_found(path.metadata().and_then(|found| remove_bits(path, &found, bits)))
 }
 
 /// Removes all permissions of other users from a file, or from a directory and its contents. Leaves
@@ -89,10 +91,11 @@ pub fn deny_others_below(path: &Path) -> io::Result<()> {
         }
         outcome
     });
-    unless_missing(denied)
+    ignore_not_found(denied)
 }
 
-/// Keeps the setgid bit, by which a pod's `fsGroup` is inherited.
+/// Removes the permissions `bits`. The setgid bit is preserved, because new files inherit a pod's
+/// `fsGroup` through it.
 fn remove_bits(path: &Path, found: &Metadata, bits: u32) -> io::Result<()> {
     if found.mode() & bits == 0 {
         return Ok(());
@@ -100,7 +103,7 @@ fn remove_bits(path: &Path, found: &Metadata, bits: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(found.mode() & 0o7777 & !bits))
 }
 
-fn unless_missing(outcome: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         outcome => outcome,

@@ -1,5 +1,5 @@
-//! One HTTP request to a server on this machine. Core's `probe` command and `metastore-sidecar
-//! status` ask the sidecar with it.
+//! A minimal HTTP client for a server on this machine. Core's `probe` command and
+//! `metastore-sidecar status` use it to query the sidecar.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -12,8 +12,8 @@ pub struct Response {
     pub body: String,
 }
 
-/// The address at which this machine reaches a server that listens on `listen`: the wildcards
-/// `0.0.0.0` and `[::]` include the loopback address.
+/// Returns the address at which this machine reaches a server that listens on `listen`. The
+/// wildcards `0.0.0.0` and `[::]` are replaced with `127.0.0.1`.
 pub fn local(listen: SocketAddr) -> SocketAddr {
     let ip = if listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen.ip() };
     SocketAddr::new(ip, listen.port())

@@ -16,11 +16,13 @@ pub enum Object {
 }
 
 impl Object {
-    /// `None` if the value is not an object of Kubernetes.
+    /// Classifies a stored value, which may be protobuf, JSON or encrypted. Returns `None` if the
+    /// value is not a Kubernetes object.
     pub fn of(value: &[u8]) -> Option<Self> {
-        let is_terminating = if value.starts_with(ENCRYPTED_PREFIX) {
+        if value.starts_with(ENCRYPTED_PREFIX) {
             return Some(Self::Encrypted);
-        } else if let Some(envelope) = value.strip_prefix(PROTOBUF_MAGIC) {
+        }
+        let is_terminating = if let Some(envelope) = value.strip_prefix(PROTOBUF_MAGIC) {
             Envelope::decode(envelope).ok()?.raw?.metadata?.deletion_timestamp.is_some()
         } else if value.starts_with(b"{") {
             serde_json::from_slice::<JsonObject>(value).ok()?.metadata.deletion_timestamp.is_some()
@@ -56,6 +58,7 @@ struct ProtobufMetadata {
 
 #[derive(Deserialize)]
 struct JsonObject {
+    /// Required so that other JSON with a key `metadata` is not taken for a Kubernetes object.
     #[serde(rename = "apiVersion")]
     _api_version: IgnoredAny,
     metadata: JsonMetadata,

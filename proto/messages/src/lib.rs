@@ -30,7 +30,8 @@ pub mod words;
 /// The release of etcd whose API is served.
 pub const ETCD_VERSION: &str = "3.7.1";
 
-/// The metadata with which a command such as `probe` tells core that it is no sidecar.
+/// A gRPC metadata key. A command such as `probe` sends it on the admin socket, so that core does
+/// not mistake the command for a sidecar.
 pub const FROM_COMMAND: &str = "metastore-command";
 
 pub use generated::{
@@ -82,7 +83,8 @@ mod generated {
     pub mod peer {
         tonic::include_proto!("metastore.peer.v1");
     }
-    /// How a standby takes over from a metastore (`metastore/source/v1/source.proto`).
+    /// The API through which a standby cluster takes over from the metastore cluster that it copies
+    /// (`metastore/source/v1/source.proto`).
     pub mod source {
         tonic::include_proto!("metastore.source.v1");
     }

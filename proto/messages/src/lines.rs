@@ -7,16 +7,18 @@ use std::time::Duration;
 /// The pause while a non-blocking pipe is full.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Unlike the standard streams, this buffers nothing and reports every error, so a caller can count
-/// the lines that are lost.
+/// Writes log lines. Unlike the standard streams, it buffers nothing and reports every error, so a
+/// caller can count the lines that are lost.
 #[derive(Debug, Default)]
 pub struct LineWriter {
-    /// Only a part of the last line was written. It must not spoil the next one.
+    /// Whether the previous line was written only in part. The next write then begins with a line
+    /// break, so that the two lines are not joined.
     is_mid_line: bool,
 }
 
 impl LineWriter {
-    /// Waits for the reader, also if another process has made the pipe non-blocking.
+    /// Writes `line`, which must include its line break. If a pipe is full, this waits for the
+    /// reader, even if another process has made the pipe non-blocking.
     pub fn write(&mut self, output: impl AsFd, line: &[u8]) -> io::Result<()> {
         let separator: &[u8] = if self.is_mid_line { b"\n" } else { b"" };
         for mut rest in [separator, line] {

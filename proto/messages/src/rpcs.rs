@@ -1,5 +1,6 @@
-//! The table of all RPCs on the client port: etcd's, and two for a take-over. Core has a handler
-//! for each (`core/src/api/router.rs`), and rate limits refer to RPCs by these names.
+//! The table of all RPCs on the client port: etcd's RPCs, and two with which a standby cluster
+//! takes over from this one. Core has a handler for each (`core/src/api/router.rs`), and rate
+//! limits refer to RPCs by these names.
 
 /// One RPC. Service, method and kind are its labels in the gRPC metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,13 +14,13 @@ pub struct Rpc {
     pub right: Right,
 }
 
-/// What a caller needs while auth is on. Core checks it before the handler runs; where the right
-/// depends on the request, the handler checks it.
+/// The right that a caller needs while authentication is enabled. Core checks it before the handler
+/// runs. If the right depends on the content of the request, the handler checks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
     /// Nothing.
     Open,
-    /// Any user. To raise or clear an alarm takes the role root.
+    /// Any authenticated user. Raising or clearing an alarm additionally requires the role root.
     User,
     /// Permissions for the keys that the request reads or writes.
     Keys,
@@ -77,8 +78,8 @@ impl Kind {
 }
 
 impl Rpc {
-    /// Whether the server ends its calls after a while, without a further message from the client.
-    /// A member that stops waits for such calls.
+    /// Whether a call ends by itself, without a further message from the client. During shutdown, a
+    /// member waits for such calls to finish.
     pub fn is_finite(&self) -> bool {
         self.kind == Kind::Unary || self.method == "RangeStream"
     }
@@ -106,7 +107,7 @@ pub const HEALTH: &str = "grpc.health.v1.Health";
 /// The only service that etcd lacks.
 pub const SOURCE: &str = "metastore.source.v1.Source";
 
-/// The busiest first: the table is searched from the front.
+/// The most frequent RPCs come first, because the table is searched linearly.
 pub static RPCS: &[Rpc] = &[
     rpc(KV, "Range", Kind::Unary, Class::Read, Right::Keys),
     rpc(KV, "Put", Kind::Unary, Class::Write, Right::Keys),

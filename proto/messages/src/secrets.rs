@@ -1,4 +1,5 @@
-//! `Debug` for the messages that carry a password, its hash or a token. It leaves these out.
+//! Implements `Debug` for the messages that contain a password, a password hash or a token, so that
+//! those fields are never printed.
 
 use std::fmt::{Debug, Formatter, Result};
 

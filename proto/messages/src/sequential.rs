@@ -1,4 +1,5 @@
-//! Reads a whole file of the data directory without making the raft log wait behind it.
+//! Reads a large file from the data volume in small requests, so that syncs of the raft log on the
+//! same disk are not delayed.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -6,11 +7,12 @@ use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 
-/// Cloud volumes count this much as one operation, and need about 2 ms for it.
+/// The maximum size of one read. Cloud volumes count this much as one I/O operation, which takes
+/// about 2 ms.
 pub const PIECE_BYTES: usize = 256 << 10;
 
-/// A file from which at most one piece is on its way at any time. With the kernel's read-ahead, a
-/// sync could wait behind several megabytes.
+/// A file that has at most one read of [`PIECE_BYTES`] outstanding. The kernel's read-ahead is
+/// turned off, because a sync could otherwise wait behind several megabytes of reads.
 #[derive(Debug)]
 pub struct SequentialFile(File);
 
@@ -20,7 +22,8 @@ impl SequentialFile {
     }
 
     pub fn new(file: File) -> Self {
-        // Reads also work on a file system that ignores or refuses the advice.
+        // `Random` turns read-ahead off. An error is ignored, because reads work without the
+        // advice.
         let _advised = fadvise(&file, 0, None, Advice::Random);
         Self(file)
     }
@@ -31,7 +34,7 @@ impl Read for SequentialFile {
         let mut filled = 0;
         for piece in buffer.chunks_mut(PIECE_BYTES) {
             let read = match self.0.read(piece) {
-                // The next call meets the error again.
+                // The bytes read so far are returned, and the next call repeats the failed read.
                 Err(_) if filled > 0 => break,
                 read => read?,
             };

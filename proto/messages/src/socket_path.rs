@@ -1,5 +1,5 @@
-//! The path of a Unix socket, which the kernel limits to 107 bytes. The admin socket is in the data
-//! directory, whose path may be longer.
+//! Works around the kernel's limit of 107 bytes for the path of a Unix socket. The admin socket is
+//! in the data directory, whose path may be longer.
 
 use std::fs::File;
 use std::io;
@@ -13,11 +13,13 @@ pub const BYTES_MAX: usize = 107;
 #[derive(Debug)]
 pub struct ShortPath {
     path: PathBuf,
+    /// Keeps open the file descriptor to which `path` refers.
     _directory: Option<File>,
 }
 
 impl ShortPath {
-    /// The path itself if it is short enough, and otherwise one through its opened directory.
+    /// Uses `socket` itself if it is short enough. Otherwise this opens the socket's directory, and
+    /// uses the path `/proc/self/fd/<descriptor>/<name>`.
     pub fn of(socket: &Path) -> io::Result<Self> {
         match (socket.parent(), socket.file_name()) {
             (Some(parent), Some(name)) if socket.as_os_str().len() > BYTES_MAX => {

@@ -1,11 +1,13 @@
-//! The reasons of voluntary leadership transfers, in the words of core's log and the status page.
+//! Describes why a leader has voluntarily transferred leadership, for core's log, the metrics and
+//! the status page.
 
 use crate::admin::TransferReason;
 
 impl TransferReason {
     pub const KNOWN: [Self; 3] = [Self::Priority, Self::SlowDisk, Self::CpuThrottled];
 
-    /// The value in metrics and in the log. A degraded leader's is the name of its finding.
+    /// The label in metrics and in the log. For a slow disk or a throttled CPU, it equals the name
+    /// under which the sidecar reports that problem.
     pub fn label(self) -> &'static str {
         match self {
             Self::Unspecified => "unknown",

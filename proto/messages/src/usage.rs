@@ -1,13 +1,14 @@
-//! A [`UsageReport`] with fewer names, and as text for a terminal.
+//! Shortens a [`UsageReport`], which shows the size and activity of the store by key prefix, and
+//! formats it for a terminal.
 
 use std::cmp::Reverse;
 
 use crate::admin::{KeyGroup, UsageReport};
 use crate::words::{bytes, count, counted, milliseconds};
 
-/// The largest keys that the text shows by default.
+/// How many of the largest keys the text shows by default.
 pub const KEYS_SHOWN: usize = 5;
-/// The most prefixes of a level that a caller may ask for.
+/// The maximum number of prefixes per level that a caller may request.
 pub const LIMIT_MAX: u32 = 10_000;
 
 impl UsageReport {
@@ -19,8 +20,8 @@ impl UsageReport {
         self
     }
 
-    /// The report with only the `most` heaviest prefixes, in their order. A prefix is at least as
-    /// heavy as those within it, so they remain a tree.
+    /// Keeps only the `most` largest prefixes, in their original order. A prefix is at least as
+    /// large as any prefix within it, so the result is still a tree.
     pub fn heaviest(self, most: usize) -> Self {
         let mut prefixes: Vec<_> = self.prefixes.into_iter().enumerate().collect();
         prefixes.sort_by_key(|(_, it)| Reverse(it.bytes()));
@@ -35,10 +36,11 @@ impl UsageReport {
         (group.bytes() as f64 / total_bytes as f64).min(1.0)
     }
 
-    /// Sentences about the errors of the sizes and the rates of `groups`.
+    /// Describes how accurate the sizes and the write rates of `groups` are. They may be estimates,
+    /// each with a margin of error.
     pub fn accuracy<'g>(&self, groups: impl Iterator<Item = &'g KeyGroup> + Clone) -> String {
-        let most = |error: fn(&KeyGroup) -> u64| groups.clone().map(error).max().unwrap_or(0);
-        let sizes = match (most(|it| it.keys_error), most(|it| it.bytes_error)) {
+        let largest = |error: fn(&KeyGroup) -> u64| groups.clone().map(error).max().unwrap_or(0);
+        let sizes = match (largest(|it| it.keys_error), largest(|it| it.bytes_error)) {
             (0, 0) => "Sizes are exact.".to_owned(),
             (0, error) => format!("Sizes are within about {}.", bytes(error)),
             (keys, error) => {

@@ -10,10 +10,12 @@ use flate2::write::GzEncoder;
 /// the end. An earlier close resets the connection, and the response is lost (RFC 9112, 9.6).
 pub const LINGER: Duration = Duration::from_secs(5);
 
-/// The path that `path` means, if it has doubled slashes or dots. The client is redirected there.
+/// Normalises a path that contains `//`, `.` or `..`, so that the client can be redirected to the
+/// result. Returns `None` if there should be no redirect.
 pub fn clean_path(path: &str) -> Option<String> {
     let is_unclean = path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/."));
-    // A browser reads a backslash as a slash, and would be redirected to another host.
+    // A path with a backslash is never redirected. A browser reads `/\host` as `//host`, and would
+    // go to another host.
     if !is_unclean || path.contains('\\') {
         return None;
     }

@@ -1,4 +1,4 @@
-//! Numbers and commands as people read them. Pure.
+//! Formats sizes, counts, durations and shell arguments for people to read.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub fn bytes(count: u64) -> String {
     }
 }
 
-/// One word of a shell command.
+/// Quotes `word` for a shell, if it contains special characters.
 pub fn shell_quoted(word: &str) -> String {
     let is_plain = word.bytes().all(|it| it.is_ascii_alphanumeric() || b"/:._-".contains(&it));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
@@ -51,8 +51,8 @@ pub fn counted(number: impl TryInto<u64>, one: &str, many: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { many })
 }
 
-/// The largest unit, and below 10 of it the next one as well, rounded down: `340 ms`, `2.5 s`,
-/// `5 min 12 s`, `12 min`, `3 h 4 min`, `2 d 3 h`.
+/// Formats a duration in its largest unit, rounded down. If that number is below 10, the next
+/// smaller unit is shown too: `340 ms`, `2.5 s`, `5 min 12 s`, `12 min`, `3 h 4 min`, `2 d 3 h`.
 pub fn duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let tenths = time.subsec_millis() / 100;
@@ -60,13 +60,13 @@ pub fn duration(time: Duration) -> String {
         0 => format!("{} ms", time.as_millis()),
         1..10 if tenths > 0 => format!("{seconds}.{tenths} s"),
         1..60 => format!("{seconds} s"),
-        60..3600 => two(seconds / 60, "min", seconds % 60, "s"),
-        3600..86_400 => two(seconds / 3600, "h", seconds / 60 % 60, "min"),
-        _ => two(seconds / 86_400, "d", seconds / 3600 % 24, "h"),
+        60..3600 => in_two_units(seconds / 60, "min", seconds % 60, "s"),
+        3600..86_400 => in_two_units(seconds / 3600, "h", seconds / 60 % 60, "min"),
+        _ => in_two_units(seconds / 86_400, "d", seconds / 3600 % 24, "h"),
     }
 }
 
-fn two(large: u64, unit: &str, small: u64, small_unit: &str) -> String {
+fn in_two_units(large: u64, unit: &str, small: u64, small_unit: &str) -> String {
     match (large, small) {
         (10.., _) | (_, 0) => format!("{large} {unit}"),
         _ => format!("{large} {unit} {small} {small_unit}"),

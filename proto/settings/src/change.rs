@@ -1,4 +1,5 @@
-//! New settings for a process that runs.
+//! Changes the settings of a running process: applies a reload, and fills in the peer URLs that the
+//! data directory has recorded.
 
 use super::effective::{Effective, ValueSource};
 use super::finding::Warning;
@@ -15,7 +16,8 @@ pub struct Change {
     pub now: Vec<&'static str>,
     /// Variables whose new value takes effect at the next start.
     pub later: Vec<&'static str>,
-    /// The old and the new value of each variable that the file has lost.
+    /// A warning for each variable that is no longer in the settings file, with its old and its new
+    /// value.
     pub lost: Vec<Warning>,
 }
 
@@ -23,9 +25,11 @@ const ADVERTISED: &str = "METASTORE_INITIAL_ADVERTISE_PEER_URLS";
 const FORCE: &str = "METASTORE_FORCE_NEW_CLUSTER";
 
 impl Settings {
-    /// The data directory is the last source of the settings: `last` are the peer URLs of the last
-    /// start. As with etcd, a member that has data needs no METASTORE_INITIAL_CLUSTER, and ignores
-    /// one that does not fit.
+    /// If no setting gives this member's peer URLs, uses `last`, the URLs that the data directory
+    /// recorded at the previous start. Unset advertised client URLs are then derived from them.
+    ///
+    /// As with etcd, a member that has data thus needs no METASTORE_INITIAL_CLUSTER, and ignores a
+    /// list that does not include it.
     pub fn keep_peer_urls(&mut self, last: &[String]) {
         if last.is_empty() || self.sets_peer_urls() {
             return;
@@ -39,10 +43,10 @@ impl Settings {
                 unset.source = ValueSource::Data;
             }
         }
-        *self = self.with(effective);
+        *self = self.rebuild_from(effective);
     }
 
-    /// Whether the peer URLs are those of [`Self::keep_peer_urls`].
+    /// Whether [`Self::keep_peer_urls`] has taken the peer URLs from the data directory.
     pub fn has_stored_peer_urls(&self) -> bool {
         self.effective
             .iter()
@@ -54,15 +58,16 @@ impl Settings {
         self.member.is_listed || self.effective.iter().any(is_set)
     }
 
-    /// Parses values that were validated before, and so reports no errors.
-    fn with(&self, effective: Vec<Effective>) -> Self {
+    /// Builds settings from `effective`. The values were validated before, so errors are discarded.
+    fn rebuild_from(&self, effective: Vec<Effective>) -> Self {
         let given = effective.iter().filter(|it| it.source != ValueSource::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
         let fields = fields(texts);
         Self::parse(&fields, effective, self.way, &mut Vec::new())
     }
 
-    /// Takes from `fresh` what may change while a process runs.
+    /// Compares these settings with the reloaded settings `fresh`, and adopts the new values that
+    /// can change at run time.
     pub fn change_to(&self, fresh: &Self) -> Change {
         let mut now = Vec::new();
         let mut later = Vec::new();
@@ -81,13 +86,16 @@ impl Settings {
             merged.push(if is_reloadable { new.clone() } else { old.clone() });
         }
 
-        let settings = self.with(merged);
-        let lost = self.effective.iter().zip(&fresh.effective).filter_map(lost).collect();
+        let settings = self.rebuild_from(merged);
+        let lost = self.effective.iter().zip(&fresh.effective).filter_map(warn_if_lost).collect();
         Change { settings, now, later, lost }
     }
 
-    /// Whether a restart with the new value of this variable would change anything. The list and
-    /// the state are rewritten after each change of members, for a start without data.
+    /// Whether a restart with the new value of the variable `name` would change anything.
+    ///
+    /// The initial cluster and its state are rewritten after each membership change, but they
+    /// matter only to a start without data. They require a restart only if this member's own peer
+    /// URLs change.
     fn needs_restart(&self, fresh: &Self, name: &str) -> bool {
         let own = &self.member.advertise_peer_urls;
         match name {
@@ -104,8 +112,9 @@ impl Settings {
     }
 }
 
-/// A template that failed leaves a file without some lines, and without an error.
-fn lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
+/// Warns if a variable has disappeared from the settings file, and its value changes as a result. A
+/// faulty template can drop lines from the file without causing any error.
+fn warn_if_lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     let is_lost = matches!(old.source, ValueSource::File | ValueSource::ConfigFile)
         && !new.source.is_given()
         && old.text != new.text;

@@ -1,4 +1,4 @@
-//! SHA-256, with the processor's instructions for it.
+//! SHA-256 and hexadecimal text. `aws_lc_rs` uses the processor's SHA instructions.
 
 use aws_lc_rs::digest::{Context, SHA256};
 
@@ -12,7 +12,8 @@ pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; HASH_BYTES] {
     hash
 }
 
-/// The first eight bytes of the hash. Never 0, which stands for "none" in names.
+/// Returns the first eight bytes of the hash. A result of 0 is replaced with 1, because 0 means
+/// "none" in the names of objects.
 pub(crate) fn short(parts: &[&[u8]]) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = sha256(parts);
     u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1)

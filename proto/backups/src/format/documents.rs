@@ -1,25 +1,29 @@
-//! The objects that are JSON: manifests, the results of `verify`, and the markers of tokens.
+//! The stored objects that are JSON documents: manifests, the results of `metastore-core verify`,
+//! and the records of used restore tokens.
 //!
-//! Each is two lines: the document, and the SHA-256 of that line. None has user data.
+//! Each object consists of two lines: the document, and the SHA-256 of that line. No document
+//! contains user data.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::digest::{hex, is_hash, sha256};
 use super::names::{BackupName, Id};
-use super::segment::{FORMAT, Position, newer_format};
+use super::segment::{FORMAT, Position, newer_format_error};
 use crate::clock::Reading;
 use crate::error::{Error, Result};
 
 /// Files are stored in pieces of this size, so that each upload is one request that can be
 /// repeated. The last piece of a file is shorter.
 pub const PIECE_BYTES: u64 = 8 << 20;
-/// The format of a manifest with smaller pieces. All other objects have [`FORMAT`].
+/// The format number of a manifest in which a file has pieces smaller than [`PIECE_BYTES`]. All
+/// other objects have the number [`FORMAT`].
 const FORMAT_OF_SMALL_PIECES: u32 = 2;
 /// Each format up to this one has a sample in `tests/released`.
 pub const MANIFEST_FORMAT_MAX: u32 = FORMAT_OF_SMALL_PIECES;
 
-/// One backup. It is written after all its files, so a backup that has one is complete.
+/// Describes one backup, which is a RocksDB checkpoint. The manifest is written after all the
+/// files, so a backup with a manifest is complete.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub cluster_id: Id,
@@ -27,19 +31,22 @@ pub struct Manifest {
     pub name: BackupName,
     /// The term of the entry `name.index`.
     pub term: u64,
-    /// The checksum of that entry; 0: the member did not have it.
+    /// The checksum of that entry, or 0 if the entry was not in the member's log.
     pub checksum: Id,
-    /// The last entry with data, if the entry `name.index` has none. Two histories may share an
-    /// empty entry.
+    /// The last entry that contains data, if the entry `name.index` is empty. An empty entry does
+    /// not identify a history, because two histories may contain the same empty entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_with_data: Option<Position>,
-    /// It starts a timeline because the one before it is of another history.
+    /// Whether this backup starts a new timeline (a stored history without a gap) because the
+    /// member's history differs from the previous timeline.
     #[serde(default)]
     pub is_fork: bool,
-    /// How far the member's clock was ahead of `name.unix_ms`, which is by the object store's then.
+    /// How far the member's clock was ahead of the object store's, or 0 if they agreed. If they
+    /// disagreed, `name.unix_ms` is the object store's time.
     #[serde(default)]
     pub skew_ms: i64,
-    /// The uploader's log interval; 0: it stores no log, or is an earlier release.
+    /// The interval at which the uploading sidecar stores the log. It is 0 if that sidecar stores
+    /// no log, or runs an earlier release.
     #[serde(default)]
     pub log_interval_ms: i64,
     /// -1 before the first compaction.
@@ -63,11 +70,12 @@ pub struct Manifest {
 pub struct StoredFile {
     pub name: String,
     pub bytes: u64,
-    /// For a table: the hash of its end, by which a later backup recognises it. Otherwise empty.
+    /// For an SST file, the hash of its last bytes, by which a later backup recognises the file
+    /// without reading all of it. Empty for other files.
     pub end_hash: String,
     /// The SHA-256 of each piece, before encryption.
     pub pieces: Vec<String>,
-    /// In place of [`PIECE_BYTES`], behind a proxy that refuses such requests.
+    /// The size of the pieces, if a proxy has refused requests of [`PIECE_BYTES`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub piece_bytes: Option<u64>,
 }
@@ -81,7 +89,8 @@ impl StoredFile {
         self.pieces.iter().map(String::as_str).zip(lengths)
     }
 
-    /// A restore writes the name into a directory, so it must not lead out of it.
+    /// Checks the name and the list of pieces. A restore creates a file with this name, so the name
+    /// must not lead out of the target directory.
     fn is_valid(&self) -> bool {
         let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"._-".contains(&it);
         let size = self.piece_bytes.unwrap_or(PIECE_BYTES);
@@ -99,7 +108,7 @@ impl Manifest {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
     }
 
-    /// The entry after which the log goes on.
+    /// The last applied entry. The stored log continues after it.
     pub fn position(&self) -> Position {
         Position { index: self.name.index, checksum: self.checksum }
     }
@@ -127,26 +136,28 @@ impl Manifest {
     }
 }
 
-/// The last successful `metastore-core verify`.
+/// Records the last successful `metastore-core verify`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
     /// When it ended.
     pub verified_ms: i64,
     pub backup: BackupName,
-    /// Where the log ended that was applied to the backup.
+    /// The last log entry that the verification applied to the backup.
     pub index: u64,
     pub revision: i64,
 }
 
-/// A `metastore-core verify` that has found damage. The next successful one deletes it.
+/// Records that `metastore-core verify` has found damage. The next successful verification deletes
+/// this document.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damage {
     pub found_ms: i64,
-    /// Whether a full backup was stored since. Until then no backup may reuse a piece.
+    /// Whether a full backup has been stored since then. While this is false, a backup must upload
+    /// every piece again, because any stored piece may be damaged.
     pub has_full_backup: bool,
 }
 
-/// Records that a restore token was used.
+/// Records that a value of METASTORE_RESTORE_TOKEN has been used for a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsedToken {
     pub used_ms: i64,
@@ -155,13 +166,13 @@ pub struct UsedToken {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Numbered<T> {
+struct WithFormat<T> {
     format: u32,
     #[serde(flatten)]
     document: T,
 }
 
-fn last_line(first_line: &[u8]) -> String {
+fn checksum_line(first_line: &[u8]) -> String {
     format!("\n{{\"sha256\":\"{}\"}}\n", hex(&sha256(&[first_line])))
 }
 
@@ -170,9 +181,10 @@ pub(crate) fn encode(document: &impl Serialize) -> Vec<u8> {
 }
 
 fn encode_as(format: u32, document: &impl Serialize) -> Vec<u8> {
-    let numbered = Numbered { format, document };
-    let mut bytes = serde_json::to_vec(&numbered).expect("structs of texts and numbers are JSON");
-    bytes.extend_from_slice(last_line(&bytes).as_bytes());
+    let with_format = WithFormat { format, document };
+    let mut bytes =
+        serde_json::to_vec(&with_format).expect("structs of texts and numbers are JSON");
+    bytes.extend_from_slice(checksum_line(&bytes).as_bytes());
     bytes
 }
 
@@ -183,7 +195,7 @@ pub(crate) fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> Result<T>
     }
     let end = bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len());
     let (line, rest) = bytes.split_at(end);
-    if rest != last_line(line).as_bytes() {
+    if rest != checksum_line(line).as_bytes() {
         return Err(Error::damaged(path, "its checksum is wrong"));
     }
     let damaged = |error: serde_json::Error| Error::damaged(path, error);
@@ -191,7 +203,7 @@ pub(crate) fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> Result<T>
         Format { format: FORMAT | FORMAT_OF_SMALL_PIECES } => {
             serde_json::from_slice(line).map_err(damaged)
         }
-        Format { format } => Err(newer_format(path, format)),
+        Format { format } => Err(newer_format_error(path, format)),
     }
 }
 
@@ -236,7 +248,8 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let line = r#"{"format":3,"files":7}"#;
-        let error = read(format!("{line}{}", last_line(line.as_bytes())).as_bytes()).unwrap_err();
+        let error =
+            read(format!("{line}{}", checksum_line(line.as_bytes())).as_bytes()).unwrap_err();
         assert!(error.message.contains("backup format 3"), "{error}");
     }
 }

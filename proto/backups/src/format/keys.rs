@@ -1,4 +1,5 @@
-//! Encryption with `age`: to public keys, which the sidecar has, for private keys, which it lacks.
+//! Encrypts and decrypts backups with `age`. The sidecar needs only the public keys
+//! ([`Recipients`]). The private keys ([`Identities`]) are needed to read a backup.
 
 use std::fmt;
 use std::fs::File;
@@ -10,13 +11,14 @@ use super::digest;
 use super::names::Id;
 use crate::error::{Error, ErrorKind, Result};
 
-const PRIVATE: &str = "age-secret-key-";
+const PRIVATE_KEY_PREFIX: &str = "age-secret-key-";
 
-/// Hides each private key in a message, which may repeat an argument that was meant to be a path.
+/// Hides each private key in a message. An operator may pass a key where a path is expected, and an
+/// error message would then repeat the key.
 pub fn without_private_keys(text: &str) -> String {
     let mut shown = String::new();
     let mut rest = text;
-    while let Some(start) = rest.to_ascii_lowercase().find(PRIVATE) {
+    while let Some(start) = rest.to_ascii_lowercase().find(PRIVATE_KEY_PREFIX) {
         let (before, key) = rest.split_at(start);
         shown += before;
         shown += "(a private key)";
@@ -25,7 +27,7 @@ pub fn without_private_keys(text: &str) -> String {
     shown + rest
 }
 
-/// Public keys. With none, nothing is encrypted.
+/// The public keys to which backups are encrypted. If there are no keys, nothing is encrypted.
 #[derive(Clone, Default)]
 pub struct Recipients {
     keys: Vec<Arc<dyn age::Recipient + Send + Sync>>,
@@ -35,8 +37,8 @@ pub struct Recipients {
 }
 
 impl Recipients {
-    /// Keys that commas or white space separate, or `none`. The error never has the text, which may
-    /// be a private key.
+    /// Parses a list of keys separated by commas or white space, or the word `none`. The error
+    /// never quotes `text`, which may contain a private key.
     pub fn parse(text: &str) -> Result<Self> {
         let words = text.split(|it: char| it == ',' || it.is_whitespace());
         let mut words: Vec<_> = words.filter(|it| !it.is_empty()).map(str::to_lowercase).collect();
@@ -45,15 +47,15 @@ impl Recipients {
         if words.is_empty() || words == ["none"] {
             return Ok(Self { is_turned_off: !words.is_empty(), ..Self::default() });
         }
-        let keys = words.iter().map(|word| recipient(word)).collect::<Result<_>>()?;
+        let keys = words.iter().map(|word| parse_recipient(word)).collect::<Result<_>>()?;
         let id = Id(digest::short(&[words.join(",").as_bytes()]));
         let recipients = Self { keys, id, is_turned_off: false };
-        // age refuses a mix of post-quantum and classic keys.
+        // A trial encryption detects a mix of post-quantum and classic keys, which age refuses.
         recipients.encrypt(Vec::new())?;
         Ok(recipients)
     }
 
-    /// The same for the same keys in any order; 0 for none.
+    /// Identifies the set of keys, regardless of their order. The empty set has the id 0.
     pub fn id(&self) -> Id {
         self.id
     }
@@ -62,12 +64,14 @@ impl Recipients {
         self.keys.is_empty()
     }
 
-    /// Whether these may follow a backup for the recipients `stored`. Only `none` ends encryption.
+    /// Whether a sidecar with these keys may upload after a backup that was encrypted to the set
+    /// `stored`. After an encrypted backup, plaintext is allowed only if the setting is `none`, so
+    /// a forgotten setting cannot turn encryption off.
     pub fn may_follow(&self, stored: Id) -> bool {
         !self.is_empty() || self.is_turned_off || stored == Id(0)
     }
 
-    /// An age file, or `plain` itself if there is no key.
+    /// Returns `plain` as an age file, or unchanged if there are no keys.
     pub(crate) fn encrypt(&self, plain: Vec<u8>) -> Result<Vec<u8>> {
         if self.is_empty() {
             return Ok(plain);
@@ -86,12 +90,12 @@ impl Recipients {
 }
 
 #[expect(deprecated, reason = "classic keys are what most versions of age-keygen make")]
-fn recipient(word: &str) -> Result<Arc<dyn age::Recipient + Send + Sync>> {
+fn parse_recipient(word: &str) -> Result<Arc<dyn age::Recipient + Send + Sync>> {
     if let Ok(key) = word.parse::<age::x25519::Recipient>() {
         Ok(Arc::new(key))
     } else if let Ok(key) = word.parse::<age::pq::Recipient>() {
         Ok(Arc::new(key))
-    } else if word.starts_with(PRIVATE) {
+    } else if word.starts_with(PRIVATE_KEY_PREFIX) {
         Err(Error::usage("it has a private key"))
     } else {
         Err(Error::usage("not a list of age public keys"))
@@ -111,7 +115,7 @@ pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
 impl Identities {
     /// Reads a file as `age-keygen` writes it. It may have several keys.
     pub fn read(path: &Path) -> Result<Self> {
-        if path.to_string_lossy().to_ascii_lowercase().contains(PRIVATE) {
+        if path.to_string_lossy().to_ascii_lowercase().contains(PRIVATE_KEY_PREFIX) {
             let remedy = "write the key to a file, and name that file";
             return Err(Error::usage(format!("the identity is a key, not a path; {remedy}")));
         }
@@ -128,7 +132,7 @@ impl Identities {
         Ok(Self(keys))
     }
 
-    /// `object` is the name for messages.
+    /// Decrypts an age file. `object` names the file in error messages.
     pub(crate) fn decrypt(&self, object: &str, encrypted: &[u8]) -> Result<Vec<u8>> {
         let remedy = "name its private key with --identity or METASTORE_BACKUP_IDENTITY_FILE";
         if self.0.is_empty() {
@@ -161,7 +165,7 @@ impl fmt::Debug for Identities {
     }
 }
 
-/// A new public key, and its private key.
+/// Generates a key pair for a test.
 #[cfg(test)]
 #[expect(deprecated, reason = "classic keys are quick in a debug build")]
 pub(crate) fn generate() -> (Recipients, Identities) {

@@ -1,7 +1,11 @@
-//! The names of objects below `<prefix>/<cluster id>/`.
+//! The names of the objects below `<prefix>/<cluster id>/`.
 //!
-//! Names carry all that retention and the plan of a restore need. So both work from a listing,
-//! and without a key.
+//! A backup consists of a *manifest* and the *pieces* into which its files are split. Between
+//! backups, the raft log is stored in *segments*. A *timeline* is one history of the cluster: a
+//! backup, and the segments and backups that follow it without a gap.
+//!
+//! The names contain the indexes, revisions and times of the objects. Retention and restores can
+//! therefore select objects from a listing, without a private key.
 
 use std::fmt;
 
@@ -19,7 +23,8 @@ pub(crate) const DAMAGE: &str = "damage.json";
 pub(crate) const PROOF: &str = "proof.json";
 pub(crate) const VERSIONS: &str = "versions";
 
-/// A number that names and documents have as 16 hexadecimal digits: tools round JSON's numbers.
+/// A 64-bit number that is written as 16 hexadecimal digits. Documents store it as a string,
+/// because many JSON tools round large numbers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -46,8 +51,9 @@ impl TryFrom<String> for Id {
     }
 }
 
-/// The id of the timeline that follows `newest`. The upper half counts. The lower half is random,
-/// so that two members that start a timeline at once do not share it.
+/// Returns the id of the timeline that follows `newest`. The upper 32 bits are a counter. The lower
+/// 32 bits are random, so that two members that start a timeline at the same time get different
+/// ids.
 pub fn next_timeline(newest: Option<Id>, random: u32) -> Id {
     let number = newest.map_or(0, |id| id.0 >> 32).saturating_add(1).min(u32::MAX.into());
     Id(number << 32 | u64::from(random))
@@ -58,19 +64,18 @@ pub fn is_started_with(timeline: Id, random: u32) -> bool {
     timeline.0 as u32 == random
 }
 
-/// What the name of a manifest says.
+/// The fields in the name of a manifest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BackupName {
-    /// A timeline is a history without a gap: a backup, and the log and backups that follow it.
     pub timeline: Id,
     /// The last applied entry.
     pub index: u64,
     /// A time at which the store had this state: usually just after the checkpoint was made.
     pub unix_ms: i64,
     pub revision: i64,
-    /// The set of recipients to which the files are encrypted; 0: they are not encrypted.
+    /// The set of public keys to which the files are encrypted, or 0 if they are not encrypted.
     pub recipients: Id,
-    /// The member that uploaded it; 0: the command `backup`.
+    /// The member that uploaded the backup, or 0 if `metastore-sidecar backup` did.
     pub member: Id,
 }
 
@@ -83,44 +88,48 @@ impl BackupName {
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let mut fields = Fields::of(path.strip_prefix(BACKUPS)?.strip_suffix(".json")?);
         let name = Self {
-            timeline: fields.id()?,
-            index: fields.number()?,
-            unix_ms: fields.number()?,
-            revision: fields.number()?,
-            recipients: fields.id()?,
-            member: fields.id()?,
+            timeline: fields.next_id()?,
+            index: fields.next_number()?,
+            unix_ms: fields.next_number()?,
+            revision: fields.next_number()?,
+            recipients: fields.next_id()?,
+            member: fields.next_id()?,
         };
         (name.path() == path).then_some(name)
     }
 }
 
-/// Segments in one directory. A file system lists only whole directories.
+/// Segments are spread over directories of this size. A file system can list only a whole
+/// directory, and the end of the log must be found without listing all of the log.
 const SEGMENTS_PER_DIRECTORY: u32 = 1000;
 
-/// What the name of a log segment says. Values sort by their last index, and paths by `number`.
+/// The fields in the name of a log segment. Within a timeline, these structs sort by `last`,
+/// whereas their paths sort by `number`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
     pub timeline: Id,
+    /// The index of the last entry.
     pub last: u64,
-    /// At least 1, and at most `last`.
+    /// The index of the first entry. It is at least 1, and at most `last`.
     pub first: u64,
-    /// The checksum of the entry before `first`; 0: the member did not have that entry.
+    /// The checksum of the entry before `first`, or 0 if that entry was not in the member's log.
     pub follows: Id,
     /// The checksum of the entry `last`.
     pub checksum: Id,
-    /// The time of the first entry with data; 0: an entry has no time, or an uncertain one.
+    /// The time of the first write, or 0 if the time of any write is missing or uncertain.
     pub first_ms: i64,
     /// The cluster had no later entry until this time.
     pub until_ms: i64,
     /// The store has at least this revision after the entry `last`.
     pub revision: i64,
     pub member: Id,
-    /// One more than that of the segment that it follows; 0 after a backup.
+    /// The number of the preceding segment plus 1, or 0 if the log continues from a backup.
     pub number: u32,
 }
 
 impl SegmentName {
-    /// The directory of this segment, and those after it.
+    /// Yields the directory of this segment, and then, without end, the directories that later
+    /// segments of the timeline would use.
     pub(crate) fn directories(&self) -> impl Iterator<Item = String> + use<> {
         let timeline = self.timeline;
         let numbers = self.number / SEGMENTS_PER_DIRECTORY..;
@@ -139,27 +148,28 @@ impl SegmentName {
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let mut fields = Fields::of(path.strip_prefix(LOG)?);
         let name = Self {
-            timeline: fields.id()?,
+            timeline: fields.next_id()?,
             number: fields
-                .number::<u32>()?
+                .next_number::<u32>()?
                 .checked_mul(SEGMENTS_PER_DIRECTORY)?
-                .checked_add(fields.number()?)?,
-            last: fields.number()?,
-            first: fields.number()?,
-            follows: fields.id()?,
-            checksum: fields.id()?,
-            first_ms: fields.number()?,
-            until_ms: fields.number()?,
-            revision: fields.number()?,
-            member: fields.id()?,
+                .checked_add(fields.next_number()?)?,
+            last: fields.next_number()?,
+            first: fields.next_number()?,
+            follows: fields.next_id()?,
+            checksum: fields.next_id()?,
+            first_ms: fields.next_number()?,
+            until_ms: fields.next_number()?,
+            revision: fields.next_number()?,
+            member: fields.next_id()?,
         };
         let is_range = (1..=name.last).contains(&name.first) && name.last < u64::MAX;
         (is_range && name.path() == path).then_some(name)
     }
 }
 
-/// An empty object which says that a timeline had no later change until a time. So a restore can
-/// tell a quiet store from a log that is no longer stored.
+/// The name of an empty object which states that the cluster had no write between the entry `index`
+/// and the time `until_ms`. It lets a restore distinguish an idle cluster from a cluster whose
+/// uploads have stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Heartbeat {
     pub timeline: Id,
@@ -179,11 +189,11 @@ impl Heartbeat {
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let mut fields = Fields::of(path.strip_prefix(HEARTBEATS)?);
         let name = Self {
-            timeline: fields.id()?,
-            index: fields.number()?,
-            until_ms: fields.number()?,
-            checksum: fields.id()?,
-            member: fields.id()?,
+            timeline: fields.next_id()?,
+            index: fields.next_number()?,
+            until_ms: fields.next_number()?,
+            checksum: fields.next_id()?,
+            member: fields.next_id()?,
         };
         (name.path() == path).then_some(name)
     }
@@ -195,8 +205,8 @@ pub(crate) fn piece_path(recipients: Id, hash: &str) -> String {
     format!("{FILES}/{recipients}/{hash}")
 }
 
-/// Stands for the path of a piece in a set, in an eighth of the memory. The backups of a year may
-/// have hundreds of thousands of pieces.
+/// A hash of the path of a piece. Sets store it instead of the path, which needs about eight times
+/// the memory. The backups of a year may have hundreds of thousands of pieces.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PieceKey([u8; 16]);
 
@@ -210,6 +220,7 @@ impl PieceKey {
     }
 }
 
+/// Reads the fields of a name, which `/` and `-` separate, from left to right.
 struct Fields<'a>(std::str::Split<'a, [char; 2]>);
 
 impl<'a> Fields<'a> {
@@ -217,11 +228,11 @@ impl<'a> Fields<'a> {
         Self(text.trim_start_matches('/').split(['/', '-']))
     }
 
-    fn id(&mut self) -> Option<Id> {
+    fn next_id(&mut self) -> Option<Id> {
         u64::from_str_radix(self.0.next()?, 16).ok().map(Id)
     }
 
-    fn number<T: std::str::FromStr>(&mut self) -> Option<T> {
+    fn next_number<T: std::str::FromStr>(&mut self) -> Option<T> {
         self.0.next()?.parse().ok()
     }
 }

@@ -1,7 +1,8 @@
-//! A log segment: consecutive committed entries.
+//! Encodes and decodes a log segment: an object that contains consecutive committed raft entries.
 //!
-//! Its hash covers its name, and its name has the checksum of the entry before it. So a segment
-//! cannot be renamed, and cannot follow another history.
+//! A segment ends with a hash that also covers its name, so a renamed segment is detected. The name
+//! contains the checksum of the preceding entry, so a segment cannot be appended to the log of
+//! another history.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -25,17 +26,20 @@ const ENTRY_HEADER_BYTES: usize = 28;
 pub struct Entry {
     pub index: u64,
     pub term: u64,
-    /// The leader's wall clock when it took the entry; 0: the entry has no time.
+    /// The leader's wall-clock time when it accepted the entry, or 0 if none was recorded.
     pub unix_ms: i64,
-    /// The store's revision after the entry; 0: not known.
+    /// The store's revision after the entry, or 0 if it is unknown.
     pub revision: i64,
     /// An `Envelope` of `command.proto`; empty in the first entry of a leader.
     pub data: Bytes,
 }
 
 impl Entry {
-    /// The data names the process that proposed it, and a counter. So two logs that agree in an
-    /// entry with data agree in all entries before it, even if their terms were used twice.
+    /// Returns the entry's index and checksum.
+    ///
+    /// An entry's data identifies the proposing process and contains a counter, so it is unique. If
+    /// two logs contain the same entry with data, all their earlier entries are therefore equal
+    /// too, even if a recovery has caused terms to be reused.
     pub fn position(&self) -> Position {
         let parts: [&[u8]; 3] = [&self.index.to_be_bytes(), &self.term.to_be_bytes(), &self.data];
         Position { index: self.index, checksum: Id(short(&parts)) }
@@ -46,12 +50,13 @@ impl Entry {
         (ENTRY_HEADER_BYTES + self.data.len()) as u64
     }
 
-    /// Whether it may change what a restore gives. A restore drops the members.
+    /// Whether a restore to a time must take this entry into account. Empty entries are ignored. So
+    /// are membership changes that have no time, because a restore drops the members anyway.
     pub fn is_write(&self) -> bool {
         !self.data.is_empty() && (self.unix_ms != 0 || self.envelope().change_member.is_none())
     }
 
-    /// By the leader's clock. The other clock is the object store's.
+    /// The entry's time by the leader's clock, with the skew of the object store's clock.
     pub fn time(&self) -> Option<Reading> {
         if self.unix_ms == 0 {
             return None;
@@ -59,6 +64,7 @@ impl Entry {
         Some(Reading { unix_ms: self.unix_ms, skew_ms: self.envelope().skew_ms })
     }
 
+    /// Data that cannot be decoded counts as a write without a skew.
     fn envelope(&self) -> Envelope {
         Envelope::decode(self.data.clone()).unwrap_or_default()
     }
@@ -73,7 +79,7 @@ struct Envelope {
     change_member: Option<Bytes>,
 }
 
-/// An entry of one history.
+/// Identifies an entry. The checksum distinguishes entries of different histories at one index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub index: u64,
@@ -82,13 +88,13 @@ pub struct Position {
 }
 
 impl Position {
-    /// Whether `checksum` may be that of the same entry.
+    /// Whether `checksum` may belong to the same entry. An unknown checksum matches any other.
     pub fn agrees_with(&self, checksum: Id) -> bool {
         self.checksum == checksum || self.checksum == Id(0) || checksum == Id(0)
     }
 }
 
-/// Entries on their way to the object store.
+/// A segment that is about to be uploaded.
 #[derive(Clone, Debug, Default)]
 pub struct Segment {
     pub timeline: Id,
@@ -103,14 +109,15 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// A write whose time is after `store_ms` had a wrong clock, and its time does not count.
+    /// Computes the segment's name. `store_ms` is the object store's current time, if it is known.
+    /// A write that is dated more than [`STEP_BACK_MS`] after `store_ms` was dated by a wrong
+    /// clock, and is treated as having no time.
     pub(crate) fn name(&self, store_ms: Option<i64>) -> Result<SegmentName> {
         let mut indexes = self.entries.iter().zip(self.follows.index.saturating_add(1)..);
         let is_consecutive = indexes.all(|(entry, index)| entry.index == index);
-        let (Some(first), Some(last), true) =
-            (self.entries.first(), self.entries.last(), is_consecutive)
-        else {
-            return Err(Error::usage("a log segment needs consecutive entries"));
+        let (first, last) = match (self.entries.first(), self.entries.last()) {
+            (Some(first), Some(last)) if is_consecutive => (first, last),
+            _ => return Err(Error::usage("a log segment needs consecutive entries")),
         };
 
         let latest_ms = store_ms.map_or(i64::MAX, |it| it.saturating_add(STEP_BACK_MS));
@@ -131,7 +138,8 @@ impl Segment {
         })
     }
 
-    /// `path` is the segment's name with the cluster's directory.
+    /// Returns the header, the body and the hash of the object. `path` is the segment's path,
+    /// beginning with the cluster's directory.
     pub(crate) fn encode(self, path: &str, recipients: &Recipients) -> Result<Vec<Bytes>> {
         let size = self.entries.iter().map(|entry| ENTRY_HEADER_BYTES + entry.data.len()).sum();
         let mut body = Vec::with_capacity(size);
@@ -152,15 +160,16 @@ impl Segment {
     }
 }
 
-/// `None` if a write has no time, if the clocks disagreed, or if the time goes back.
+/// Returns the first of `times`. Returns `None` if a write has no time, if the leader's and the
+/// object store's clocks disagreed, or if the times go backwards by more than the tolerance.
 fn first_if_all_are_certain(times: &[Option<Reading>]) -> Option<i64> {
     let certain = times.iter().map(|time| time.filter(|it| it.skew_ms == 0).map(|it| it.unix_ms));
     let times: Vec<_> = certain.collect::<Option<_>>()?;
-    let rises = times.is_sorted_by(|a, b| a.saturating_sub(*b) <= CLOCK_TOLERANCE_MS);
-    if rises { times.first().copied() } else { None }
+    let never_goes_back = times.is_sorted_by(|a, b| a.saturating_sub(*b) <= CLOCK_TOLERANCE_MS);
+    if never_goes_back { times.first().copied() } else { None }
 }
 
-pub(crate) fn newer_format(path: &str, format: u32) -> Error {
+pub(crate) fn newer_format_error(path: &str, format: u32) -> Error {
     let message = format!(
         "{path} has backup format {format}, which this release does not read: use the release \
         that wrote it"
@@ -168,12 +177,12 @@ pub(crate) fn newer_format(path: &str, format: u32) -> Error {
     Error::new(ErrorKind::Damaged, message)
 }
 
-/// Whether the header of a stored segment names no recipients.
+/// Whether a stored segment is unencrypted: the id of the recipients in its header is 0.
 pub(crate) fn is_plain(bytes: &[u8]) -> bool {
     bytes.get(MAGIC.len() + size_of::<u32>()..).is_some_and(|it| it.starts_with(&[0; 8]))
 }
 
-/// The entries of a segment. `path` is as for [`Segment::encode`].
+/// Verifies a stored segment and returns its entries. `path` is as for [`Segment::encode`].
 pub(crate) fn decode(
     path: &str,
     name: &SegmentName,
@@ -185,18 +194,18 @@ pub(crate) fn decode(
         return Err(Error::damaged(path, "its checksum is wrong"));
     }
     bytes.advance(MAGIC.len());
-    let cut = || Error::damaged(path, "it ends too early");
-    match bytes.try_get_u32().map_err(|_| cut())? {
+    let truncated = || Error::damaged(path, "it ends too early");
+    match bytes.try_get_u32().map_err(|_| truncated())? {
         FORMAT => {}
-        format => return Err(newer_format(path, format)),
+        format => return Err(newer_format_error(path, format)),
     }
-    let recipients = bytes.try_get_u64().map_err(|_| cut())?;
+    let recipients = bytes.try_get_u64().map_err(|_| truncated())?;
     if recipients != 0 {
         bytes = identities.decrypt(path, &bytes)?.into();
     }
 
     let entries = (name.first..=name.last).map(|index| take_entry(index, &mut bytes));
-    let entries: Vec<_> = entries.collect::<Option<_>>().ok_or_else(cut)?;
+    let entries: Vec<_> = entries.collect::<Option<_>>().ok_or_else(truncated)?;
     if !bytes.is_empty() || entries.last().map(|it| it.position().checksum) != Some(name.checksum) {
         return Err(Error::damaged(path, "its entries are not those of its name"));
     }

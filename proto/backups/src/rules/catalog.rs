@@ -1,4 +1,9 @@
-//! The backups and log segments of one cluster id, and the moments that they can restore.
+//! Computes from the listed objects of one cluster which moments can be restored.
+//!
+//! The objects are backups, log segments, and *heartbeats*, which state that there was no write
+//! between an entry and a time. Each belongs to a *timeline*, one history of the cluster. Segments
+//! may overlap, so [`Catalog::chain`] first selects a sequence of them for each timeline. Missing
+//! segments divide that chain into [`Stretch`]es, which are shown to operators as [`Span`]s.
 
 use std::ops::Range;
 
@@ -8,7 +13,7 @@ use super::links::{Link, Links};
 use crate::clock::CLOCK_TOLERANCE_MS;
 use crate::format::names::{BackupName, Heartbeat, Id, SegmentName};
 
-/// A listing.
+/// The names of a cluster's objects, from one listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     backups: Vec<BackupName>,
@@ -17,7 +22,7 @@ pub struct Catalog {
     heartbeats: Vec<Heartbeat>,
 }
 
-/// Each moment from the first to the last can be restored.
+/// A period in which every moment can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Span {
     pub timeline: Id,
@@ -37,13 +42,15 @@ pub(super) struct Stretch<'a> {
     pub(super) backups: &'a [BackupName],
     pub(super) links: Links,
     last_revision: i64,
-    /// The log shows that there was no later change until this time.
+    /// The last segment or a heartbeat shows that the stretch contains all writes up to this time.
+    /// It is 0 if there is neither.
     pub(super) complete_ms: i64,
     /// When its last segment was written.
     pub(super) written_ms: i64,
-    /// The last backup that has the keys of the end. It shows the same until its own time.
+    /// A backup that contains the same keys as the end of the stretch, and so shows that no key
+    /// changed until the backup's time. It may be the first backup of the next stretch.
     pub(super) witness: Option<BackupName>,
-    /// The first and the last missing index, if the timeline goes on after them.
+    /// The first and the last missing index after the stretch, if the timeline continues.
     pub(super) gap: Option<(u64, u64)>,
 }
 
@@ -53,10 +60,10 @@ impl Stretch<'_> {
     }
 
     pub(super) fn span(&self) -> Span {
-        let mut latest_ms = self.first.unix_ms;
+        let mut previous_ms = self.first.unix_ms;
         let is_uncertain = |Link { segment, .. }| {
-            let goes_back = latest_ms.saturating_sub(segment.until_ms) > 30 * CLOCK_TOLERANCE_MS;
-            latest_ms = segment.until_ms;
+            let goes_back = previous_ms.saturating_sub(segment.until_ms) > 30 * CLOCK_TOLERANCE_MS;
+            previous_ms = segment.until_ms;
             segment.first_ms == 0 || goes_back
         };
         Span {
@@ -70,8 +77,9 @@ impl Stretch<'_> {
     }
 }
 
-/// The first segment that continues after the entry `index`, with its position, and cut there.
-fn around(all: &Links, index: u64) -> Option<(usize, Link)> {
+/// Finds the first segment that contains both the entry `index` and later entries. Returns its
+/// position in `all`, and a link that uses the segment only up to `index`.
+fn find_spanning(all: &Links, index: u64) -> Option<(usize, Link)> {
     let start = all.partition_point(|link| link.last <= index);
     let later = all.slice(start..all.len());
     let (position, link) =
@@ -92,10 +100,13 @@ impl Catalog {
         self
     }
 
-    /// The position of the segment with which the log ends, among `all` of a timeline. Usually the
-    /// sidecars continue the longest one. If they do not, that one has arrived late, or it is of a
-    /// copy of the cluster that has stopped.
-    fn end(&self, all: &Links) -> Option<usize> {
+    /// Returns the position of the segment that ends the log, among `all` segments of a timeline.
+    ///
+    /// Normally that is the segment with the highest index. The sidecars, however, continue the log
+    /// from the segment with the highest number. If that segment or its heartbeat has a later time,
+    /// it ends the log: the longer branch arrived late, or was stored by a copy of the cluster that
+    /// has since stopped.
+    fn end_of_log(&self, all: &Links) -> Option<usize> {
         let longest = all.last()?;
         let names = all.iter().map(|link| link.segment);
         let (position, continued) = names.enumerate().max_by_key(|(_, name)| name.number)?;
@@ -121,17 +132,17 @@ impl Catalog {
         self
     }
 
-    /// By timeline, index and time.
+    /// The heartbeats, sorted by timeline, index and time.
     pub fn heartbeats(&self) -> &[Heartbeat] {
         &self.heartbeats
     }
 
-    /// By timeline and index: the last one is the newest.
+    /// The backups, sorted by timeline and index. The last one is the newest.
     pub fn backups(&self) -> &[BackupName] {
         &self.backups
     }
 
-    /// By timeline and last index.
+    /// The segments, sorted by timeline and last index.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = SegmentName> {
         self.segments.iter().map(|link| link.segment)
     }
@@ -141,7 +152,8 @@ impl Catalog {
         self.backups.chunk_by(|a, b| a.timeline == b.timeline)
     }
 
-    /// The newest timeline after `timeline` that has a log and no backup, and its last time.
+    /// Finds the newest timeline after `timeline` that has segments or heartbeats but no backup.
+    /// Returns its id and the time of its latest object.
     pub(super) fn orphan_after(&self, timeline: Id) -> Option<(Id, i64)> {
         let segments = self.segments.iter().map(|link| (link.segment.timeline, link.latest_ms()));
         let all = segments.chain(self.heartbeats.iter().map(|it| (it.timeline, it.until_ms)));
@@ -155,20 +167,27 @@ impl Catalog {
         self.segments.slice(start..end)
     }
 
-    /// The segments that lead to the end of a timeline, with each index at most once.
+    /// Selects the segments that lead to the end of a timeline, with each index at most once.
     ///
-    /// Two members may have stored the same entries, and a copy of a cluster other ones. So the
-    /// chain is built from its end: before each segment comes the one that ends with the entry that
-    /// it follows, or else one that has this index. The reader compares the checksums at each joint
-    /// again.
+    /// Two members may have stored the same entries, and a copy of the cluster may have stored
+    /// different entries at the same indexes. The chain is therefore built backwards from its end.
+    /// The predecessor of a segment is, in order of preference:
+    /// - a segment that ends with the preceding entry, and has the expected checksum;
+    /// - a segment that contains the preceding index, and is used only up to that index;
+    /// - the nearest earlier segment, which leaves a gap.
+    ///
+    /// A restore compares the checksums again wherever two segments meet.
     pub(super) fn chain(&self, timeline: Id) -> Links {
         let all = self.segments_of(timeline);
         let mut backwards = (0..all.len()).rev().zip(all.iter().rev()).peekable();
-        // The lowest index in the segments that were passed. It saves a search at each gap.
+        // The lowest index in the segments visited so far. If it is above the index that is needed,
+        // no segment spans that index, and the search is skipped.
         let mut lowest = u64::MAX;
-        // The positions of adjacent links, and the last entry of each such run.
+        // The selected segments, newest first, as ranges of adjacent positions in `all`. Each range
+        // is paired with the last entry that is used from it.
         let mut runs: Vec<(Range<usize>, u64)> = Vec::new();
-        let mut next = self.end(&all).and_then(|position| Some((position, all.get(position)?)));
+        let mut next =
+            self.end_of_log(&all).and_then(|position| Some((position, all.get(position)?)));
         while let Some((position, Link { segment, last, .. })) = next {
             match runs.last_mut() {
                 Some((run, _)) if run.start == position + 1 && last == segment.last => {
@@ -187,7 +206,7 @@ impl Catalog {
             }
             next = exact;
             if next.is_none() && lowest <= index {
-                next = around(&all, index);
+                next = find_spanning(&all, index);
             }
             next = next.or(backwards.peek().copied());
         }
@@ -200,7 +219,7 @@ impl Catalog {
         chain
     }
 
-    /// By timeline and index.
+    /// Divides all timelines into stretches, sorted by timeline and index.
     pub(super) fn stretches(&self) -> Vec<Stretch<'_>> {
         let mut stretches = Vec::new();
         for mut backups in self.timelines() {
@@ -214,7 +233,8 @@ impl Catalog {
         stretches
     }
 
-    /// `backups` begin with `first`, and `chain` is that of their timeline.
+    /// Builds the stretch that begins with the backup `first`. `backups` are `first` and the later
+    /// backups of its timeline, and `chain` is that timeline's chain.
     fn stretch<'a>(
         &self,
         first: BackupName,
@@ -234,6 +254,7 @@ impl Catalog {
         let (links, after_gap) = later.split_at(later.iter().take_while(follows).count());
         let (backups, beyond) = backups.split_at(backups.partition_point(|it| it.index <= index));
 
+        // The segment whose last entry ends the stretch, if there is one.
         let end = links.last().or(before.last()).filter(|link| link.last == index);
         let end = end.map(|link| link.segment).filter(|segment| segment.last == index);
         let is_at_end = |heartbeat: &&Heartbeat| {
@@ -249,19 +270,23 @@ impl Catalog {
         let revisions = whole.map(|link| link.segment.revision);
         let revision = revisions.chain(backups.iter().map(|it| it.revision)).max().unwrap_or(0);
 
-        // A heartbeat follows a stored entry, so it shows that the end of the log is missing.
+        // A heartbeat always refers to a stored entry. If no segment reaches that entry, the end of
+        // the log has been lost.
         let stored = self.segments_of(first.timeline).last().map_or(index, |it| it.last.max(index));
         let is_beyond = |it: &&Heartbeat| it.timeline == first.timeline && it.index > stored;
         let lost_end = self.heartbeats.iter().rfind(is_beyond);
 
-        // Lost entries that changed no key may have changed users or leases.
-        // Retention leaves such gaps only between backups without a log.
+        // If the first backup after the stretch has the same revision, no key changed in between.
+        // It is a witness only if no stored entries were lost, because those may have changed users
+        // or leases. A gap between two backups without a log is no loss: retention leaves such
+        // gaps.
         let has_no_loss = |idle: &&BackupName| {
             let is_expired = |next: Link| links.is_empty() && next.segment.first > idle.index;
             lost_end.is_none() && after_gap.get(0).is_none_or(is_expired)
         };
         let idle = beyond.first().filter(|it| it.revision == revision).filter(has_no_loss);
-        let witness = idle.or(backups.last().filter(|it| it.index == index)).copied();
+        let backup_at_end = backups.last().filter(|it| it.index == index);
+        let witness = idle.or(backup_at_end).copied();
 
         let next_backup = beyond.iter().find(|it| it.revision > revision).map(|it| it.index);
         let next_segment = after_gap.get(0).map(|link| link.segment.first - 1);
@@ -279,16 +304,17 @@ impl Catalog {
         }
     }
 
-    /// What can be restored, by timeline and index. A backup without log is a span of one moment.
+    /// Returns the periods that can be restored, sorted by timeline and index. A backup without a
+    /// log is a span of one moment.
     pub fn spans(&self) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         let mut witness = None;
         for stretch in self.stretches() {
             let span = stretch.span();
-            let before = std::mem::replace(&mut witness, stretch.witness);
+            let previous_witness = std::mem::replace(&mut witness, stretch.witness);
             match spans.last_mut() {
-                // No key has changed in the gap.
-                Some(last) if before == Some(stretch.first) => {
+                // No key changed between the two stretches, so they form one span.
+                Some(last) if previous_witness == Some(stretch.first) => {
                     last.last_ms = span.last_ms;
                     last.last_revision = span.last_revision;
                     last.has_uncertain_times |= span.has_uncertain_times;

@@ -1,8 +1,14 @@
-//! Finds the entry with which a time ends.
+//! Translates the time of a point-in-time recovery into the last log entry to apply: the *cut*.
 //!
-//! Times only label entries. The log can be cut between two writes if the first one is certainly
-//! not later than the time, and the second one certainly is. The names of segments show where to
-//! look, and the entries decide.
+//! The log is ordered by index, and its times may be wrong. Each write has a time by the leader's
+//! clock and by the object store's clock. The log can be cut between two writes if the first is
+//! certainly not later than the target time, and the second certainly is later. Otherwise the cut
+//! is uncertain, and the operator must choose a revision.
+//!
+//! The search covers one *stretch*: a backup and the segments (*links*) that follow it without a
+//! gap. It begins with the *labels*, which are the times in the names of objects. A *place* is a
+//! link at which the labels pass the target time. There are several places if a clock was set back,
+//! which is called a *step*. The entries around each place then decide.
 
 use super::catalog::{Catalog, Stretch};
 use super::labels::{END, Label, Labels};
@@ -13,9 +19,9 @@ use crate::format::documents::Manifest;
 use crate::format::names::BackupName;
 use crate::format::segment::{Entry, Position};
 
-/// The places in one stretch that are examined. Each step back of a clock makes one.
+/// With more places than this in a stretch, none is examined, and the cut is uncertain.
 const PLACES_MAX: usize = 16;
-/// The segments that are read in each direction from a place.
+/// At most this many segments are read in each direction from a place.
 const SEGMENTS_MAX: usize = 64;
 
 /// Reads the objects of a catalog.
@@ -23,13 +29,13 @@ pub(crate) trait Contents {
     fn manifest(&self, name: &BackupName) -> Result<Manifest>;
     /// All entries of the link's segment.
     fn entries(&self, link: &Link) -> Result<Vec<Entry>>;
-    /// The present, by the later one of the clocks.
+    /// The current time, by this host's or the object store's clock, whichever is later.
     fn now_ms(&self) -> i64;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cut {
-    /// After this entry.
+    /// The entry at `position` is the last one to apply.
     At { position: Position, revision: i64 },
     /// The operator chooses. There is at least one choice, and the first one is the likeliest.
     Uncertain { cause: Uncertainty, choices: Vec<Choice> },
@@ -37,8 +43,11 @@ pub(super) enum Cut {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Uncertainty {
+    /// The writes around the target have no time.
     NoTime,
+    /// The leader's and the object store's clocks differed by this many milliseconds.
     Skew(i64),
+    /// A clock was set back, so the target time may have occurred twice.
     WentBack,
 }
 
@@ -55,6 +64,8 @@ impl Choice {
     }
 }
 
+/// How a choice was derived: by one of the two clocks, by the clock as it was before or after a
+/// step, or as a lower or an upper bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Basis {
     LeadersClock,
@@ -73,8 +84,9 @@ struct Write {
     /// only from the time at which it began to keep the log.
     revision: i64,
     is_revision_known: bool,
-    /// By the leader's clock. The other clock is the object store's.
+    /// The time by the leader's clock, with the skew of the object store's clock.
     time: Option<Reading>,
+    /// The write was certainly made by this time.
     latest_ms: i64,
 }
 
@@ -94,14 +106,16 @@ impl Write {
     }
 }
 
-/// The next write, which shows that the time has passed.
+/// The first write after a cut, which proves that the target time has passed. If the stretch has no
+/// such write but is known to be complete up to the target, `index` is [`END`].
 #[derive(Clone, Copy)]
 struct Next {
     index: u64,
     earliest_ms: i64,
 }
 
-/// There is no cut if the time is outside the stretch, and there are several if a clock went back.
+/// Returns the cuts for the time `unix_ms` in a stretch. There is no cut if the time is outside the
+/// stretch, and there may be several if a clock went back.
 pub(super) fn cuts(
     catalog: &Catalog,
     stretch: &Stretch<'_>,
@@ -112,19 +126,19 @@ pub(super) fn cuts(
     let search = Search::new(catalog, stretch, unix_ms, contents);
     let search = Search { has_one_place: places.len() == 1, ..search };
     if places.len() > PLACES_MAX {
-        return Ok(vec![search.anywhere(Uncertainty::WentBack)]);
+        return Ok(vec![search.cut_anywhere(Uncertainty::WentBack)]);
     }
-    let found = places.into_iter().filter_map(|at| search.around(at).transpose());
+    let found = places.into_iter().filter_map(|at| search.cut_around(at).transpose());
     let mut found: Vec<_> = found.collect::<Result<_>>()?;
 
-    // While the store is quiet, only heartbeats show the time after a step back.
+    // If the cluster was idle after a step, only heartbeats show that the time occurred again.
     if let Some(Label { revision, .. }) = search.labels.returned_to(unix_ms)
         && found.iter().all(|cut| cut.revision() < revision)
     {
         found.push(went_back(vec![Choice::new(revision, Basis::AfterStep)]));
     }
     if found.len() > 1 {
-        // Each side of the step has its own cut, so their bounds add nothing.
+        // Each side of the step has its own cut, so only the likeliest choice of each is kept.
         for cut in &mut found {
             if let Cut::Uncertain { cause: Uncertainty::WentBack, choices } = cut {
                 choices.truncate(1);
@@ -134,8 +148,8 @@ pub(super) fn cuts(
     Ok(found)
 }
 
-/// For a time that no stretch has by its labels. The last writes of this one may still be later by
-/// one of their clocks.
+/// The fallback for a time that [`cuts`] has found in no stretch. If the last segment has uncertain
+/// times, its writes may be later than its name says, so they are examined.
 pub(super) fn cut_at_end(
     catalog: &Catalog,
     stretch: &Stretch<'_>,
@@ -149,7 +163,7 @@ pub(super) fn cut_at_end(
     if search.is_too_early() {
         return Ok(None);
     }
-    let cut = search.before(stretch.links.len(), Vec::new(), None)?;
+    let cut = search.search_backwards(stretch.links.len(), Vec::new(), None)?;
     Ok(cut.filter(|it| !matches!(it, Cut::Uncertain { cause: Uncertainty::NoTime, .. })))
 }
 
@@ -166,7 +180,8 @@ fn went_back(choices: Vec<Choice>) -> Cut {
     Cut::Uncertain { cause: Uncertainty::WentBack, choices }
 }
 
-/// The links at which the labels pass the time. The number of links stands for the end.
+/// Returns the positions of the links at which the labels pass `unix_ms`. The position
+/// `links.len()` means that the labels end before that time.
 fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
     let mut places = Vec::new();
     let mut is_before = true;
@@ -183,6 +198,7 @@ fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
     places
 }
 
+/// The search for one target time, `unix_ms`, in one stretch.
 struct Search<'a> {
     stretch: &'a Stretch<'a>,
     unix_ms: i64,
@@ -190,6 +206,7 @@ struct Search<'a> {
     labels: Labels,
     /// The earliest time of the first backup.
     start_ms: i64,
+    /// Whether [`places`] has found exactly one place.
     has_one_place: bool,
 }
 
@@ -200,38 +217,43 @@ impl<'a> Search<'a> {
         unix_ms: i64,
         contents: &'a dyn Contents,
     ) -> Self {
-        // The name has only the object store's time. A stretch without a log needs no request.
+        // The name of a backup contains only one clock's time, and its manifest contains both. The
+        // manifest is not fetched for a stretch without a log.
         let has_log = stretch.links.get(0).is_some();
         let manifest = if has_log { contents.manifest(&stretch.first).ok() } else { None };
         let start_ms = manifest.map_or(stretch.first.unix_ms, |it| it.time().earliest_ms());
         let latest_ms = |name: &BackupName| {
             contents.manifest(name).map_or(name.unix_ms, |it| it.time().latest_ms())
         };
-        // If the time is in this host's future, its clock is not the operator's, and proves
-        // nothing.
+        // Labels in the future reveal a wrong clock. But if the target itself is in the future,
+        // this host's clock disagrees with the operator's, and the current time is ignored.
         let host_ms = contents.now_ms();
         let now_ms = if unix_ms - host_ms <= STEP_BACK_MS { host_ms } else { i64::MAX };
         let labels = Labels::of(catalog, stretch, start_ms, now_ms, &latest_ms);
         Self { stretch, unix_ms, contents, labels, start_ms, has_one_place: false }
     }
 
-    fn around(&self, place: usize) -> Result<Option<Cut>> {
+    /// Finds the cut near a place. It reads forwards to the first write that is certainly after the
+    /// target, and then searches backwards from that write.
+    fn cut_around(&self, place: usize) -> Result<Option<Cut>> {
         let Self { stretch, unix_ms, .. } = *self;
         if place == 0 && self.is_too_early() {
             return Ok(None);
         }
 
         for (at, link) in (place..).zip(stretch.links.slice(place..place + SEGMENTS_MAX).iter()) {
-            // The entry that is next need not be intact.
+            // The name shows that the whole segment is after the target. It is not read, so it may
+            // be damaged.
             if link.segment.first_ms > unix_ms {
                 let next = Next { index: self.first_index(at), earliest_ms: link.segment.first_ms };
-                return self.before(at, Vec::new(), Some(next));
+                return self.search_backwards(at, Vec::new(), Some(next));
             }
-            let mut writes = self.writes(at)?;
+            let mut writes = self.read_writes(at)?;
             let Some(later) = writes.iter().position(|it| it.is_after(unix_ms)) else { continue };
             let rest = writes.split_off(later);
-            let cut = self.before(at, writes, rest.first().map(Write::as_next))?;
+            let cut = self.search_backwards(at, writes, rest.first().map(Write::as_next))?;
 
+            // If a subsequent write is dated well before the target, a clock went back.
             let is_earlier = |it: &&Write| unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
             let Some(earlier) = rest.iter().rfind(is_earlier) else { return Ok(cut) };
             let mut choices = vec![Choice::new(earlier.revision, Basis::AfterStep)];
@@ -243,29 +265,36 @@ impl<'a> Search<'a> {
 
         let end = stretch.links.len();
         if end - place > SEGMENTS_MAX {
-            return Ok(Some(self.anywhere(Uncertainty::NoTime)));
+            return Ok(Some(self.cut_anywhere(Uncertainty::NoTime)));
         }
         let next = self.complete_ms()?.map(|earliest_ms| Next { index: END, earliest_ms });
         // While a clock is behind, the last segments have later writes than their labels say. If
         // the labels pass the time at an earlier place, the search from there finds those writes.
-        let may_hide_it = stretch.written_ms > unix_ms
+        let may_hide_later_write = stretch.written_ms > unix_ms
             && (place < end || self.has_one_place)
             && !self.is_too_early();
-        if next.is_some() || may_hide_it { self.before(end, Vec::new(), next) } else { Ok(None) }
+        if next.is_some() || may_hide_later_write {
+            self.search_backwards(end, Vec::new(), next)
+        } else {
+            Ok(None)
+        }
     }
 
+    /// Whether the target is before the first backup of the stretch.
     fn is_too_early(&self) -> bool {
         self.start_ms.saturating_sub(self.unix_ms) > CLOCK_TOLERANCE_MS
     }
 
-    fn anywhere(&self, cause: Uncertainty) -> Cut {
+    /// Returns an uncertain cut whose only bounds are the two ends of the stretch.
+    fn cut_anywhere(&self, cause: Uncertainty) -> Cut {
         let first = self.stretch.first.revision;
         let last = self.stretch.span().last_revision;
         let choices = vec![Choice::new(first, Basis::AtLeast), Choice::new(last, Basis::AtMost)];
         Cut::Uncertain { cause, choices }
     }
 
-    /// The earliest label which shows that the stretch has all changes until the time.
+    /// Returns the earliest time, at or after the target, up to which the stretch is known to
+    /// contain all writes. Returns `None` if writes before the target may be missing.
     fn complete_ms(&self) -> Result<Option<i64>> {
         let Self { stretch, unix_ms, contents, .. } = *self;
         if unix_ms <= stretch.complete_ms {
@@ -275,7 +304,9 @@ impl<'a> Search<'a> {
         let Some(witness) = stretch.witness.filter(|it| unix_ms <= it.unix_ms) else {
             return Ok(None);
         };
-        // The time of a backup of the next stretch belongs to that one.
+        // The witness is a backup with the same keys as the end of the stretch. If it begins the
+        // next stretch, its own time belongs to that stretch. Without a log, users and roles must
+        // also be equal in both backups.
         let is_own = witness.index == stretch.last_index();
         let manifest = contents.manifest(&witness)?;
         let users = |it: &Manifest| (it.auth_changes, it.auth_checksum);
@@ -290,43 +321,54 @@ impl<'a> Search<'a> {
         Ok(is_covered.then_some(witness_ms))
     }
 
-    /// The cut in or before `writes`, which are the first ones of link `at`. The labels of segments
-    /// are too early while a clock is behind, so it may be far back. Without `next`, one of these
-    /// writes must show that the time has passed.
-    fn before(&self, at: usize, mut writes: Vec<Write>, next: Option<Next>) -> Result<Option<Cut>> {
+    /// Searches backwards for the last write that is certainly not after the target. The search
+    /// begins with `writes`, which are the first writes of link `at`. It may go far back, because
+    /// the labels of segments are too early while a clock is behind.
+    ///
+    /// `next` is the write that follows `writes`. If it is `None`, a certain cut requires that the
+    /// search itself finds a write after the target.
+    fn search_backwards(
+        &self,
+        at: usize,
+        mut writes: Vec<Write>,
+        next: Option<Next>,
+    ) -> Result<Option<Cut>> {
+        // The last write that may be on either side of the target.
         let mut uncertain = None;
-        let mut has_moved = false;
+        let mut has_found_later_write = false;
         let mut next = next;
         let mut earlier = (0..=at).rev().take(SEGMENTS_MAX);
         loop {
             while let Some(write) = writes.pop() {
                 if write.is_after(self.unix_ms) {
                     uncertain = None;
-                    has_moved = true;
+                    has_found_later_write = true;
                     next = Some(write.as_next());
                 } else if write.latest_ms > self.unix_ms {
                     uncertain.get_or_insert(write);
                 } else if let Some(last) = uncertain {
-                    return self.uncertain(Some(write), last).map(Some);
+                    return self.uncertain_cut(Some(write), last).map(Some);
                 } else {
-                    return Ok(next.map(|next| self.between(&writes, write, next)));
+                    return Ok(next.map(|next| self.cut_between(&writes, write, next)));
                 }
             }
             writes = match earlier.next() {
-                Some(0) => vec![self.start()?],
-                Some(link) => self.writes(link - 1)?,
+                Some(0) => vec![self.first_backup_as_write()?],
+                Some(link) => self.read_writes(link - 1)?,
                 None => break,
             };
         }
         match uncertain {
-            Some(last) if !has_moved || last.time.is_some() => self.uncertain(None, last).map(Some),
+            Some(last) if !has_found_later_write || last.time.is_some() => {
+                self.uncertain_cut(None, last).map(Some)
+            }
             _ => Ok(None),
         }
     }
 
-    /// The cut after `write`, unless a clock went back before it or after `next`. `earlier` are the
-    /// writes before it in its segment.
-    fn between(&self, earlier: &[Write], write: Write, next: Next) -> Cut {
+    /// Returns the cut between `write` and `next`. It is uncertain if a clock went back before
+    /// `write` or after `next`. `earlier` are the writes before `write` in its segment.
+    fn cut_between(&self, earlier: &[Write], write: Write, next: Next) -> Cut {
         let Write { position, revision, latest_ms, .. } = write;
         if let Some(back) = self.labels.earlier_after(next.index, revision, next.earliest_ms) {
             return went_back(vec![
@@ -342,7 +384,8 @@ impl<'a> Search<'a> {
             return Cut::At { position, revision };
         };
 
-        // The write is older than any later label of a clock that has caught up.
+        // The clock went back before `write`. The cut is still certain if a later label shows that
+        // the clock had caught up again by the target time.
         let backups = self.stretch.backups.iter().filter(|it| it.index >= position.index);
         let mut later = self.labels.times_from(position.index).chain(backups.map(|it| it.unix_ms));
         if later.any(|it| (high.earliest_ms..=self.unix_ms).contains(&it)) {
@@ -354,18 +397,22 @@ impl<'a> Search<'a> {
         ])
     }
 
-    /// The writes after `certain` and up to `last` may be before or after the time.
-    fn uncertain(&self, certain: Option<Write>, last: Write) -> Result<Cut> {
+    /// Builds the uncertain cut for the case that the writes after `certain`, up to `last`, may be
+    /// on either side of the target.
+    fn uncertain_cut(&self, certain: Option<Write>, last: Write) -> Result<Cut> {
         let Some(time) = last.time else {
             let from = certain.map_or(self.stretch.first.revision, |it| it.revision);
-            let to = if last.is_revision_known { last.revision } else { self.at_most(last) };
+            let to =
+                if last.is_revision_known { last.revision } else { self.revision_at_most(last) };
             let choices = vec![Choice::new(from, Basis::AtLeast), Choice::new(to, Basis::AtMost)];
             return Ok(Cut::Uncertain { cause: Uncertainty::NoTime, choices });
         };
 
         let first_index = certain.map_or(0, |it| it.position.index);
-        let by_leader = self.by_clock(first_index, last.position.index, |it| it.unix_ms)?;
-        let by_store = self.by_clock(first_index, last.position.index, Reading::other_ms)?;
+        let by_leader =
+            self.revision_by_clock(first_index, last.position.index, |it| it.unix_ms)?;
+        let by_store =
+            self.revision_by_clock(first_index, last.position.index, Reading::other_ms)?;
         let mut choices = vec![
             Choice::new(by_leader, Basis::LeadersClock),
             Choice::new(by_store, Basis::StoresClock),
@@ -384,23 +431,25 @@ impl<'a> Search<'a> {
         Ok(Cut::Uncertain { cause: Uncertainty::Skew(time.skew_ms), choices })
     }
 
-    /// The first revision that a later segment states.
-    fn at_most(&self, write: Write) -> i64 {
+    /// Returns an upper bound for a write whose revision is unknown: the first revision that is
+    /// stated in the name of its segment or of a later segment.
+    fn revision_at_most(&self, write: Write) -> i64 {
         let later = self.stretch.links.iter().filter(|it| it.last >= write.position.index);
         let stated = later.map(|it| it.segment.revision).find(|it| *it != 0);
         stated.unwrap_or_else(|| self.stretch.span().last_revision)
     }
 
-    /// The revision at the time by one clock, among the entries from `first` to `last`. This is a
-    /// binary search, because a large skew leaves thousands of segments uncertain.
-    fn by_clock(&self, first: u64, last: u64, clock: fn(Reading) -> i64) -> Result<i64> {
+    /// Returns the revision at the target time according to one `clock`, among the entries from
+    /// `first` to `last`. This is a binary search, because a large skew leaves thousands of
+    /// segments uncertain.
+    fn revision_by_clock(&self, first: u64, last: u64, clock: fn(Reading) -> i64) -> Result<i64> {
         let link_of = |index| self.stretch.links.partition_point(|it| it.last < index);
         let mut low = link_of(first);
         let mut high = link_of(last) + 1;
         let mut revision = self.stretch.first.revision;
         while low < high {
             let middle = low + (high - low) / 2;
-            let writes = self.writes(middle)?;
+            let writes = self.read_writes(middle)?;
             let is_past = |write: &&Write| {
                 write.position.index <= last
                     && write.time.map_or(write.latest_ms, clock) <= self.unix_ms
@@ -417,9 +466,10 @@ impl<'a> Search<'a> {
         Ok(revision)
     }
 
-    fn start(&self) -> Result<Write> {
+    /// Represents the first backup of the stretch as a write.
+    fn first_backup_as_write(&self) -> Result<Write> {
         let manifest = self.contents.manifest(&self.stretch.first)?;
-        // The manifest has the object store's clock first.
+        // A manifest's time is by the object store's clock, and a write's by the member's.
         let time = Reading { unix_ms: manifest.time().other_ms(), skew_ms: -manifest.skew_ms };
         Ok(Write {
             position: manifest.last_with_data.unwrap_or(manifest.position()),
@@ -436,11 +486,12 @@ impl<'a> Search<'a> {
         previous.map_or(self.stretch.first.index, |it| it.last) + 1
     }
 
-    fn writes(&self, at: usize) -> Result<Vec<Write>> {
+    /// Reads the writes that the stretch uses from link `at`.
+    fn read_writes(&self, at: usize) -> Result<Vec<Write>> {
         let Some(link) = self.stretch.links.get(at) else { return Ok(Vec::new()) };
         let indexes = self.first_index(at)..=link.last;
         let entries = self.contents.entries(&link)?;
-        // A write without a time was made before the segment, if the clocks agreed.
+        // If the clocks agreed, a write without a time was made before the segment's `until_ms`.
         let is_exact = entries.iter().filter_map(Entry::time).all(|it| it.skew_ms == 0);
         let until_ms = link.segment.until_ms;
         let stored_ms = if until_ms > 0 && is_exact { until_ms } else { i64::MAX };

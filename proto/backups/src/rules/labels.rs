@@ -1,7 +1,11 @@
-//! The times along a stretch, and where they contradict the order of the log.
+//! Detects that a clock was set back, from stored times that contradict the order of the log.
 //!
-//! A member and its object store may share a clock, so that no comparison shows it to be wrong. It
-//! shows only when it is set back, and then either side of that step may be the wrong one.
+//! A *label* is the time that a backup, a segment or a heartbeat states for a position in the log.
+//! Labels are collected for one *stretch*: a backup and the log that follows it without a gap.
+//!
+//! A member and its object store may share a clock, so comparing the two does not always reveal a
+//! wrong time. The error then becomes visible only when the clock is set back. The times on either
+//! side of that step may be the wrong ones.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +14,18 @@ use super::links::{Link, Links};
 use crate::clock::STEP_BACK_MS;
 use crate::format::names::{BackupName, Heartbeat};
 
-/// A backup is dated when its checkpoint is complete, and writes go on meanwhile.
+/// A backup is dated when its checkpoint is complete, so writes that it lacks may have earlier
+/// times. Its label is moved back by this much, so that those writes do not look like a step.
 const CHECKPOINT_MS: i64 = 60_000;
 
-/// A backup is compared with this many labels before it. An earlier step shows in those.
+/// A backup's time is compared with only this many preceding labels. An earlier step is already
+/// visible in the labels themselves.
 const RECENT: usize = 8;
 
-/// Stands for the next write after a stretch.
+/// The index of a label or a write that comes after the end of the stretch.
 pub(super) const END: u64 = u64::MAX;
 
-/// A time after the entry `index`, and before the next write.
+/// A time after the entry `index` and before the next write, given as a lower and an upper bound.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Label {
     pub index: u64,
@@ -28,18 +34,22 @@ pub(super) struct Label {
     pub latest_ms: i64,
 }
 
-/// By index. At one index, the label of a segment comes before those of heartbeats.
+/// The labels of one stretch.
 pub(super) struct Labels {
+    /// The labels of the first backup, the segments and the heartbeats, sorted by index. At the
+    /// same index, a segment comes before heartbeats.
     stored: Vec<Label>,
-    /// The backups in and after the stretch whose time may go back.
+    /// The backups in and after the stretch whose names have an earlier time than a label before
+    /// them.
     backups: Vec<Label>,
-    /// The present, which follows all that is stored.
+    /// The current time, which should be later than every stored time.
     now: Label,
 }
 
 impl Labels {
-    /// `start_ms` is the earliest time of the first backup. `latest_ms` reads the latest time of a
-    /// backup, and is called only if its name goes back.
+    /// Collects the labels. `start_ms` is the earliest possible time of the first backup.
+    /// `latest_ms` fetches the latest possible time of a backup, and is called only for backups
+    /// whose names suggest a step.
     pub(super) fn of(
         catalog: &Catalog,
         stretch: &Stretch<'_>,
@@ -63,7 +73,8 @@ impl Labels {
         let of_heartbeat = |heartbeat: &Heartbeat| {
             let until_ms = heartbeat.until_ms;
             if heartbeat.index == first.index {
-                // A quiet store had heartbeats before its backup.
+                // An idle cluster also has heartbeats at this index from before the backup. They
+                // are skipped, unless the backup is dated in the future.
                 let label = Label { earliest_ms: until_ms, latest_ms: until_ms, ..start };
                 return (until_ms >= start_ms || start_ms > now_ms).then_some(label);
             }
@@ -88,11 +99,12 @@ impl Labels {
                 latest_ms: latest_ms(&backup),
             }
         };
-        let backups = going_back(catalog, stretch, &stored).into_iter().map(of_backup).collect();
+        let backups =
+            backups_going_back(catalog, stretch, &stored).into_iter().map(of_backup).collect();
         let revision = stretch.span().last_revision;
         let now = Label { index: END, revision, earliest_ms: 0, latest_ms: now_ms };
 
-        // A member does not know the revisions from before it kept the log.
+        // A segment may state the revision 0, for unknown. It gets the last known revision.
         let mut known = 0;
         for label in &mut stored {
             label.revision = label.revision.max(known);
@@ -101,10 +113,11 @@ impl Labels {
         Self { stored, backups, now }
     }
 
-    /// The first label that follows a write and is before `unix_ms`, the time of that write. The
-    /// write is at `index` or later, and follows `revision`. Returns the label's revision.
+    /// Detects a step after the write at `index`, whose time is `unix_ms`. Returns the revision of
+    /// the first label that follows the write but has a clearly earlier time. `revision` is the
+    /// store's revision before the write.
     pub(super) fn earlier_after(&self, index: u64, revision: i64, unix_ms: i64) -> Option<i64> {
-        // With the same revision, a backup may be of the empty entries before the write.
+        // A backup that still has `revision` may have been taken before the write.
         let backups = self.backups.iter().filter(|it| it.revision > revision);
         let mut later = self.stored.iter().chain(backups).chain([&self.now]);
         let is_earlier =
@@ -112,17 +125,18 @@ impl Labels {
         later.find(is_earlier).map(|it| it.revision.min(self.now.revision))
     }
 
-    /// The highest label before entry `index`.
+    /// Returns the label with the latest time among those before the entry `index`.
     pub(super) fn highest_before(&self, index: u64) -> Option<Label> {
         self.stored.iter().filter(|it| it.index < index).max_by_key(|it| it.earliest_ms).copied()
     }
 
-    /// The times that the labels from entry `index` on state.
+    /// Returns the times of the labels at and after the entry `index`.
     pub(super) fn times_from(&self, index: u64) -> impl Iterator<Item = i64> {
         self.stored.iter().filter(move |it| it.index >= index).map(|it| it.earliest_ms)
     }
 
-    /// The last label that is not after `unix_ms`, although a write before it is.
+    /// Detects that the clock passed `unix_ms`, and was then set back to before it. Returns the
+    /// last label that is not after `unix_ms` although a write that precedes the label is.
     pub(super) fn returned_to(&self, unix_ms: i64) -> Option<Label> {
         let mut highest_ms = 0;
         let mut found = None;
@@ -142,7 +156,11 @@ impl Labels {
 }
 
 /// The backups in and after the stretch whose names have an earlier time than a label before them.
-fn going_back(catalog: &Catalog, stretch: &Stretch<'_>, labels: &[Label]) -> Vec<BackupName> {
+fn backups_going_back(
+    catalog: &Catalog,
+    stretch: &Stretch<'_>,
+    labels: &[Label],
+) -> Vec<BackupName> {
     let first = stretch.first;
     let follows = |backup: &&BackupName| {
         **backup > first
@@ -155,8 +173,8 @@ fn going_back(catalog: &Catalog, stretch: &Stretch<'_>, labels: &[Label]) -> Vec
     catalog.backups().iter().filter(follows).filter(goes_back).copied().collect()
 }
 
-/// The heartbeats of a timeline that contradict one of its segments. Such a heartbeat may be the
-/// only sign that a clock went back.
+/// Returns the heartbeats of a timeline that are dated before an earlier segment, or after a later
+/// segment. Such a heartbeat may be the only evidence that a clock went back.
 pub(super) fn contradictions(segments: &Links, heartbeats: &[Heartbeat]) -> BTreeSet<Heartbeat> {
     let is_back = |from_ms: i64, to_ms: i64| from_ms.saturating_sub(to_ms) > STEP_BACK_MS;
     let mut earlier = segments.iter().peekable();

@@ -1,8 +1,9 @@
-//! A compressed list of log segments.
+//! A compressed list of the names of stored log segments.
 //!
-//! A year of log has three million segments, whose names take 240 MiB as structs. Each name mostly
-//! follows from the one before it, so blocks store only the differences: about 19 bytes a segment.
-//! A slice or a selection of a list shares its blocks.
+//! A year of log has three million segments, whose names take 240 MiB as structs. Most fields of a
+//! name can be predicted from the previous name. The list therefore consists of encoded *blocks*
+//! that store only the differences, in about 19 bytes for each segment. Slicing or filtering a list
+//! does not copy its blocks.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,17 +12,20 @@ use prost::encoding::{decode_varint, encode_varint};
 
 use crate::format::names::{Id, SegmentName};
 
-/// A lookup decodes one block.
+/// The maximum number of links in a block. A lookup by position decodes one block.
 const BLOCK_LINKS: usize = 128;
 /// The segments of a listing are sorted and compressed in batches of this size.
 const BATCH_LINKS: usize = 16_384;
 
-/// A stored segment. In a chain, its entries after `last` are taken from the next segment.
+/// A stored segment as an element of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Link {
     pub segment: SegmentName,
+    /// The last entry that is used from the segment. It is below `segment.last` if the next link
+    /// overlaps this one, and supplies the remaining entries.
     pub last: u64,
-    /// By the object store's clock; 0 unless the segment has uncertain times.
+    /// When the object was written, by the object store's clock. It is recorded only for a segment
+    /// with uncertain times, and is otherwise 0.
     pub written_ms: i64,
 }
 
@@ -30,7 +34,8 @@ impl Link {
         Self { segment, last: segment.last, written_ms: 0 }
     }
 
-    /// No entry of the segment is later. The time in its name is too early if a clock was behind.
+    /// An upper bound for the times of the segment's entries. The time in the name alone is too
+    /// early if a clock was behind.
     pub(super) fn latest_ms(&self) -> i64 {
         self.segment.until_ms.max(self.written_ms)
     }
@@ -48,7 +53,7 @@ struct Part {
     range: Range<usize>,
     /// The number of links in the parts before it.
     position: usize,
-    /// Replaces `last` in its last link.
+    /// If set, this overrides [`Link::last`] in the last link of the part.
     cut: Option<u64>,
 }
 
@@ -90,13 +95,13 @@ impl Links {
 
     /// As [`slice::partition_point`].
     pub(crate) fn partition_point(&self, holds: impl Fn(&Link) -> bool) -> usize {
-        let begun =
+        let matching_parts =
             self.parts.partition_point(|part| part.links().take(1).all(|first| holds(&first)));
-        let part = begun.checked_sub(1).and_then(|index| self.parts.get(index));
+        let part = matching_parts.checked_sub(1).and_then(|index| self.parts.get(index));
         part.map_or(0, |part| part.position + part.links().take_while(holds).count())
     }
 
-    /// Positions beyond the end are left out.
+    /// Returns the links at `positions`. Positions beyond the end are ignored.
     pub(crate) fn slice(&self, positions: Range<usize>) -> Self {
         let mut slice = Self::default();
         slice.extend_from(self, positions);
@@ -132,7 +137,7 @@ impl Links {
         }
     }
 
-    /// Ends the last link with the entry `last`.
+    /// Shortens the last link so that it ends with the entry `last`.
     pub(super) fn cut(&mut self, last: u64) {
         if let Some(part) = self.parts.last_mut() {
             part.cut = Some(last);
@@ -149,7 +154,8 @@ impl Links {
         self.parts.push(Part { position: self.len(), ..part });
     }
 
-    /// Appends whole segments, in blocks of equal size.
+    /// Encodes `links` into blocks of about equal size, and appends them. The links must be whole
+    /// segments, because the encoding omits [`Link::last`].
     fn compress(&mut self, links: &[Link]) {
         let blocks = links.len().div_ceil(BLOCK_LINKS).max(1);
         for links in links.chunks(links.len().div_ceil(blocks).max(1)) {
@@ -166,7 +172,8 @@ impl PartialEq for Links {
 
 impl Eq for Links {}
 
-/// Sorts whole segments. A directory, and some object stores, list them in any order.
+/// Builds a sorted list from whole segments. A directory, and some object stores, list them in any
+/// order.
 #[derive(Default)]
 pub(crate) struct Sorter {
     sorted: Links,
@@ -186,7 +193,8 @@ impl Sorter {
         self.sorted
     }
 
-    /// Only the blocks that get new segments are encoded again.
+    /// Merges the batch into the sorted list. Only the blocks that receive new segments are encoded
+    /// again.
     fn merge_batch(&mut self) {
         self.batch.sort_unstable();
         let mut rest = self.batch.as_slice();
@@ -210,10 +218,11 @@ impl Sorter {
     }
 }
 
-/// The numbers of a link. Those that usually change come first, so that their mask takes one byte.
+/// A link as an array of numbers. The fields that usually change come first, so that the bit mask
+/// of the changed fields usually takes one byte.
 type Fields = [u64; 11];
 
-fn fields(&Link { segment, written_ms, .. }: &Link) -> Fields {
+fn to_fields(&Link { segment, written_ms, .. }: &Link) -> Fields {
     [
         segment.last,
         segment.checksum.0,
@@ -229,7 +238,7 @@ fn fields(&Link { segment, written_ms, .. }: &Link) -> Fields {
     ]
 }
 
-fn link(fields: Fields) -> Link {
+fn from_fields(fields: Fields) -> Link {
     let [last, checksum, first_ms, until_ms, revision, written_ms, seldom_changed @ ..] = fields;
     let [member, first, follows, number, timeline] = seldom_changed;
     let segment = SegmentName {
@@ -247,7 +256,7 @@ fn link(fields: Fields) -> Link {
     Link { segment, last, written_ms: written_ms.cast_signed() }
 }
 
-/// The numbers from which those of the next link differ least.
+/// Predicts the fields of the link that follows `link`.
 fn expected_after(link: &Link) -> Fields {
     let segment = SegmentName {
         first: link.segment.last.wrapping_add(1),
@@ -255,15 +264,16 @@ fn expected_after(link: &Link) -> Fields {
         number: link.segment.number.wrapping_add(1),
         ..link.segment
     };
-    fields(&Link { segment, ..*link })
+    to_fields(&Link { segment, ..*link })
 }
 
-/// Each link is a mask of the fields that differ from the expected ones, and those differences.
+/// Encodes each link as a bit mask of the fields that differ from the prediction, followed by those
+/// differences.
 fn encode(links: &[Link]) -> Arc<[u8]> {
     let mut block = Vec::new();
     let mut expected = Fields::default();
     for link in links {
-        let pairs = fields(link).into_iter().zip(expected);
+        let pairs = to_fields(link).into_iter().zip(expected);
         let differences = pairs.map(|(field, expected)| field.wrapping_sub(expected));
         let changed = differences.enumerate().filter(|(_, difference)| *difference != 0);
         encode_varint(changed.clone().map(|(bit, _)| 1 << bit).sum(), &mut block);
@@ -284,7 +294,7 @@ fn decode(mut block: &[u8]) -> impl Iterator<Item = Link> {
                 *field = field.wrapping_add(decode_varint(&mut block).ok()?);
             }
         }
-        let link = link(fields);
+        let link = from_fields(fields);
         fields = expected_after(&link);
         Some(link)
     })
@@ -302,7 +312,7 @@ mod tests {
 
         #[test]
         fn a_list_behaves_as_a_sorted_vector(
-            batches in vec(vec(any::<Fields>().prop_map(link), 0..300), 0..4),
+            batches in vec(vec(any::<Fields>().prop_map(from_fields), 0..300), 0..4),
             start in 0..500_usize,
             length in 0..500_usize,
         ) {

@@ -1,4 +1,9 @@
-//! Which backup and which segments restore a moment. All are of one timeline.
+//! Chooses the backups and the log segments that restore a moment, or explains why none do.
+//!
+//! A *timeline* is one history of the cluster. A new one starts when a member cannot continue the
+//! stored log, for example after a forced recovery. A *stretch* is a part of a timeline whose log
+//! has no gap. A plan uses a single stretch. If the moment could belong to several histories, the
+//! restore is refused, or the plan carries a warning.
 
 use std::cell::LazyCell;
 use std::cmp::Ordering;
@@ -12,27 +17,29 @@ use crate::format::names::{BackupName, Id};
 use crate::format::segment::Position;
 use crate::moment::{Until, shown_time};
 
-/// A timeline has ended if it is silent for two log intervals and this time, in which another
-/// member takes over.
+/// The time that another member needs to take over the uploads. A timeline counts as ended if it
+/// has had no upload for two log intervals plus this time.
 const TAKEOVER_MS: i64 = 5000;
-/// A slow request takes as long with a short interval. Earlier releases do not record theirs.
+/// The minimum time without uploads after which a timeline counts as ended. It allows for a slow
+/// request even if the log interval is short, and for earlier releases, which do not record their
+/// interval.
 const SILENCE_MIN_MS: i64 = 25_000;
-/// The timelines that a message lists.
+/// A message lists at most this many timelines.
 const NAMED_MAX: usize = 4;
 const CHOOSE: &str = "append the id of a timeline to the source: URL/CLUSTER/TIMELINE";
 
-/// The ways to one moment.
+/// The objects from which one moment can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Each one leads to the moment. The last one needs the fewest entries.
+    /// The backups from which the log leads to the moment. The last one needs the fewest entries.
     pub backups: Vec<BackupName>,
     /// The log after the first backup, up to the segment that contains the moment.
     pub links: Links,
     /// No later entry is applied. A restore to a revision stops at that revision.
     pub last_index: u64,
-    /// The revision that a time means.
+    /// For a restore to a time, the revision at that time.
     pub revision: Option<i64>,
-    /// All that the stretch of the moment can restore.
+    /// The whole period that the chosen stretch can restore.
     pub end: Span,
     /// Names other histories that the operator may have meant.
     pub warning: Option<String>,
@@ -50,7 +57,7 @@ pub(crate) fn plan(
         Until::Revision(revision) => to_revision(&stretches, revision, contents)?,
         Until::Time(unix_ms) => to_time(catalog, &stretches, unix_ms, contents, command)?,
     };
-    let mut plan = plan.ok_or_else(|| not_stored(&stretches, until))?;
+    let mut plan = plan.ok_or_else(|| not_stored_error(&stretches, until))?;
     if let Until::Revision(_) = until
         && let Some((orphan, _)) = catalog.orphan_after(plan.end.timeline)
     {
@@ -62,6 +69,9 @@ pub(crate) fn plan(
     Ok(plan)
 }
 
+/// Plans a restore of the end of the newest timeline. Fails if another timeline may contain newer
+/// data: either a later timeline that has lost its backups, or an earlier timeline that was still
+/// receiving uploads. Returns `None` if there is no backup, or the log ends in a gap.
 fn newest(
     catalog: &Catalog,
     stretches: &[Stretch<'_>],
@@ -74,8 +84,9 @@ fn newest(
     let timelines = timelines(stretches);
     let Some((own, older)) = timelines.split_last() else { return Ok(None) };
 
-    // A clock that was ahead has left times in the future. They count only if the newest timeline
-    // ends there too: then this host's clock may be the wrong one.
+    // A clock that was ahead leaves times in the future, which are ignored. However, if the newest
+    // timeline ends only in the future, this host's clock may be the wrong one, and all times
+    // count.
     let now_ms = contents.now_ms().saturating_add(STEP_BACK_MS);
     let is_now_right =
         own.times(catalog).any(|(index, unix_ms)| index >= own.last_index && unix_ms <= now_ms);
@@ -88,15 +99,15 @@ fn newest(
         }
     };
 
-    let has_ended_before = |orphan_ms| written_ms(own) > own.silence_ms(contents) + orphan_ms;
+    let has_outlived = |orphan_ms| written_ms(own) > own.silence_ms(contents) + orphan_ms;
     if let Some((orphan, last_ms)) = catalog.orphan_after(own.first.timeline)
-        && !has_ended_before(last_ms)
+        && !has_outlived(last_ms)
     {
         let message = format!(
             "cannot restore the newest moment: timeline {orphan} has a log until {}, but no backup; \
             {}; to restore that one, {CHOOSE}",
             shown_time(last_ms),
-            listed(std::iter::once(own))
+            describe_timelines(std::iter::once(own))
         );
         return Err(Error::new(ErrorKind::Damaged, message));
     }
@@ -111,15 +122,15 @@ fn newest(
         return Err(Error::usage(format!(
             "the newest moment is not clear, because two histories were stored under one cluster \
             id at the same time: {}; {CHOOSE}",
-            listed(std::iter::once(own).chain(alive))
+            describe_timelines(std::iter::once(own).chain(alive))
         )));
     }
 
-    let warning = other_histories(&timelines, own.first.timeline, contents);
-    Ok(Some(Plan { warning, ..up_to(last, last.last_index()) }))
+    let warning = other_histories_warning(&timelines, own.first.timeline, contents);
+    Ok(Some(Plan { warning, ..plan_up_to(last, last.last_index()) }))
 }
 
-/// Takes the newest timeline that has the revision.
+/// Plans a restore of `revision` from the newest timeline that contains it.
 fn to_revision(
     stretches: &[Stretch<'_>],
     revision: i64,
@@ -129,11 +140,12 @@ fn to_revision(
         let Some(stretch) = timeline.iter().rfind(|it| it.first.revision <= revision) else {
             continue;
         };
-        // The last segment may not state its revision. Then only the restore shows it.
+        // The name of the very last segment may not state its revision. Only applying the segment
+        // then shows whether the log reaches `revision`.
         let may_reach = stretch.links.last().is_some_and(|it| it.segment.revision == 0)
             && stretches.last().is_some_and(|last| last.first == stretch.first);
         if revision > stretch.span().last_revision && !may_reach {
-            match gap(stretch, Until::Revision(revision)) {
+            match gap_error(stretch, Until::Revision(revision)) {
                 Some(error) => return Err(error),
                 None => continue,
             }
@@ -145,13 +157,15 @@ fn to_revision(
             |link: &Link| link.last == link.segment.last && link.segment.revision >= revision;
         let in_log = stretch.links.iter().find(reaches).map_or(stretch.last_index(), |it| it.last);
         let last_index = backups.last().map_or(in_log, |last| in_log.max(last.index));
-        let warning = other_histories(&timelines(stretches), stretch.first.timeline, contents);
-        return Ok(Some(Plan { backups, warning, ..up_to(stretch, last_index) }));
+        let warning =
+            other_histories_warning(&timelines(stretches), stretch.first.timeline, contents);
+        return Ok(Some(Plan { backups, warning, ..plan_up_to(stretch, last_index) }));
     }
     Ok(None)
 }
 
-/// Looks in all timelines: a time must have exactly one meaning.
+/// Plans a restore of the time `unix_ms`. All timelines are searched, and the time is refused
+/// unless it identifies exactly one state.
 fn to_time(
     catalog: &Catalog,
     stretches: &[Stretch<'_>],
@@ -166,7 +180,8 @@ fn to_time(
         let timeline = stretch.first.timeline;
         match cut {
             Cut::At { position, revision } => {
-                // A member that has installed a snapshot knows no checksum.
+                // Two stretches may contain the same state. An unknown checksum counts as equal,
+                // because a member that has installed a snapshot does not know the checksum.
                 let is_same = |(_, known, known_revision): &(_, Position, i64)| {
                     *known_revision == revision && known.agrees_with(position.checksum)
                 };
@@ -187,18 +202,18 @@ fn to_time(
     match (found.as_slice(), uncertainty) {
         ([], None) => Ok(None),
         (&[(stretch, position, revision)], None) => {
-            let plan = up_to(stretch, position.index.max(stretch.first.index));
+            let plan = plan_up_to(stretch, position.index.max(stretch.first.index));
             Ok(Some(Plan { revision: Some(revision), ..plan }))
         }
         _ => {
             let has_several = catalog.timelines().count() > 1;
             let command = |timeline, revision| command(has_several.then_some(timeline), revision);
-            Err(refusal(unix_ms, uncertainty, &meanings, &command))
+            Err(ambiguous_time_error(unix_ms, uncertainty, &meanings, &command))
         }
     }
 }
 
-/// The cuts of all stretches, beginning with the newest stretch.
+/// Returns the entries to which the time may correspond in each stretch, newest stretch first.
 fn all_cuts<'s>(
     catalog: &Catalog,
     stretches: &'s [Stretch<'s>],
@@ -219,7 +234,8 @@ fn all_cuts<'s>(
     Ok(all)
 }
 
-fn up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
+/// Builds the plan that applies the log of `stretch` up to the entry `last_index`.
+fn plan_up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
     let count = stretch.links.partition_point(|link| link.last < last_index);
     let count = if last_index > stretch.first.index { count + 1 } else { 0 };
     Plan {
@@ -232,7 +248,7 @@ fn up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
     }
 }
 
-/// A timeline from its first moment to its last one.
+/// A summary of all stretches of a timeline.
 struct Timeline {
     first: BackupName,
     last: BackupName,
@@ -256,6 +272,7 @@ impl Timeline {
         segments.chain(beats).chain(backups.map(|it| (it.index, it.unix_ms)))
     }
 
+    /// The time without uploads after which this timeline counts as ended.
     fn silence_ms(&self, contents: &dyn Contents) -> i64 {
         let interval_ms = contents.manifest(&self.last).map_or(0, |it| it.log_interval_ms);
         interval_ms.saturating_mul(2).saturating_add(TAKEOVER_MS).max(SILENCE_MIN_MS)
@@ -279,9 +296,16 @@ fn timelines(stretches: &[Stretch<'_>]) -> Vec<Timeline> {
     stretches.chunk_by(|a, b| a.first.timeline == b.first.timeline).filter_map(timeline).collect()
 }
 
-/// A timeline that starts before the end of an older one does not continue it, nor does one
-/// whose first backup says so or cannot be read.
-fn other_histories(timelines: &[Timeline], chosen: Id, contents: &dyn Contents) -> Option<String> {
+/// Returns a warning that lists the timelines whose history may differ from the `chosen` one.
+///
+/// A newer timeline does not continue an older one if it starts before the older one ends. The same
+/// is assumed if the older one has a log, and the first manifest of the newer one is marked as a
+/// fork or cannot be read.
+fn other_histories_warning(
+    timelines: &[Timeline],
+    chosen: Id,
+    contents: &dyn Contents,
+) -> Option<String> {
     let own = timelines.iter().find(|it| it.first.timeline == chosen)?;
     let is_fork = |it: &Timeline| contents.manifest(&it.first).map_or(true, |read| read.is_fork);
     let is_own_fork = LazyCell::new(|| is_fork(own));
@@ -294,7 +318,7 @@ fn other_histories(timelines: &[Timeline], chosen: Id, contents: &dyn Contents) 
         Ordering::Equal => false,
         Ordering::Greater => goes_back(own, other, &|| is_fork(other)),
     };
-    let others = listed(timelines.iter().rev().filter(is_other));
+    let others = describe_timelines(timelines.iter().rev().filter(is_other));
     if others.is_empty() {
         return None;
     }
@@ -304,12 +328,13 @@ fn other_histories(timelines: &[Timeline], chosen: Id, contents: &dyn Contents) 
     ))
 }
 
-fn listed<'a>(timelines: impl Iterator<Item = &'a Timeline>) -> String {
+fn describe_timelines<'a>(timelines: impl Iterator<Item = &'a Timeline>) -> String {
     let line = |it: &Timeline| format!("timeline {} ends at {}", it.end.timeline, end_of(&it.end));
     timelines.take(NAMED_MAX).map(line).collect::<Vec<_>>().join(", ")
 }
 
-fn gap(stretch: &Stretch<'_>, until: Until) -> Option<Error> {
+/// Builds the error for a gap after `stretch`, if there is one.
+fn gap_error(stretch: &Stretch<'_>, until: Until) -> Option<Error> {
     let gap = match stretch.gap? {
         (first, last) if first == last => format!("at entry {first}"),
         (first, last) => format!("from entry {first} to entry {last}"),
@@ -322,14 +347,14 @@ fn gap(stretch: &Stretch<'_>, until: Until) -> Option<Error> {
 }
 
 /// The error for a moment that is before, between or after the stretches.
-fn not_stored(stretches: &[Stretch<'_>], until: Until) -> Error {
+fn not_stored_error(stretches: &[Stretch<'_>], until: Until) -> Error {
     let is_earlier = |stretch: &&Stretch<'_>| match until {
         Until::Newest => true,
         Until::Time(unix_ms) => stretch.first.unix_ms <= unix_ms,
         Until::Revision(revision) => stretch.span().last_revision < revision,
     };
     let before = stretches.iter().rfind(is_earlier);
-    if let Some(error) = before.and_then(|stretch| gap(stretch, until)) {
+    if let Some(error) = before.and_then(|stretch| gap_error(stretch, until)) {
         return error;
     }
     let after = stretches.iter().find(|it| !is_earlier(it)).map(|it| start_of(&it.span()));
@@ -358,11 +383,14 @@ fn end_of(span: &Span) -> String {
     format!("{} (revision {})", shown_time(span.last_ms), span.last_revision)
 }
 
+/// The error for an ambiguous time lists at most this many revisions.
 const CHOICES_MAX: usize = 6;
 
-/// Words the command for a revision. It gets the timeline if the cluster has several.
+/// Formats the command line that restores a revision. The timeline is given only if the cluster has
+/// several.
 pub(crate) type Command<'a> = &'a dyn Fn(Option<Id>, i64) -> String;
 
+/// A revision to which the requested time may correspond.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Meaning {
     pub timeline: Id,
@@ -371,10 +399,10 @@ pub(super) struct Meaning {
     pub basis: Option<Basis>,
 }
 
-/// The refusal of a time that does not identify one revision. It names each revision that the time
-/// may mean, with the command that restores it. Without a `cause`, each meaning is of another
-/// history.
-fn refusal(
+/// Builds the error for a time that does not identify one revision. It lists each candidate with
+/// the command that restores it. If `cause` is `None`, each candidate is certain within its own
+/// stretch, but there are several.
+fn ambiguous_time_error(
     unix_ms: i64,
     cause: Option<Uncertainty>,
     meanings: &[Meaning],

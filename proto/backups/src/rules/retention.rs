@@ -1,7 +1,10 @@
-//! Which backups and log segments are no longer kept.
+//! Decides which backups, log segments and heartbeats have expired.
 //!
-//! A time that contradicts the order of the log was made by a wrong clock. Such a backup replaces
-//! no other one, and the log never starts from it.
+//! Each *timeline* (one history of the cluster) keeps its log from a *base* backup onwards. Other
+//! backups are kept by hour, day and week.
+//!
+//! If the time of a backup contradicts the order of the log, a wrong clock has dated it. Such
+//! backups are counted separately, so they displace no others, and the base never advances to one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +17,8 @@ use crate::format::names::{BackupName, Heartbeat, Id};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// Backups that are further ahead are counted apart, so that they displace no others.
+/// Backups that are dated more than this far in the future are counted separately, so that they
+/// displace no others.
 const FUTURE_AFTER_MS: i64 = 600_000;
 /// The epoch was a Thursday, and weeks begin on Monday.
 const MONDAY_MS: i64 = 4 * DAY_MS;
@@ -26,7 +30,7 @@ pub struct Retention {
     pub hourly: usize,
     pub daily: usize,
     pub weekly: usize,
-    /// Each moment that is younger stays restorable.
+    /// Every moment within this time before the present stays restorable.
     pub log: Duration,
     /// The time between two scheduled backups.
     pub interval: Duration,
@@ -44,7 +48,7 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
     let Some(newest) = backups.last() else { return Expired::default() };
     let mut kept = BTreeSet::from([*newest]);
     let latest_ms = now_ms.saturating_add(FUTURE_AFTER_MS);
-    let (in_order, out_of_order) = by_order(backups);
+    let (in_order, out_of_order) = split_by_time_order(backups);
     let (past, future): (Vec<_>, Vec<_>) = in_order.iter().partition(|it| it.unix_ms <= latest_ms);
     for backups in [&past, &future, &out_of_order] {
         kept.extend(last_of_periods(backups, HOUR_MS, keep.hourly));
@@ -53,15 +57,16 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
     }
 
     let start_ms = start_of_log(&past, keep, now_ms);
-    // For each timeline whose log is kept: the index of the backup from which the log starts.
+    // The index of the base backup of each timeline whose log is kept.
     let mut starts = BTreeMap::new();
     for backups in catalog.timelines() {
         let Some(first) = backups.first() else { continue };
         let segments = catalog.segments_of(first.timeline);
         let recent =
             segments.iter().find(|it| (start_ms + 1..=latest_ms).contains(&it.latest_ms()));
-        // An older timeline expires as a whole. It may have ended because a copy of the cluster
-        // wrote to it, and the log does not continue a backup of that copy.
+        // Only the base of the newest timeline advances; an older timeline expires as a whole. It
+        // may have ended because a copy of the cluster wrote to it, and its log would not continue
+        // from a backup of that copy.
         let is_base = |backup: &&BackupName| {
             backup.timeline == newest.timeline
                 && backup.unix_ms <= start_ms
@@ -77,27 +82,27 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
             kept.insert(*base);
             starts.insert(base.timeline, base.index);
         }
-        // The last backup of each day is a later start of the log. So the log is at most a day
-        // longer than asked for, and a restore applies at most a day of it.
+        // The last backup of each day is kept as a future base. The stored log is thus at most a
+        // day longer than configured, and a restore applies at most a day of it.
         if is_recent {
             let days = last_of_periods(backups, DAY_MS, usize::MAX);
             kept.extend(days.into_iter().filter(|it| it > base));
         }
     }
 
-    // The log does not lead across a gap, so the backup after it is needed.
+    // The log after a gap can be applied only to a backup after that gap, which is therefore kept.
     let is_needed =
         |it: &BackupName| starts.get(&it.timeline).is_some_and(|start| it.index > *start);
     let stretches = catalog.stretches();
     let with_log = stretches.iter().filter(|it| !it.links.is_empty());
     kept.extend(with_log.map(|it| it.first).filter(is_needed));
 
-    // The next segment of a timeline is chained to its tip.
+    // The segment with the highest number is kept, because the next upload continues from it.
     let tip = |timeline| catalog.segments_of(timeline).iter().max_by_key(|it| it.segment.number);
     let tips: BTreeSet<_> = starts.keys().filter_map(|timeline| tip(*timeline)).collect();
     let is_expired = |link @ Link { segment, .. }: &Link| match starts.get(&segment.timeline) {
         Some(start) => segment.last <= *start && !tips.contains(link),
-        // A timeline may have started since the backups were listed.
+        // A timeline after the newest one is kept: it may have started during the listing.
         None => link.latest_ms() <= start_ms && segment.timeline < newest.timeline,
     };
     let keeps_log = |timeline: Id| starts.contains_key(&timeline) || timeline > newest.timeline;
@@ -108,8 +113,9 @@ pub(crate) fn expired(catalog: &Catalog, keep: &Retention, now_ms: i64) -> Expir
     }
 }
 
-/// All heartbeats of the timelines whose log is not kept. Of the others, those that are more than
-/// an hour older than the last one, unless they show that a clock went back.
+/// Returns the expired heartbeats. If the log of a timeline is not kept, all its heartbeats expire.
+/// Otherwise a heartbeat expires when it is more than an hour older than the last one, unless it
+/// shows that a clock went back.
 fn expired_heartbeats(catalog: &Catalog, keeps_log: impl Fn(Id) -> bool) -> Vec<Heartbeat> {
     let mut expired = Vec::new();
     for heartbeats in catalog.heartbeats().chunk_by(|a, b| a.timeline == b.timeline) {
@@ -122,8 +128,8 @@ fn expired_heartbeats(catalog: &Catalog, keeps_log: impl Fn(Id) -> bool) -> Vec<
     expired
 }
 
-/// The time from which the log is kept. A pause of the backups does not count: it cannot be told
-/// from a clock that was set forward.
+/// Returns the time from which the log is kept: `keep.log` before `now_ms`, not counting long
+/// pauses between backups. Such a pause cannot be distinguished from a clock that was set forward.
 fn start_of_log(backups: &[BackupName], keep: &Retention, now_ms: i64) -> i64 {
     let pause_ms = milliseconds(keep.interval).max(DAY_MS).saturating_mul(2);
     let mut start_ms = now_ms;
@@ -140,8 +146,9 @@ fn start_of_log(backups: &[BackupName], keep: &Retention, now_ms: i64) -> i64 {
     start_ms.saturating_sub(left_ms)
 }
 
-/// The longest subsequence whose times do not fall, and the other backups.
-fn by_order(backups: &[BackupName]) -> (Vec<BackupName>, Vec<BackupName>) {
+/// Splits the backups, which are in log order, into the longest subsequence whose times never
+/// decrease, and the remaining backups.
+fn split_by_time_order(backups: &[BackupName]) -> (Vec<BackupName>, Vec<BackupName>) {
     // For each length, the last backup of the subsequence that ends earliest.
     let mut ends: Vec<&BackupName> = Vec::new();
     let mut before = BTreeMap::new();
@@ -160,6 +167,7 @@ fn by_order(backups: &[BackupName]) -> (Vec<BackupName>, Vec<BackupName>) {
     backups.iter().partition(|it| in_order.contains(it))
 }
 
+/// Returns the last backup of each of the newest `count` periods that contain a backup.
 fn last_of_periods(backups: &[BackupName], period_ms: i64, count: usize) -> Vec<BackupName> {
     let mut by_time = backups.to_vec();
     by_time.sort_by_key(|backup| backup.unix_ms);

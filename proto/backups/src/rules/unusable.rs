@@ -1,4 +1,5 @@
-//! The objects that a restore has found to be unusable, and the way around them.
+//! Records the objects that a restore could not use. The restore then makes a new plan without
+//! them, and this module decides whether that plan still leads to the requested moment.
 
 use std::collections::BTreeSet;
 
@@ -14,42 +15,45 @@ const NAMED_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unusable {
-    /// They count as lost in the next plan.
+    /// The segments that are left out of the next plan.
     pub segments: BTreeSet<SegmentName>,
+    /// The backups that are left out of the next plan.
     pub manifests: BTreeSet<BackupName>,
-    /// No file of these is loaded again, but their manifests still date the log.
+    /// The backups whose files are not downloaded again. Planning may still read the times in their
+    /// manifests.
     pub backups: BTreeSet<BackupName>,
-    /// By their recipients and their hash.
+    /// The unreadable pieces of files, each as its set of encryption keys and its hash.
     pub pieces: BTreeSet<(Id, String)>,
     /// The sets of recipients whose private key is missing.
     pub keys: BTreeSet<Id>,
-    /// Why, in the order in which they were found.
+    /// The reasons, in the order in which they were found.
     errors: Vec<Error>,
 }
 
 impl Unusable {
     pub(crate) fn note(&mut self, error: Error) {
-        if !self.has(&error) {
+        if !self.has_noted(&error) {
             self.errors.push(error);
         }
     }
 
-    pub(crate) fn has(&self, error: &Error) -> bool {
+    pub(crate) fn has_noted(&self, error: &Error) -> bool {
         self.errors.contains(error)
     }
 
-    /// The number of objects that count as lost.
-    pub(crate) fn lost(&self) -> usize {
+    /// The number of objects that are left out of the next plan.
+    pub(crate) fn lost_count(&self) -> usize {
         self.segments.len() + self.manifests.len()
     }
 
+    /// Returns `catalog` without the unusable segments and manifests.
     pub(crate) fn rest_of(&self, catalog: &Catalog) -> Catalog {
         let rest = catalog.clone().with_backups(|it| !self.manifests.contains(it));
         rest.with_segments(|it| !self.segments.contains(it))
     }
 
     /// Whether a download of this backup is known to fail.
-    pub(crate) fn spoils(&self, manifest: &Manifest) -> bool {
+    pub(crate) fn is_known_to_fail(&self, manifest: &Manifest) -> bool {
         let recipients = manifest.name.recipients;
         let mut hashes = manifest.files.iter().flat_map(|file| &file.pieces);
         self.keys.contains(&recipients)
@@ -57,8 +61,8 @@ impl Unusable {
                 && hashes.any(|hash| self.pieces.contains(&(recipients, hash.clone()))))
     }
 
-    /// Whether `plan`, which was made without these objects, leads to the moment that was asked
-    /// for. `first` is the first plan that could be made.
+    /// Whether `plan`, which was made without the unusable objects, leads to the same moment of the
+    /// same history as `first`, the restore's original plan.
     pub(crate) fn allows(&self, until: Until, first: &Plan, plan: &Plan) -> bool {
         let wanted = first.end;
         let got = plan.end;
@@ -66,12 +70,15 @@ impl Unusable {
             wanted.timeline == got.timeline || (first.warning.is_none() && plan.warning.is_none());
         let is_same_moment = match until {
             Until::Revision(_) => true,
-            // A heartbeat may show that the entries after the log are empty.
+            // The plan may end at an earlier index if a later heartbeat shows that the omitted
+            // entries are empty.
             Until::Newest => {
                 got.last_revision == wanted.last_revision
                     && (plan.last_index >= first.last_index || got.last_ms > wanted.last_ms)
             }
-            // Another history may have had the time in a segment that cannot be read.
+            // The revision must be unchanged, and no lost segment may be able to affect it. A lost
+            // segment could contain further writes before the time, or the same time in another
+            // timeline.
             Until::Time(unix_ms) => {
                 let is_at_end = plan.revision == Some(got.last_revision);
                 let may_be_earlier = |lost: &SegmentName| {
@@ -88,24 +95,29 @@ impl Unusable {
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.named().into_iter().map(|it| format!("{it}; the restore uses other objects")).collect()
+        self.messages()
+            .into_iter()
+            .map(|it| format!("{it}; the restore uses other objects"))
+            .collect()
     }
 
-    /// The first error determines the kind.
+    /// Combines all reasons into one error, whose kind the first reason determines. A missing
+    /// object is reported as damage.
     pub(crate) fn failure(&self) -> Option<Error> {
         let kind = match self.errors.first()?.kind {
             ErrorKind::Missing => ErrorKind::Damaged,
             kind => kind,
         };
-        Some(Error::new(kind, self.named().join("; ")))
+        Some(Error::new(kind, self.messages().join("; ")))
     }
 
-    fn named(&self) -> Vec<String> {
-        let mut named: Vec<_> = self.errors.iter().take(NAMED_MAX).map(Error::to_string).collect();
+    fn messages(&self) -> Vec<String> {
+        let mut messages: Vec<_> =
+            self.errors.iter().take(NAMED_MAX).map(Error::to_string).collect();
         let more = self.errors.len().saturating_sub(NAMED_MAX);
         if more > 0 {
-            named.push(format!("{more} more objects cannot be used"));
+            messages.push(format!("{more} more objects cannot be used"));
         }
-        named
+        messages
     }
 }

@@ -1,4 +1,8 @@
-//! The objects of one cluster id.
+//! Lists, reads and writes the stored objects of one cluster.
+//!
+//! These are the *manifests* of backups, the *pieces* of their files, the *segments* of the raft
+//! log, and *heartbeats*, which state that there was no write until some time. Manifests, segments
+//! and heartbeats belong to a *timeline*, one history of the cluster.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,10 +23,11 @@ use crate::format::segment::Segment;
 use crate::rules::catalog::Catalog;
 use crate::rules::links::{Link, Sorter};
 
-/// Keeps the lock, if there is one.
+/// Called regularly during a long operation, to renew the caller's lock. An error stops the
+/// operation.
 pub(super) type Renew<'a> = &'a mut dyn FnMut() -> Result<()>;
 
-/// `<prefix>/<cluster id>/`. Nothing that it does reaches outside that directory.
+/// The directory `<prefix>/<cluster id>/`. No method accesses an object outside it.
 #[derive(Clone)]
 pub struct Archive {
     pub(super) objects: Objects,
@@ -34,7 +39,7 @@ pub struct Archive {
 /// The end of the newest timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newest {
-    /// The source of a restore that names this timeline.
+    /// The URL that selects this timeline as the source of a restore.
     pub source: String,
     pub index: u64,
     pub revision: i64,
@@ -51,7 +56,7 @@ impl Archive {
         self.cluster_id
     }
 
-    /// With the cluster id.
+    /// The location of the directory, including the cluster id.
     pub fn location(&self) -> &Location {
         self.objects.location()
     }
@@ -69,7 +74,8 @@ impl Archive {
         self.objects.clocks()
     }
 
-    /// Updates the estimate of the object store's clock, if other requests do not.
+    /// Samples the clock of a local directory's file system. For a bucket this does nothing,
+    /// because every response contains the time.
     pub fn read_clock(&self) {
         self.objects.read_clock();
     }
@@ -79,7 +85,7 @@ impl Archive {
         self.objects.body_bytes_max()
     }
 
-    /// By timeline and index: the last one is the newest.
+    /// Lists the backups, sorted by timeline and index. The last one is the newest.
     pub fn backups(&self) -> Result<Vec<BackupName>> {
         let mut backups = self.objects.list(BACKUPS, None, |it| BackupName::parse(&it.name))?;
         backups.retain(|it| self.covers(it.timeline));
@@ -92,7 +98,8 @@ impl Archive {
         self.catalog_with(&mut || Ok(()))
     }
 
-    /// The same for the holder of a lock. Listing a long log takes longer than a lock is valid.
+    /// Like [`Self::catalog`], but calls `renew` for each segment and heartbeat. Listing a long log
+    /// takes longer than a lock is valid.
     pub(super) fn catalog_with(&self, renew: Renew<'_>) -> Result<Catalog> {
         let mut heartbeats = Vec::new();
         self.objects.visit(HEARTBEATS, None, |object| {
@@ -104,7 +111,8 @@ impl Archive {
             renew()
         })?;
 
-        // Retention deletes backups before their log. In this order, a listed backup has its log.
+        // The backups are listed after the log. Retention deletes a backup before its log, so a
+        // backup that is still listed had not lost its log when the log was listed.
         let mut segments = Sorter::default();
         self.objects.visit(LOG, None, |object| {
             if let Some(name) = SegmentName::parse(&object.name)
@@ -132,7 +140,7 @@ impl Archive {
             || self.last_heartbeat(timeline, heartbeat)? != heartbeat)
     }
 
-    /// `None` before the first backup.
+    /// Returns the end of the newest timeline, or `None` before the first backup.
     pub fn newest(&self) -> Result<Option<Newest>> {
         let Some(backup) = self.backups()?.pop() else { return Ok(None) };
         let segment = self.last_segment(backup.timeline, None)?.unwrap_or_default();
@@ -154,7 +162,8 @@ impl Archive {
         Ok(highest.unwrap_or_default())
     }
 
-    /// Lists the pieces, and returns a function that counts those that a manifest lacks.
+    /// Lists the stored pieces. Returns a function that counts how many of a manifest's pieces are
+    /// not among them.
     pub fn missing_pieces(&self) -> Result<impl Fn(&Manifest) -> usize + use<>> {
         let listed = self.objects.list(FILES, None, |it| Some(PieceKey::of(&it.name)))?;
         let stored = BTreeSet::from_iter(listed);
@@ -166,7 +175,7 @@ impl Archive {
         })
     }
 
-    /// The heartbeat of a timeline that sorts last. With `known`, the listing is short.
+    /// Returns the last heartbeat of a timeline. If `known` is given, only later names are listed.
     pub fn last_heartbeat(
         &self,
         timeline: Id,
@@ -183,9 +192,10 @@ impl Archive {
         Ok(last)
     }
 
-    /// Also deletes the heartbeat that it replaces, if the bucket allows that.
+    /// Stores `new`, and then tries to delete `old`. A failed delete is ignored, because some
+    /// buckets allow none.
     pub fn put_heartbeat(&self, new: &Heartbeat, old: Option<Heartbeat>) -> Result<()> {
-        self.objects.put_once(&new.path(), Vec::new()).wait()?;
+        self.objects.put_immutable(&new.path(), Vec::new()).wait()?;
         if let Some(old) = old
             && old != *new
         {
@@ -194,7 +204,8 @@ impl Archive {
         Ok(())
     }
 
-    /// The segment of a timeline whose path sorts last. With `known`, the listing is shorter.
+    /// Returns the segment of a timeline whose path sorts last. If `known` is given, the search
+    /// starts there.
     pub fn last_segment(
         &self,
         timeline: Id,
@@ -209,7 +220,8 @@ impl Archive {
             return self.last_in(&format!("{LOG}/{timeline}"), Some(&known.path()));
         }
 
-        // A file system would walk all directories to find the later names.
+        // A file system cannot start a listing at a name, and would walk all directories. Only the
+        // directory of `known` and the following ones are listed instead.
         let mut found = None;
         for directory in known.directories() {
             let Some(last) = self.last_in(&directory, None)? else { break };
@@ -218,7 +230,8 @@ impl Archive {
         if found.is_some() { Ok(found) } else { search() }
     }
 
-    /// The segments of the last directory that has any. Listing a long log would take minutes.
+    /// Lists the segments in the last non-empty directory of a timeline's log. Listing all of a
+    /// long log would take minutes.
     fn last_directory(&self, timeline: Id) -> Result<Vec<SegmentName>> {
         let log = format!("{LOG}/{timeline}");
         self.objects.check_root()?;
@@ -260,7 +273,7 @@ impl Archive {
         let name = segment.name(self.clocks().store_ms())?;
         let parts = segment.encode(&self.hashed_path(&name), recipients)?;
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        self.objects.put_once(&name.path(), parts).wait()?;
+        self.objects.put_immutable(&name.path(), parts).wait()?;
         Ok((name, bytes))
     }
 
@@ -269,16 +282,18 @@ impl Archive {
         format!("{:x}/{}", self.cluster_id, name.path())
     }
 
+    /// Reads the record of the last successful verification.
     pub fn proof(&self) -> Result<Option<Proof>> {
-        self.objects.replaceable(PROOF)
+        self.objects.read_replaceable(PROOF)
     }
 
     pub fn put_proof(&self, proof: &Proof) -> Result<()> {
         self.objects.replace(PROOF, Some(proof))
     }
 
+    /// Reads the record of a verification that has found damage.
     pub fn damage(&self) -> Result<Option<Damage>> {
-        self.objects.replaceable(DAMAGE)
+        self.objects.read_replaceable(DAMAGE)
     }
 
     pub fn put_damage(&self, damage: &Damage) -> Result<()> {
@@ -301,8 +316,8 @@ impl Archive {
         [top].into_iter().chain(below).collect()
     }
 
-    /// Creates the repository's local directory. Only for a process that has never seen it: one
-    /// that has vanished is a share that is no longer mounted.
+    /// Creates the repository's local directory. A process that has already seen the directory must
+    /// not call this: if the directory has vanished, its file system is no longer mounted.
     pub fn create_root(&self) -> Result<()> {
         self.objects.create_root()
     }

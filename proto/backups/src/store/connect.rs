@@ -1,4 +1,5 @@
-//! Makes the client of an object store from the variables of its cloud, and its HTTP transport.
+//! Builds the client of an object store from its cloud's environment variables, and provides the
+//! HTTP transport below that client.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,9 +23,9 @@ use super::location::{Location, Service};
 use super::trust::{Pinned, is_true};
 use crate::clock::{Clocks, milliseconds};
 
-/// For one attempt, with its body. `AWS_TIMEOUT` and its like replace it.
+/// The timeout of one attempt, including its body. A variable such as `AWS_TIMEOUT` overrides it.
 const REQUEST_TIMEOUT: &str = "60s";
-/// A request is repeated this often, but not after this time.
+/// A failed request is retried at most this many times, and only within [`RETRY_WITHIN`].
 const RETRIES: usize = 4;
 const RETRY_WITHIN: Duration = Duration::from_secs(15);
 const S3_ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
@@ -32,18 +33,19 @@ const AZURE_ENDPOINTS: [&str; 2] = ["AZURE_ENDPOINT", "AZURE_STORAGE_ENDPOINT"];
 
 pub(super) type Variables = Vec<(String, String)>;
 
-/// The variables with a scheme in each endpoint. The error names the variable, and never its value.
+/// Validates the variables that become part of a URL, and adds `https://` to an endpoint without a
+/// scheme. An error never contains a variable's value, which may be a secret.
 pub(super) fn checked(location: &Location, mut variables: Variables) -> Result<Variables, String> {
-    let (endpoints, in_hosts): (&[_], &[_]) = match location.service {
+    let (endpoints, host_name_parts): (&[_], &[_]) = match location.service {
         Service::S3 => (&S3_ENDPOINTS, &["AWS_REGION", "AWS_DEFAULT_REGION"]),
         Service::Azure => (&AZURE_ENDPOINTS, &["AZURE_STORAGE_ACCOUNT_NAME"]),
         Service::Google | Service::Directory => (&[], &[]),
     };
     let allows_http =
         variables.iter().any(|(name, value)| name == "AWS_ALLOW_HTTP" && is_true(value));
-    let is_in_url = |it: u8| it.is_ascii_graphic() && !b"\"'<>\\^`{|}".contains(&it);
+    let is_allowed_in_url = |it: u8| it.is_ascii_graphic() && !b"\"'<>\\^`{|}".contains(&it);
     for (name, value) in &mut variables {
-        if in_hosts.contains(&name.as_str()) && !value.bytes().all(is_in_url) {
+        if host_name_parts.contains(&name.as_str()) && !value.bytes().all(is_allowed_in_url) {
             return Err(format!("{name} contains a space or a quote: remove it"));
         }
         if !endpoints.contains(&name.as_str()) {
@@ -55,8 +57,9 @@ pub(super) fn checked(location: &Location, mut variables: Variables) -> Result<V
         }
         let is_plain =
             |url: &Url| url.has_host() && url.query().is_none() && url.fragment().is_none();
-        let url =
-            Url::parse(value).ok().filter(|url| is_plain(url) && value.bytes().all(is_in_url));
+        let url = Url::parse(value)
+            .ok()
+            .filter(|url| is_plain(url) && value.bytes().all(is_allowed_in_url));
         match url.as_ref().map(Url::scheme) {
             Some("http") if location.service == Service::S3 && !allows_http => {
                 return Err(
@@ -70,7 +73,8 @@ pub(super) fn checked(location: &Location, mut variables: Variables) -> Result<V
     Ok(variables)
 }
 
-/// Gives a builder of `object_store` the variables with its prefix, as its `from_env` does.
+/// Configures a builder of `object_store` with the variables that start with `$prefix`, as its
+/// `from_env` would.
 macro_rules! build {
     ($builder:expr, $prefix:literal, $variables:expr, $connector:expr) => {{
         let retry =
@@ -88,8 +92,9 @@ macro_rules! build {
     }};
 }
 
-/// Builds the store twice, because only a built store shows which provider of credentials the
-/// library has chosen. Neither sends a request.
+/// Builds a store whose failures to obtain credentials can be told apart from other errors. The
+/// store is built twice, because only a built store reveals which credential provider the library
+/// has chosen. Building sends no request.
 macro_rules! with_marked_identity {
     ($builder:expr) => {{
         let builder = $builder;
@@ -98,7 +103,8 @@ macro_rules! with_marked_identity {
     }};
 }
 
-/// With `sends_checksums`, each upload to S3 has its SHA-256 in a header.
+/// Builds the client. If `sends_checksums` is true, each upload to S3 carries its SHA-256 in a
+/// header.
 pub(super) fn connect(
     location: &Location,
     variables: &Variables,
@@ -154,8 +160,9 @@ impl HttpConnector for Connector {
     }
 }
 
-/// A request without a response is sent a second time after this time, and the time that its body
-/// takes at the rate below. The first one goes on, so a slow object store still works.
+/// A request without a response is sent a second time after this delay, plus the time that its body
+/// takes at [`BYTES_PER_SECOND_MIN`]. The first request is not cancelled, so a slow object store
+/// still works.
 const HEDGE_AFTER: Duration = Duration::from_secs(2);
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
@@ -171,17 +178,19 @@ pub(super) struct Transport {
 #[tonic::async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // Credentials are fetched with the same client, often from an agent on this host.
+        // The library also fetches credentials with this client, often from an agent on this host.
+        // Such requests are passed through: their `Date` is not the object store's time.
         let uri = request.uri();
         let is_bucket = |name: &str| {
             name.strip_prefix(&self.bucket).is_some_and(|it| it.is_empty() || it.starts_with('.'))
         };
-        // A custom endpoint need not contain the bucket's name.
+        // A listing is recognised by its query, because a custom endpoint need not contain the
+        // bucket's name.
         let page = PageRequest::of(uri.query().unwrap_or_default());
         if page.is_none() && !uri.path().split('/').chain(uri.host()).any(is_bucket) {
             return self.client.execute(request).await;
         }
-        let response = self.hedged(request).await?;
+        let response = self.send_hedged(request).await?;
         let Some(page) = page else { return Ok(response) };
         if !response.status().is_success() {
             return Ok(response);
@@ -195,8 +204,9 @@ impl HttpService for Transport {
 }
 
 impl Transport {
-    /// Every request of backups may be repeated.
-    async fn hedged(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    /// Sends the request, and sends it again if the response is late. That is safe because every
+    /// request of this crate is idempotent.
+    async fn send_hedged(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let body_ms = request.body().content_length() as u64 * 1000 / BYTES_PER_SECOND_MIN;
         let mut first = pin!(self.send(request.clone()));
         if let Ok(response) =
@@ -204,7 +214,8 @@ impl Transport {
         {
             return response;
         }
-        // The object store may refuse the second request because of the first one.
+        // The object store may refuse the second request because of the first, so the second
+        // response is used only if it is a success or a 404.
         let is_final = |it: &HttpResponse| it.status().is_success() || it.status() == 404;
         let second = async { self.send(request).await.ok().filter(is_final) };
         tokio::select! {
@@ -218,8 +229,9 @@ impl Transport {
         self.client.execute(request).await.inspect(|response| self.read_date(sent, response))
     }
 
+    /// Updates the estimate of the object store's clock from the header `Date`.
     fn read_date(&self, sent: Instant, response: &HttpResponse) {
-        // A response from a cache has an age, and the date of the original.
+        // A response with `Age` comes from a cache, and its `Date` is not the current time.
         if response.headers().contains_key("age") {
             return;
         }

@@ -1,5 +1,6 @@
-//! Lists a local directory. `object_store` would fail for one foreign entry, such as `lost+found`
-//! or a name that is not UTF-8.
+//! Lists backups that are stored in a local directory. The listing of `object_store` is not used,
+//! because it fails entirely on a single unrelated entry, such as `lost+found` or a name that is
+//! not UTF-8.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -17,26 +18,30 @@ pub(super) struct Listed {
     pub(super) modified_ms: i64,
 }
 
-/// Objects are at most this far below a cluster's directory. The limit also ends a loop of links.
+/// Objects are at most this many levels below a cluster's directory. The limit also ends a loop of
+/// symbolic links.
 const DEPTH_MAX: usize = 4;
 
-/// Our names consist of these characters. An upload has a `#` in its name until it is complete.
+/// Whether the name may belong to a backup. This excludes unfinished uploads, whose temporary names
+/// contain `#`.
 fn is_ours(name: &str) -> bool {
     name.starts_with(|it: char| it.is_ascii_alphanumeric())
         && name.bytes().all(|it| it.is_ascii_alphanumeric() || b".-".contains(&it))
 }
 
-/// Follows links. `None`: the entry was deleted meanwhile, or is a broken link or a loop of links.
-fn metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
+/// Reads the metadata, following symbolic links. Returns `None` if the entry has just been deleted,
+/// or is a broken link or a loop of links.
+fn existing_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
     let is_loop = |error: &io::Error| Errno::from_io_error(error) == Some(Errno::LOOP);
     match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound || is_loop(&error) => Ok(None),
-        about => about.map(Some),
+        metadata => metadata.map(Some),
     }
 }
 
-/// A missing directory is empty. A broken link in its place may lead to a volume that is not
-/// mounted, and is an error.
+/// Returns the name and path of each entry whose name is UTF-8. A missing directory counts as
+/// empty. A broken symbolic link in its place is an error, because it may point to a volume that is
+/// not mounted.
 fn entries(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<(String, PathBuf)>>> {
     let entries = match fs::read_dir(directory) {
         Err(error)
@@ -55,9 +60,10 @@ pub(super) fn subdirectories(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in entries(directory)? {
         let (name, path) = entry?;
-        // An entry that cannot be examined may be a cluster's directory, whose listing then fails.
-        let is_directory = match metadata(&path) {
-            Ok(Some(about)) => about.is_dir(),
+        // An unreadable entry, or a broken link named like a cluster id, may be a cluster's
+        // directory. It is returned, so that listing it fails instead of hiding its backups.
+        let is_directory = match existing_metadata(&path) {
+            Ok(Some(metadata)) => metadata.is_dir(),
             Ok(None) => path.is_symlink() && name.bytes().all(|it| it.is_ascii_hexdigit()),
             Err(_unreadable) => true,
         };
@@ -76,19 +82,21 @@ pub(super) fn walk(
     visit: &mut dyn FnMut(Listed) -> io::Result<()>,
 ) -> io::Result<()> {
     for entry in entries(&root.join(name))? {
-        let (last, path) = entry?;
-        if !is_ours(&last) {
+        let (file_name, path) = entry?;
+        if !is_ours(&file_name) {
             continue;
         }
-        let name = format!("{name}/{last}");
-        let Some(about) = metadata(&path)? else { continue };
-        // Below the top, the names of our directories are numbers, or those of documents.
+        let name = format!("{name}/{file_name}");
+        let Some(metadata) = existing_metadata(&path)? else { continue };
+        // At these levels, the name of a directory is a number, or the name of a document whose
+        // versions it contains, such as `versions/proof.json`.
         let is_our_directory =
-            last.bytes().all(|it| it.is_ascii_hexdigit()) || last.ends_with(".json");
-        if about.is_file() && name.as_str() > after {
-            let modified_ms = about.mtime().saturating_mul(1000) + about.mtime_nsec() / 1_000_000;
-            visit(Listed { name, bytes: about.len(), modified_ms })?;
-        } else if about.is_dir() && is_our_directory && name.split('/').count() < DEPTH_MAX {
+            file_name.bytes().all(|it| it.is_ascii_hexdigit()) || file_name.ends_with(".json");
+        if metadata.is_file() && name.as_str() > after {
+            let modified_ms =
+                metadata.mtime().saturating_mul(1000) + metadata.mtime_nsec() / 1_000_000;
+            visit(Listed { name, bytes: metadata.len(), modified_ms })?;
+        } else if metadata.is_dir() && is_our_directory && name.split('/').count() < DEPTH_MAX {
             walk(root, &name, after, visit)?;
         }
     }

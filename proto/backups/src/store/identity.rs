@@ -1,12 +1,13 @@
-//! Marks the errors of a request for credentials. `object_store` reports them like those of the
-//! bucket, and for AWS even with the same text.
+//! Distinguishes a failure to obtain credentials from a failed request to the bucket.
+//! `object_store` reports both in the same way, and for AWS even with the same text, so the
+//! credential provider is wrapped to mark its errors.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use object_store::{CredentialProvider, Error};
 
-/// The name that a marked error has in place of that of an object store.
+/// A marked error has this value in its field `store`, which normally names the service.
 const MARK: &str = "identity";
 
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
@@ -24,12 +25,12 @@ impl<T: Debug + Send + Sync + 'static> CredentialProvider for Marking<T> {
     }
 }
 
-/// The same provider, with errors that [`failure`] recognises.
+/// Wraps `provider` so that [`failure`] recognises its errors.
 pub(super) fn marking<T: Debug + Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {
     Arc::new(Marking(Arc::clone(provider)))
 }
 
-/// The provider's error, if a request was not sent because it got no credentials.
+/// Returns the provider's error if `error` means that no credentials could be obtained.
 pub(super) fn failure(error: &Error) -> Option<&Error> {
     match error {
         Error::Generic { store: MARK, source } => source.downcast_ref::<Error>(),

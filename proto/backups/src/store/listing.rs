@@ -1,17 +1,18 @@
-//! Checks each page of a listing before `object_store` reads it. The library takes any XML document
-//! without a continuation token for the last page. A restore would then return old data, and
-//! retention would delete the files of the backups that it has not seen.
+//! Checks each page of a listing before `object_store` parses it. The library treats any XML
+//! document without a continuation token as the last page. With such an incomplete listing, a
+//! restore would return old data, and retention would delete the files of backups that it has not
+//! seen.
 //!
-//! S3, Google and Azure document that a page may be short or empty although more follow, so only
-//! the token counts. Some compatible servers omit `IsTruncated` and `KeyCount`.
+//! S3, Google and Azure document that a page may be short or empty although more pages follow, so
+//! the number of entries is not checked. Some compatible servers omit `IsTruncated` and `KeyCount`.
 
 use object_store::path::Path;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 use serde::Deserialize;
 
-/// The elements of a listing, each with the child that has its name: of S3 and Google, and of
-/// Azure.
+/// The XML elements that represent an object or a directory, each with the child element that
+/// contains its name. S3 and Google use the first two, and Azure the last two.
 const LISTED: [(&str, &str); 4] =
     [("Contents", "Key"), ("CommonPrefixes", "Prefix"), ("Blob", "Name"), ("BlobPrefix", "Name")];
 
@@ -48,7 +49,7 @@ pub(super) struct PageRequest {
 struct Page {
     is_truncated: Option<bool>,
     next_continuation_token: String,
-    /// Azure's token, and that of S3's first version.
+    /// The continuation token of Azure, and of version 1 of S3's ListObjects.
     next_marker: String,
     contents: Vec<Named>,
     common_prefixes: Vec<Named>,
@@ -69,7 +70,7 @@ struct Named {
 }
 
 impl PageRequest {
-    /// `None`: the query is not that of a listing.
+    /// Parses the query string of a request. Returns `None` if the request is not a listing.
     pub(super) fn of(query: &str) -> Option<Self> {
         let value = |wanted: &str| {
             let mut parameters = url::form_urlencoded::parse(query.as_bytes());
@@ -86,7 +87,8 @@ impl PageRequest {
         })
     }
 
-    /// Returns the page as the library is to read it.
+    /// Checks the response to this request. Returns the page for the library to parse, without the
+    /// entries whose names the library would reject.
     pub(super) fn check(&self, response: &str) -> Result<String, BadPage> {
         let text = without_invalid_names(response);
         let expected = if self.is_azure { "EnumerationResults" } else { "ListBucketResult" };
@@ -114,7 +116,8 @@ impl PageRequest {
     }
 }
 
-/// Ignores namespaces, which differ between the services.
+/// Whether the root element is named `expected`. Namespaces differ between the services, and are
+/// ignored.
 fn has_root(text: &str, expected: &str) -> bool {
     let mut reader = Reader::from_str(text);
     loop {
@@ -128,10 +131,13 @@ fn has_root(text: &str, expected: &str) -> bool {
     }
 }
 
-/// `object_store` fails a whole page for one name with `//`, `..` or a control character. No backup
-/// has such a name. XML escapes `<` in a name, so a search for tags finds no false one.
+/// Removes the entries whose names contain `//`, `..` or a control character. `object_store` would
+/// fail the whole page for one such name, and no backup uses one.
+///
+/// Searching the text for tags is safe, because XML escapes `<` in a name.
 fn without_invalid_names(listing: &str) -> String {
-    // XML allows no reference to some control characters. Other errors of escaping fail the page.
+    // Unescaping fails for references to some control characters, and those names are removed too.
+    // A name with any other escaping error is kept, so that parsing the page fails.
     let is_invalid = |name: &str| match quick_xml::escape::unescape(name) {
         Ok(unescaped) => Path::parse(unescaped).is_err(),
         Err(_) => name.contains("&#"),

@@ -1,4 +1,4 @@
-//! Where backups are: a bucket with a prefix, or a directory.
+//! Parses the location of backups: a bucket with a prefix, or a local directory.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub enum Service {
     Directory,
 }
 
-/// Has no credential, so it can be shown.
+/// A location contains no credentials, so messages may show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
     pub service: Service,
@@ -27,8 +27,8 @@ pub struct Location {
 }
 
 impl Location {
-    /// `s3://bucket/prefix`, `gs://…`, `az://…`, `file:///directory`, or the path of a directory.
-    /// The error never has the text, which may have a credential.
+    /// Parses `s3://bucket/prefix`, `gs://…`, `az://…`, `file:///directory`, or the path of a
+    /// directory. The error never quotes `text`, which may contain a credential.
     pub fn parse(text: &str) -> Result<Self> {
         if !text.contains("://") {
             let path = std::fs::canonicalize(text).or_else(|_| std::path::absolute(text));
@@ -44,16 +44,17 @@ impl Location {
             "file" => Service::Directory,
             _ => return Err(Error::usage("the URL's scheme is not s3, gs, az or file")),
         };
-        let has_more = url.port().is_some() || url.query().is_some() || url.fragment().is_some();
-        if has_more || !url.username().is_empty() || url.password().is_some() {
+        let has_unsupported_part =
+            url.port().is_some() || url.query().is_some() || url.fragment().is_some();
+        if has_unsupported_part || !url.username().is_empty() || url.password().is_some() {
             return Err(Error::usage(
                 "the URL has a user, a port or a query, but credentials and endpoints are taken \
                 from the variables AWS_*, AZURE_* and GOOGLE_*",
             ));
         }
         let bucket = url.host_str().unwrap_or_default().to_owned();
-        let is_in_name = |it: u8| it.is_ascii_alphanumeric() || b"._-$".contains(&it);
-        if !bucket.bytes().all(is_in_name) {
+        let is_allowed_in_bucket = |it: u8| it.is_ascii_alphanumeric() || b"._-$".contains(&it);
+        if !bucket.bytes().all(is_allowed_in_bucket) {
             return Err(Error::usage("the name of the bucket contains an invalid character"));
         }
         match (service, bucket.is_empty()) {
@@ -73,8 +74,9 @@ impl Location {
         (self.service == Service::Directory).then(|| format!("/{}", self.prefix).into())
     }
 
-    /// The last part of the prefix, if it may be the id of a timeline. Its upper half counts from
-    /// 1, and the id of a cluster has no leading zero.
+    /// Returns the last part of the prefix if it looks like the id of a timeline (one history of a
+    /// cluster), as in `s3://bucket/<cluster id>/<timeline>`. A timeline's id has 16 digits and
+    /// begins with a small counter, so it has a leading zero. A cluster id never has one.
     pub(super) fn timeline(&self) -> Option<Id> {
         let last = self.prefix.filename().filter(|it| it.len() == 16 && it.starts_with('0'))?;
         Id::try_from(last.to_owned()).ok()

@@ -1,10 +1,11 @@
-//! Keeps retention from deleting what an upload or a restore relies on.
+//! Locks that keep retention (pruning) from deleting objects that an upload or a restore needs.
 //!
-//! Each side writes an object, and then lists those of the others. So of two that overlap, at least
-//! one sees the other, and gives way. Uploads and restores do not exclude each other. This needs no
-//! conditional writes, and compares only times of the object store's own clock.
+//! A process writes its own lock object, and then lists the locks of the others. If two processes
+//! overlap, at least one of them therefore sees the other, and gives way. Uploads and restores do
+//! not exclude each other. The protocol needs no conditional writes, and decides whether another
+//! lock has expired by the object store's clock alone.
 //!
-//! Each lock has a new name, because some buckets neither overwrite nor delete.
+//! Each lock has a new name, because some buckets allow neither overwrites nor deletes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::format::names::{Id, LOCKS};
 const RENEW_AFTER: Duration = Duration::from_secs(5);
 /// The pause after a restore has failed to renew its lock.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// A holder that has not renewed its lock for this time gives up. Its last request ends well
-/// before the others take the lock as expired.
+/// A holder that has not renewed its lock for this long gives up. Its last request thus ends well
+/// before other processes consider the lock expired, after [`EXPIRED_AFTER_MS`].
 const VALID_FOR: Duration = Duration::from_secs(150);
 const EXPIRED_AFTER_MS: u64 = 300_000;
 /// How long an upload or a restore waits for another process's retention run.
@@ -29,7 +30,8 @@ const WAIT: Duration = Duration::from_secs(10);
 const UPLOAD: &str = ".upload";
 const READ: &str = ".read";
 const PRUNE: &str = ".prune";
-/// Appended to the name of a lock that cannot be deleted.
+/// If a lock can be neither deleted nor overwritten, an object with its name and this suffix marks
+/// it as released.
 const RELEASED: &str = ".released";
 
 pub(super) struct Lock {
@@ -40,25 +42,31 @@ pub(super) struct Lock {
     renewed: Instant,
     /// When it was taken, by the object store's clock.
     pub(super) taken_ms: i64,
-    /// The locks of processes that have ended.
+    /// The names of the expired locks that were listed when this lock was taken. Retention deletes
+    /// them.
     pub(super) expired: Vec<String>,
 }
 
 impl Lock {
-    /// `None`: retention is still running after a wait.
+    /// Takes the lock for an upload. Returns `None` if retention is still running after [`WAIT`].
     pub(super) fn for_upload(archive: &Archive, holder: Id) -> Result<Option<Self>> {
         archive.objects.create_directory()?;
-        Self::after_retention(archive, holder, UPLOAD)
+        Self::take_after_retention(archive, holder, UPLOAD)
     }
 
-    /// `None`: a backup is being uploaded or restored, or retention is running. Of two runs, each
-    /// could delete the backup from which the other one lets the log start.
+    /// Takes the lock for retention. Returns `None` if an upload, a restore or another retention
+    /// run is in progress. Two concurrent runs could each delete the backup that the other one
+    /// keeps as the start of the log.
     pub(super) fn for_prune(archive: &Archive, holder: Id) -> Result<Option<Self>> {
         archive.objects.create_directory()?;
         Self::take(archive, holder, PRUNE, &[UPLOAD, READ, PRUNE])
     }
 
-    fn after_retention(archive: &Archive, holder: Id, kind: &'static str) -> Result<Option<Self>> {
+    fn take_after_retention(
+        archive: &Archive,
+        holder: Id,
+        kind: &'static str,
+    ) -> Result<Option<Self>> {
         let clocks = archive.clocks();
         let started = clocks.monotonic();
         loop {
@@ -69,11 +77,13 @@ impl Lock {
         }
     }
 
+    /// Writes a lock of this `kind`. If another holder has a valid lock of a `conflicting` kind,
+    /// this releases the new lock by dropping it, and returns `None`.
     fn take(
         archive: &Archive,
         holder: Id,
         kind: &'static str,
-        excluded: &[&str],
+        conflicting: &[&str],
     ) -> Result<Option<Self>> {
         let name = new_name(archive, holder, kind);
         let renewed = archive.clocks().monotonic();
@@ -93,17 +103,20 @@ impl Lock {
         let is_expired = |it: &&Listed| now_ms.abs_diff(it.modified_ms) > EXPIRED_AFTER_MS;
         lock.expired = locks.iter().filter(is_expired).map(|it| it.name.clone()).collect();
 
-        // A holder does one thing at a time, so its own other locks are left from a crash.
-        let is_excluded = held_by_others(&locks, holder)
-            .any(|it| !is_expired(&it) && excluded.iter().any(|kind| it.name.ends_with(kind)));
-        Ok((!is_excluded).then_some(lock))
+        // The holder's own other locks are ignored. It does one thing at a time, so they are left
+        // over from a crash.
+        let has_conflict = held_by_others(&locks, holder)
+            .any(|it| !is_expired(&it) && conflicting.iter().any(|kind| it.name.ends_with(kind)));
+        Ok((!has_conflict).then_some(lock))
     }
 
-    /// Call it before each step that relies on the lock.
+    /// Renews the lock if that is due, and fails if the lock may have expired. Call it before each
+    /// step that relies on the lock.
     pub(super) fn renew(&mut self) -> Result<()> {
         let clocks = self.archive.clocks();
         let now = clocks.monotonic();
         if clocks.elapsed(self.renewed) > RENEW_AFTER {
+            // If the bucket refuses the overwrite, the lock moves to a new name.
             if write(&self.archive, &self.name).is_err() {
                 let name = new_name(&self.archive, self.holder, self.kind);
                 write(&self.archive, &name)?;
@@ -120,37 +133,42 @@ impl Lock {
     }
 }
 
-/// The lock of a restore, which may have no permission to write, and so also works without it.
+/// The lock of a restore. It is optional: a restore may lack permission to write, and then runs
+/// without a lock.
 #[derive(Default)]
 pub(super) struct ReadLock {
     lock: Option<Lock>,
-    /// Retention was running. With a long log it takes minutes, so the lock is taken afterwards.
+    /// Set if retention was running when the restore began. Retention can take minutes, so the
+    /// restore proceeds, and [`Self::renew`] takes the lock later.
     postponed: Option<(Archive, Id)>,
     /// When an attempt to take or renew the lock last failed.
     failed: Option<Instant>,
 }
 
 impl ReadLock {
-    /// In a directory it creates no folder, which would belong to the user of the restore.
+    /// Tries to take the lock. A local directory without a `locks` subdirectory gets no lock,
+    /// because the new subdirectory would belong to the user who runs the restore.
     pub(super) fn new(archive: &Archive, holder: Id) -> Self {
         let may_write = archive.location().directory().is_none_or(|it| it.join(LOCKS).is_dir());
         if !may_write {
             return Self::default();
         }
-        match Lock::after_retention(archive, holder, READ) {
+        match Lock::take_after_retention(archive, holder, READ) {
             Ok(None) => Self { postponed: Some((archive.clone(), holder)), ..Self::default() },
             Ok(lock) => Self { lock, ..Self::default() },
             Err(_) => Self::default(),
         }
     }
 
-    /// After an outage the lock protects again what retention has not deleted meanwhile.
+    /// Takes a postponed lock, or renews the current one. A failure does not stop the restore, and
+    /// is retried after [`RETRY_AFTER`]. After an outage, the lock again protects the objects that
+    /// retention has not deleted meanwhile.
     pub(super) fn renew(&mut self) {
         if self.lock.is_none()
             && let Some((archive, holder)) = &self.postponed
             && self.failed.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
         {
-            self.lock = Lock::take(archive, *holder, READ, &[PRUNE]).unwrap_or_default();
+            self.lock = Lock::take(archive, *holder, READ, &[PRUNE]).ok().flatten();
             self.failed = self.lock.is_none().then(|| archive.clocks().monotonic());
         }
         let Some(lock) = &mut self.lock else { return };
@@ -163,7 +181,7 @@ impl ReadLock {
 
 fn new_name(archive: &Archive, holder: Id, kind: &str) -> String {
     let unix_ms = archive.clocks().now().unix_ms;
-    let serial = archive.objects.serial();
+    let serial = archive.objects.next_serial();
     format!("{LOCKS}/{holder}-{unix_ms}-{serial}{kind}")
 }
 
@@ -171,8 +189,8 @@ fn write(archive: &Archive, name: &str) -> Result<()> {
     archive.objects.put(name, vec![Bytes::from_static(b"held\n")]).wait()
 }
 
-/// Where deletes are refused, an empty object means "not held", or else a second object does. If
-/// all that fails, the lock expires.
+/// Releases a lock in the first way that the bucket allows: by deleting it, by overwriting it with
+/// an empty object, or by writing a [`RELEASED`] marker. If all three fail, the lock expires.
 fn release(Archive { objects, .. }: &Archive, name: &str) {
     let put_empty = |name: &str| objects.put(name, Vec::new()).wait();
     let released = objects.delete(&[name.to_owned()]).or_else(|_| put_empty(name));

@@ -1,7 +1,7 @@
-//! Requests to an object store, with timeouts and bounded retries.
+//! Sends requests to an object store, with timeouts and bounded retries.
 //!
-//! They run on threads of their own, so a caller needs no runtime, and its runtime is never busy
-//! with signing or TLS. Names are relative to the location's prefix.
+//! The requests use a dedicated tokio runtime. A caller therefore needs no runtime, and its own
+//! runtime is never busy with signing or TLS. Object names are relative to the location's prefix.
 
 use std::error::Error as _;
 use std::fs::DirBuilder;
@@ -33,7 +33,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::documents::{self, PIECE_BYTES};
 use crate::format::names::VERSIONS;
 
-/// Requests do not get smaller than this, whatever a proxy refuses.
+/// When a proxy refuses a body as too large, the size limit is lowered, but never below this.
 const BODY_BYTES_MIN: u64 = 64 << 10;
 /// Enough for the manifest of a store of 3 TB.
 pub(super) const DOCUMENT_BYTES_MAX: u64 = 32 << 20;
@@ -48,15 +48,18 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
 pub(super) struct Objects {
     client: Arc<Client>,
     location: Location,
-    /// The local directory of the repository. Without it nothing is listed or written.
+    /// The repository's local directory, or `None` for a bucket. If the directory is missing,
+    /// listings and writes fail.
     root: Option<PathBuf>,
 }
 
 /// The connection to an object store, and what its responses have shown.
 struct Client {
     store: Arc<dyn ObjectStore>,
-    /// S3 with Object Lock requires a checksum of each upload, and some other stores refuse one.
+    /// For S3, a second client that sends a checksum with each upload. A bucket with Object Lock
+    /// requires the checksum, but some compatible stores refuse it.
     with_checksums: Option<Arc<dyn ObjectStore>>,
+    /// Set once an upload has failed without a checksum and succeeded with one.
     requires_checksums: AtomicBool,
     body_bytes_max: AtomicU64,
     serial: AtomicU64,
@@ -94,14 +97,15 @@ impl<T> Pending<T> {
         loop {
             let slice = async { timeout(Duration::from_secs(1), &mut task.0).await };
             match runtime.block_on(slice) {
-                Ok(ended) => return ended.map_err(cancelled)?,
+                Ok(ended) => return ended.map_err(task_failed_error)?,
                 Err(_) => meanwhile()?,
             }
         }
     }
 }
 
-fn cancelled(_: JoinError) -> Error {
+/// Builds the error for a request whose task has panicked or was cancelled.
+fn task_failed_error(_: JoinError) -> Error {
     let message = "a request to the object store could not be made: check the endpoint, the \
         region and the credentials for unusual characters";
     Error::new(ErrorKind::Refused, message)
@@ -113,15 +117,17 @@ fn is_misconfigured(reason: &str) -> bool {
     signs.iter().any(|it| reason.contains(it))
 }
 
-/// Two encryptions of the same bytes differ, also in the size of their headers.
-fn is_same(stored: &[u8], new: &[u8]) -> bool {
+/// Whether a stored object appears to have the content `new`. Two encryptions of the same data
+/// differ, even in the size of their headers, so encrypted objects count as equal if their sizes
+/// are close.
+fn appears_equal(stored: &[u8], new: &[u8]) -> bool {
     const AGE: &[u8] = b"age-encryption.org/";
     let is_encrypted = |bytes: &[u8]| bytes.windows(AGE.len()).take(32).any(|it| it == AGE);
     stored == new
         || (is_encrypted(stored) && is_encrypted(new) && stored.len().abs_diff(new.len()) < 512)
 }
 
-/// For its owner only: backups have all the store's data.
+/// Creates a directory that only its owner can access, because backups contain all the data.
 fn create_private(directory: &std::path::Path) -> Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     let parent = directory.parent().unwrap_or(directory);
@@ -143,6 +149,7 @@ impl Client {
         }
     }
 
+    /// Uploads without a checksum, and repeats the upload with one if S3 responds with 400.
     async fn put(&self, path: &Path, payload: PutPayload) -> object_store::Result<()> {
         let Some(with_checksums) = &self.with_checksums else {
             return self.store.put(path, payload).await.map(drop);
@@ -160,7 +167,7 @@ impl Client {
 }
 
 impl Objects {
-    /// Sends no request.
+    /// Builds the clients. No request is sent.
     pub(super) fn open(location: &Location, variables: Variables) -> Result<Self> {
         let unusable = |reason: String| Error::usage(format!("cannot use {location}: {reason}"));
         let variables = checked(location, variables).map_err(unusable)?;
@@ -200,7 +207,9 @@ impl Objects {
         &self.client.clocks
     }
 
-    /// A directory sends no `Date`. Its file system, which may be another host's, dates a touch.
+    /// Samples the clock of a local directory's file system, which may be on another host, by
+    /// touching the directory and reading its modification time. A bucket needs no such call,
+    /// because its responses contain a `Date` header.
     pub(super) fn read_clock(&self) {
         let Some(root) = &self.root else { return };
         let sent = self.clocks().monotonic();
@@ -218,8 +227,8 @@ impl Objects {
         self.client.body_bytes_max.load(Relaxed)
     }
 
-    /// Another number at each call.
-    pub(super) fn serial(&self) -> u64 {
+    /// Returns a different number at each call.
+    pub(super) fn next_serial(&self) -> u64 {
         self.client.serial.fetch_add(1, Relaxed)
     }
 
@@ -242,7 +251,8 @@ impl Objects {
         self.location.prefix.parts().chain(parts).collect()
     }
 
-    fn failed(&self, action: &str, name: &str, error: &object_store::Error) -> Error {
+    /// Converts the library's error into an error without secrets, with a remedy if one is known.
+    fn request_error(&self, action: &str, name: &str, error: &object_store::Error) -> Error {
         let object = format!("{}/{name}", self.location);
         let object = object.trim_end_matches('/');
         let mut causes = std::iter::successors(error.source(), |it| (*it).source());
@@ -250,8 +260,8 @@ impl Objects {
             return Error::new(ErrorKind::BadListing, format!("cannot {action} {object}: {bad}"));
         }
 
-        let of_identity = identity::failure(error);
-        let reason = redact::describe(of_identity.unwrap_or(error), &self.client.secrets);
+        let credentials_error = identity::failure(error);
+        let reason = redact::describe(credentials_error.unwrap_or(error), &self.client.secrets);
         let kind = match error {
             object_store::Error::NotFound { .. } if action == "read" => {
                 return Error::new(ErrorKind::Missing, format!("{object} does not exist"));
@@ -262,24 +272,27 @@ impl Objects {
         };
         let remedy = match redact::status(error) {
             Some(413) => "; a proxy limits the size of requests: raise its limit to 16 MiB",
-            _ if reason.contains("InvalidContentType") && of_identity.is_none() => {
+            _ if reason.contains("InvalidContentType") && credentials_error.is_none() => {
                 "; the endpoint has no TLS: write it with http://, and set AWS_ALLOW_HTTP=true"
             }
             _ if reason.contains("UnknownIssuer") || reason.contains("CaUsedAsEndEntity") => {
                 "; set SSL_CERT_FILE to a file with the server's CA, or with its own certificate if \
                 that has a subjectAltName"
             }
-            _ if of_identity.is_some() => {
+            _ if credentials_error.is_some() => {
                 "; check the identity of this pod or machine, or set the variables with credentials"
             }
             _ => "",
         };
-        let step =
-            if of_identity.is_some() { "the request for credentials has failed: " } else { "" };
+        let step = if credentials_error.is_some() {
+            "the request for credentials has failed: "
+        } else {
+            ""
+        };
         Error::new(kind, format!("cannot {action} {object}: {step}{reason}{remedy}"))
     }
 
-    fn unlisted(&self, directory: &str, error: &std::io::Error) -> Error {
+    fn listing_error(&self, directory: &str, error: &std::io::Error) -> Error {
         let url = format!("{}/{directory}", self.location);
         Error::new(
             ErrorKind::Unavailable,
@@ -304,7 +317,8 @@ impl Objects {
         }
     }
 
-    /// `object_store` would list a missing directory as empty, and create it with the next write.
+    /// Fails if the repository's local directory is missing. `object_store` would list it as empty,
+    /// and create it with the next write.
     pub(super) fn check_root(&self) -> Result<()> {
         let Some(root) = &self.root else { return Ok(()) };
         let what = match root.metadata() {
@@ -339,9 +353,10 @@ impl Objects {
         self.write(name, parts, false)
     }
 
-    /// For an object whose name determines its content. A bucket that never overwrites may have it
-    /// from an attempt whose response was lost.
-    pub(super) fn put_once(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
+    /// Writes an object whose name determines its content. If the bucket refuses to overwrite the
+    /// object but already has the same content, this succeeds: the response to an earlier attempt
+    /// may have been lost.
+    pub(super) fn put_immutable(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
         self.write(name, parts, true)
     }
 
@@ -357,15 +372,21 @@ impl Objects {
             let Err(error) = this.client.put(&path, payload.clone()).await else { return Ok(()) };
             match redact::status(&error) {
                 Some(413) => {
+                    // The body was too large, so later bodies are limited to the next lower power
+                    // of 2.
                     let smaller = (bytes.next_power_of_two() / 2).max(BODY_BYTES_MIN);
-                    // A body is a little larger than the limit that it was made for.
+                    // Headers make a body slightly larger than the limit that it was built for. If
+                    // this body barely exceeds `smaller`, that limit has just failed, and is
+                    // halved.
                     let smaller = if bytes < smaller + smaller / 8 { smaller / 2 } else { smaller };
                     this.client.body_bytes_max.fetch_min(smaller.max(BODY_BYTES_MIN), Relaxed);
                 }
                 Some(403 | 409 | 412) if may_exist => {
                     let stored = async { this.client.store.get(&path).await?.bytes().await };
                     match stored.await {
-                        Ok(stored) if is_same(&stored, &Bytes::from(payload)) => return Ok(()),
+                        Ok(stored) if appears_equal(&stored, &Bytes::from(payload)) => {
+                            return Ok(());
+                        }
                         Ok(_) => {
                             let why = "the bucket does not allow replacing it: set a new prefix";
                             return Err(Error::damaged(&name, why));
@@ -375,16 +396,16 @@ impl Objects {
                 }
                 _ => {}
             }
-            Err(this.failed("write", &name, &error))
+            Err(this.request_error("write", &name, &error))
         })
     }
 
-    /// A larger object than `bytes_max` is not read.
+    /// Reads an object. An object larger than `bytes_max` is reported as damaged, and is not read.
     pub(super) fn get(&self, name: &str, bytes_max: u64) -> Pending<Bytes> {
         let this = self.clone();
         let name = name.to_owned();
         self.spawn(async move {
-            let failed = |error| this.failed("read", &name, &error);
+            let failed = |error| this.request_error("read", &name, &error);
             let object = this.client.store.get(&this.path(&name)).await.map_err(failed)?;
             if object.meta.size > bytes_max {
                 return Err(Error::damaged(&name, format!("it has {} bytes", object.meta.size)));
@@ -398,7 +419,7 @@ impl Objects {
         let name = name.to_owned();
         self.spawn(async move {
             let bytes = this.client.store.get_range(&this.path(&name), range).await;
-            bytes.map_err(|error| this.failed("read", &name, &error))
+            bytes.map_err(|error| this.request_error("read", &name, &error))
         })
     }
 
@@ -415,7 +436,7 @@ impl Objects {
     }
 
     /// The document that [`Self::replace`] has stored last.
-    pub(super) fn replaceable<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+    pub(super) fn read_replaceable<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         match self.last_version(name)? {
             Some((_, Listed { bytes: 0, .. })) => Ok(None),
             Some((_, version)) => self.document(&version.name),
@@ -423,8 +444,9 @@ impl Objects {
         }
     }
 
-    /// Overwrites a document, or deletes it. Where a bucket allows neither, it gets numbered
-    /// versions, of which an empty one stands for none.
+    /// Overwrites a document, or deletes it if `document` is `None`. If the bucket refuses that,
+    /// this and all later changes are stored as numbered versions. An empty version means that the
+    /// document is deleted.
     pub(super) fn replace(&self, name: &str, document: Option<&impl Serialize>) -> Result<()> {
         let parts = || match document {
             Some(document) => vec![Bytes::from(documents::encode(document))],
@@ -456,10 +478,11 @@ impl Objects {
 
     pub(super) fn size(&self, name: &str) -> Result<u64> {
         let head = self.block_on(self.client.store.head(&self.path(name)));
-        head.map(|meta| meta.size).map_err(|error| self.failed("read", name, &error))
+        head.map(|meta| meta.size).map_err(|error| self.request_error("read", name, &error))
     }
 
-    /// What `keep` makes of each object below `directory` whose name sorts after `after`.
+    /// Calls `keep` for each object below `directory` whose name sorts after `after`, and collects
+    /// the results that are `Some`.
     pub(super) fn list<T>(
         &self,
         directory: &str,
@@ -476,7 +499,8 @@ impl Objects {
         Ok(kept)
     }
 
-    /// Visits the same objects, until `visit` fails. It may make requests itself.
+    /// Calls `visit` for each object below `directory` whose name sorts after `after`, and stops at
+    /// the first error. The callback may send requests itself.
     pub(super) fn visit(
         &self,
         directory: &str,
@@ -487,7 +511,7 @@ impl Objects {
         if let Some(root) = self.location.directory() {
             let visit = &mut |object| visit(object).map_err(std::io::Error::other);
             return walk(&root, directory, after.unwrap_or_default(), visit).map_err(|error| {
-                error.downcast().unwrap_or_else(|error| self.unlisted(directory, &error))
+                error.downcast().unwrap_or_else(|error| self.listing_error(directory, &error))
             });
         }
         let prefix = self.path(directory);
@@ -496,7 +520,7 @@ impl Objects {
             None => self.client.store.list(Some(&prefix)),
         };
         while let Some(meta) = self.block_on(objects.next()) {
-            let meta = meta.map_err(|error| self.failed("list", directory, &error))?;
+            let meta = meta.map_err(|error| self.request_error("list", directory, &error))?;
             let name = meta.location.as_ref().strip_prefix(self.location.prefix.as_ref());
             let name = name.unwrap_or_default().trim_start_matches('/').to_owned();
             let modified_ms = meta.last_modified.timestamp_millis();
@@ -508,15 +532,16 @@ impl Objects {
     /// The names of the directories at the prefix.
     pub(super) fn directories(&self) -> Result<Vec<String>> {
         if let Some(root) = self.location.directory() {
-            return subdirectories(&root).map_err(|error| self.unlisted("", &error));
+            return subdirectories(&root).map_err(|error| self.listing_error("", &error));
         }
         let listed = self.client.store.list_with_delimiter(Some(&self.location.prefix));
-        let listed = self.block_on(listed).map_err(|it| self.failed("list", "", &it))?;
+        let listed = self.block_on(listed).map_err(|it| self.request_error("list", "", &it))?;
         Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
     }
 
-    /// An object that is gone already is no error. A failure does not keep the others from being
-    /// deleted.
+    /// Deletes the objects, and returns the first error. A missing object is not an error. If the
+    /// object store refuses to delete one object, the others are still deleted; any other failure
+    /// stops the deletion.
     pub(super) fn delete(&self, names: &[String]) -> Result<()> {
         let Some(first) = names.first() else { return Ok(()) };
         let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
@@ -527,7 +552,7 @@ impl Objects {
                 match result {
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                     Err(error) => {
-                        outcome = outcome.and(Err(self.failed("delete", first, &error)));
+                        outcome = outcome.and(Err(self.request_error("delete", first, &error)));
                         if !redact::is_refusal(&error) {
                             break;
                         }

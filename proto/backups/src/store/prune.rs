@@ -1,5 +1,8 @@
-//! Deletes what retention no longer keeps: manifests first, then segments, then the pieces that no
-//! manifest names. So a run that is cut short leaves only whole backups.
+//! Deletes the objects that retention no longer keeps.
+//!
+//! A backup consists of a manifest and the *pieces* of its files, which backups share. Manifests
+//! are deleted first, then log segments, and then the pieces that no manifest refers to. An
+//! interrupted run therefore leaves only complete backups.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -26,18 +29,20 @@ pub struct Pruned {
 
 /// The outcome of deleting the expired manifests, segments and heartbeats.
 struct Deletion {
-    /// After an error here the run still deletes pieces, and then fails.
+    /// If this is an error, the run still deletes pieces before it reports the error.
     pruned: Result<Pruned>,
-    /// The pieces that the remaining manifests name.
-    named: BTreeSet<PieceKey>,
+    /// The pieces that the remaining manifests refer to.
+    referenced: BTreeSet<PieceKey>,
 }
 
 impl Archive {
-    /// `None`: another process uploads or restores a backup, so nothing was deleted. Nothing is
-    /// deleted either if a manifest that is kept cannot be read: it may name any piece.
+    /// Runs retention once. Returns `None` if another process holds a lock. If a manifest that is
+    /// to be kept cannot be read, the run fails and deletes nothing, because that manifest may
+    /// refer to any piece.
     ///
-    /// The earlier one of the two clocks counts: a clock that is ahead must not expire the log.
-    /// Once `is_cancelled` is true, the run fails at its next step, and releases its lock.
+    /// Ages are computed from this host's clock or the object store's, whichever is earlier, so
+    /// that a clock that is ahead cannot expire the log. Once `is_cancelled` returns true, the run
+    /// fails at its next step, and releases its lock.
     pub fn prune(
         &self,
         keep: &Retention,
@@ -62,7 +67,8 @@ impl Archive {
             if !matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) {
                 return Err(error);
             }
-            // A full object store takes no lock. Only the deletion of pieces needs one.
+            // A full object store cannot store the lock. Only the deletion of pieces requires the
+            // lock, so expired manifests and segments are deleted first to free space.
             let written = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
             let now_ms = now_ms.min(written.into_iter().max().unwrap_or_default());
             self.delete_expired(keep, now_ms, &mut check_cancelled)?.pruned?;
@@ -72,19 +78,20 @@ impl Archive {
 
         let now_ms = now_ms.min(lock.taken_ms);
         let mut renew = || check_cancelled().and_then(|()| lock.renew());
-        let Deletion { pruned, named } = self.delete_expired(keep, now_ms, &mut renew)?;
+        let Deletion { pruned, referenced } = self.delete_expired(keep, now_ms, &mut renew)?;
 
-        let mut unnamed = Vec::new();
+        let mut unreferenced = Vec::new();
         self.objects.visit(FILES, None, |object| {
             let is_piece = object.name.rsplit('/').next().is_some_and(is_hash);
-            if is_piece && !named.contains(&PieceKey::of(&object.name)) {
-                unnamed.push((object.modified_ms, object.name));
+            if is_piece && !referenced.contains(&PieceKey::of(&object.name)) {
+                unreferenced.push((object.modified_ms, object.name));
             }
             renew()
         })?;
-        // A bucket with a retention period gives up its oldest objects first.
-        unnamed.sort_unstable();
-        let pieces = self.delete(unnamed.into_iter().map(|(_, name)| name), &mut renew);
+        // The oldest pieces go first, because a bucket with a retention period refuses to delete
+        // recent objects.
+        unreferenced.sort_unstable();
+        let pieces = self.delete(unreferenced.into_iter().map(|(_, name)| name), &mut renew);
         let locks = self.delete(std::mem::take(&mut lock.expired).into_iter(), &mut || Ok(()));
         let pruned = Pruned { pieces: pieces?, ..pruned? };
         locks?;
@@ -94,7 +101,7 @@ impl Archive {
     /// Deletes manifests and segments, as far as the bucket allows.
     fn delete_expired(&self, keep: &Retention, now_ms: i64, renew: Renew<'_>) -> Result<Deletion> {
         let expired = expired(&self.catalog_with(renew)?, keep, now_ms);
-        let mut named = self.named_pieces(&expired.backups, renew).map_err(|error| {
+        let mut referenced = self.referenced_pieces(&expired.backups, renew).map_err(|error| {
             let remedy = match error.kind {
                 ErrorKind::Damaged => "; no old backup is deleted until that object is removed",
                 _ => "",
@@ -104,12 +111,14 @@ impl Archive {
 
         let backups = self.delete(expired.backups.iter().map(BackupName::path), renew);
         if let Err(error) = &backups {
-            // A bucket that deletes nothing would make each run read more manifests.
+            // The run stops if no manifest could be deleted. If it went on, every run in a bucket
+            // that allows no deletes would read a growing number of expired manifests.
             let left = self.backups()?;
             if expired.backups.iter().all(|it| left.binary_search(it).is_ok()) {
                 return Err(error.clone());
             }
-            named = self.named_pieces(&[], renew)?;
+            // Some expired manifests may remain, and their pieces must remain too.
+            referenced = self.referenced_pieces(&[], renew)?;
         }
 
         let segments = self.delete(expired.segments.iter().map(|link| link.segment.path()), renew);
@@ -128,11 +137,16 @@ impl Archive {
             (Ok(backups), Ok(segments), Ok(_)) => Ok(Pruned { backups, segments, pieces: 0 }),
             (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => Err(error),
         };
-        Ok(Deletion { pruned, named })
+        Ok(Deletion { pruned, referenced })
     }
 
-    fn named_pieces(&self, expired: &[BackupName], renew: Renew<'_>) -> Result<BTreeSet<PieceKey>> {
-        let mut named = BTreeSet::new();
+    /// Reads all manifests except the `expired` ones, and returns the pieces that they refer to.
+    fn referenced_pieces(
+        &self,
+        expired: &[BackupName],
+        renew: Renew<'_>,
+    ) -> Result<BTreeSet<PieceKey>> {
+        let mut referenced = BTreeSet::new();
         for path in self.objects.list(BACKUPS, None, |it| Some(it.name))? {
             let Some(name) = BackupName::parse(&path) else {
                 // A later format may name its manifests in another way.
@@ -149,10 +163,10 @@ impl Archive {
                     manifest => manifest?.files,
                 };
                 let hashes = files.into_iter().flat_map(|file| file.pieces);
-                named.extend(hashes.map(|hash| PieceKey::new(name.recipients, &hash)));
+                referenced.extend(hashes.map(|hash| PieceKey::new(name.recipients, &hash)));
             }
         }
-        Ok(named)
+        Ok(referenced)
     }
 
     fn delete(&self, mut names: impl Iterator<Item = String>, renew: Renew<'_>) -> Result<usize> {

@@ -1,10 +1,11 @@
-//! Makes the errors of an object store safe to show.
+//! Classifies the errors of an object store, and removes secrets from their text.
 //!
-//! They may have a signed URL, and the body of the response, in which S3 repeats the access key
-//! and the session token. Only the status and the service's error code are kept of a response.
+//! An error may contain a signed URL, and the response body, in which S3 repeats the access key and
+//! the session token. Only the HTTP status and the service's error code are kept from a response.
 
+/// An error text is truncated to this many characters.
 const LETTERS_MAX: usize = 400;
-/// Shorter values would be found in ordinary words.
+/// Shorter values are not hidden, because they would match parts of ordinary words.
 const SECRET_BYTES_MIN: usize = 4;
 /// Parts of the codes with which S3 and compatible stores refuse one key of a bulk delete.
 const REFUSED_DELETES: [&str; 6] = [
@@ -15,8 +16,8 @@ const REFUSED_DELETES: [&str; 6] = [
     "MethodNotAllowed",
     "ObjectLocked",
 ];
-/// The codes of OAuth 2.0 and of EKS Pod Identity. Their responses may repeat a token, so only
-/// known words are kept.
+/// The error codes of OAuth 2.0 and of EKS Pod Identity. Their responses may repeat a token, so
+/// only these known words are kept.
 const IDENTITY_CODES: [&str; 10] = [
     "access_denied",
     "invalid_client",
@@ -30,14 +31,14 @@ const IDENTITY_CODES: [&str; 10] = [
     "ResourceNotFoundException",
 ];
 
-/// Whether the variable of a cloud has a credential as its value.
+/// Whether an environment variable contains a credential that messages must hide.
 pub(super) fn is_secret(name: &str, value: &str) -> bool {
     let words = ["KEY", "SECRET", "TOKEN", "SAS", "PASSWORD"];
     let is_secret = words.iter().any(|word| name.contains(word)) && !name.ends_with("_FILE");
     is_secret && value.len() >= SECRET_BYTES_MIN
 }
 
-/// The error with its innermost cause, in one line.
+/// Formats the error and its innermost cause as one line without secrets.
 pub(super) fn describe(error: &(dyn std::error::Error + 'static), secrets: &[String]) -> String {
     let mut text = error.to_string();
     let cause = std::iter::successors(error.source(), |it| it.source()).last();
@@ -47,7 +48,7 @@ pub(super) fn describe(error: &(dyn std::error::Error + 'static), secrets: &[Str
     redact(&text, secrets)
 }
 
-/// The HTTP status of the response that has caused the error. The library has it only as text.
+/// Returns the HTTP status of the failed response. The library exposes it only in the error text.
 pub(super) fn status(error: &object_store::Error) -> Option<u16> {
     let text = error.to_string();
     match text.split_once("status code: ") {
@@ -78,8 +79,8 @@ fn xml_code(text: &str) -> Option<&str> {
     (code.len() < 64 && code.bytes().all(|byte| byte.is_ascii_alphabetic())).then_some(code)
 }
 
-/// The error code in the response of another identity service. Azure's own code, such as
-/// `AADSTS70021`, is more exact than the OAuth code beside it.
+/// Finds the error code in the response of a credential service that does not use XML. Azure's own
+/// code, such as `AADSTS70021`, is preferred to the less specific OAuth code beside it.
 fn identity_code(text: &str) -> Option<&str> {
     let (_, response) = text.split_once("status code: ")?;
     let words = || response.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
@@ -106,6 +107,7 @@ fn redact(text: &str, secrets: &[String]) -> String {
     }
 }
 
+/// If `word` is a URL, removes its query, user name and password.
 fn without_url_secrets(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
     let rest = rest.split('?').next().unwrap_or_default();

@@ -1,4 +1,8 @@
-//! A prefix in an object store, with one directory for each cluster id, and retries in an outage.
+//! Finds the clusters whose backups are stored below a prefix.
+//!
+//! The prefix is a [`Repository`]. It contains one directory, an [`Archive`], for each cluster id.
+//! An operator may also give the location of one archive, or append the id of a *timeline* (one
+//! history of that cluster) to it. [`Retry`] repeats requests during an outage.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -21,7 +25,8 @@ use crate::format::documents::{Manifest, PIECE_BYTES, UsedToken};
 use crate::format::names::{BACKUPS, Id, TOKENS};
 use crate::moment::shown_time;
 
-/// The directories, and the manifests in each, that are read to find a renamed cluster.
+/// The search for renamed cluster directories examines at most this many directories, and this many
+/// manifests in each.
 const RENAMED_MAX: usize = 64;
 
 #[derive(Clone)]
@@ -36,7 +41,8 @@ impl fmt::Debug for Repository {
 }
 
 impl Repository {
-    /// With the credentials, region and endpoint of the process environment. Sends no request.
+    /// Opens the location with the credentials, region and endpoint in the process environment. No
+    /// request is sent.
     pub fn open(location: &Location) -> Result<Self> {
         let texts = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -44,7 +50,7 @@ impl Repository {
         Self::open_with(location, std::env::vars_os().filter_map(texts))
     }
 
-    /// With these variables in place of the environment. An empty value counts as not set.
+    /// Like [`Self::open`], but with these variables. An empty value counts as not set.
     pub fn open_with(
         location: &Location,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -64,8 +70,9 @@ impl Repository {
         Self { objects: Objects::in_memory(store, location, clocks) }
     }
 
-    /// Gives up after `limit`, for a caller that an unreachable object store must not delay. The
-    /// requests then continue on their thread until their own timeout.
+    /// Runs `ask` on a new thread, and waits at most `limit` for its result, so that an unreachable
+    /// object store does not delay the caller. After a timeout, the requests continue on that
+    /// thread until they time out themselves.
     pub fn within<T: Send + 'static>(
         &self,
         limit: Duration,
@@ -92,8 +99,8 @@ impl Repository {
         self.objects.location()
     }
 
-    /// Fails if the location is a local path, and no directory is there. A timeline has none, so
-    /// that of its cluster counts.
+    /// Fails if the location is a local path that is not a directory. A location that ends with a
+    /// timeline id is no real directory, so the cluster's directory is checked instead.
     pub fn check_root(&self) -> Result<()> {
         let checked = self.objects.check_root();
         if checked.is_err()
@@ -114,8 +121,9 @@ impl Repository {
         }
     }
 
-    /// The directories of all clusters; or of one, if the location is that directory, with or
-    /// without the id of a timeline. An operator may have renamed the directory of a cluster.
+    /// Returns the archives of all clusters below the prefix, including directories that an
+    /// operator has renamed. If the location is itself an archive or one of its timelines, returns
+    /// only that archive.
     pub fn archives(&self) -> Result<Vec<Archive>> {
         let mut directories = self.objects.directories()?;
         directories.sort();
@@ -136,7 +144,9 @@ impl Repository {
             archives.push(below(name)?.unwrap_or_else(|| self.archive(id)));
         }
 
-        // The other directories may be anybody's, so a refusal is no error.
+        // A directory that is not named like a cluster id may be a renamed archive, or may belong
+        // to another application. Errors in reading it are ignored, unless they show that the
+        // object store itself is failing.
         let is_remote = self.location().directory().is_none();
         for name in directories.iter().filter(|it| cluster_id(it).is_none()).take(RENAMED_MAX) {
             match below(name) {
@@ -155,7 +165,8 @@ impl Repository {
         Ok(archives)
     }
 
-    /// The prefix that contains the directories of clusters.
+    /// Returns the prefix that contains the directories of clusters. That is the location itself,
+    /// unless the location names one cluster's directory or timeline.
     fn top(&self) -> Result<Self> {
         let archives = self.archives()?;
         let has_its_name = |it: &&Archive| id_in_name(it.location()) == Some(it.cluster_id);
@@ -163,7 +174,10 @@ impl Repository {
         Ok(archives.first().filter(has_its_name).and_then(parent).unwrap_or_else(|| self.clone()))
     }
 
-    /// `None` if the location has no backups. Their manifests name the cluster.
+    /// Treats the location as the directory of one cluster. Returns `None` if it has no backups.
+    ///
+    /// The cluster id is the directory's name if a manifest confirms it. Otherwise it comes from
+    /// the newest readable manifest. If no manifest is readable, it is the directory's name, or 0.
     fn as_archive(&self) -> Result<Option<Archive>> {
         let archive = Archive { objects: self.objects.clone(), cluster_id: 0, timeline: None };
         let backups = archive.backups()?;
@@ -186,6 +200,7 @@ impl Repository {
         Ok((!backups.is_empty()).then_some(Archive { cluster_id, ..archive }))
     }
 
+    /// Treats the location as `<cluster's directory>/<timeline id>`.
     fn as_timeline(&self) -> Result<Option<Archive>> {
         let Some(timeline) = self.location().timeline() else { return Ok(None) };
         let Some(parent) = self.parent() else { return Ok(None) };
@@ -213,14 +228,14 @@ impl Repository {
         Ok(found)
     }
 
-    fn no_backup(&self) -> Error {
+    fn no_backup_error(&self) -> Error {
         Error::new(ErrorKind::NoBackup, format!("{} has no backup", self.location()))
     }
 
     /// The clusters that have backups, the newest first. Fails if there is none.
     pub fn used_archives(&self) -> Result<Vec<Archive>> {
         let used: Vec<_> = self.archives_by_time()?.into_iter().map(|(_, it)| it).collect();
-        if used.is_empty() { Err(self.no_backup()) } else { Ok(used) }
+        if used.is_empty() { Err(self.no_backup_error()) } else { Ok(used) }
     }
 
     /// The only cluster with backups. If there are several, the error lists them.
@@ -229,7 +244,7 @@ impl Repository {
             format!("{} (last backup {})", archive.location(), shown_time(*last_ms))
         };
         match self.archives_by_time()?.as_slice() {
-            [] => Err(self.no_backup()),
+            [] => Err(self.no_backup_error()),
             [(_, only)] => Ok(only.clone()),
             several => Err(Error::usage(format!(
                 "{} has backups of several clusters; name one: {}",
@@ -239,7 +254,7 @@ impl Repository {
         }
     }
 
-    /// `None`: no marker of this restore token is at the location.
+    /// Reads the record that this restore token has been used. Returns `None` if there is none.
     pub fn used_token(&self, token: &str) -> Result<Option<UsedToken>> {
         self.objects.document(&token_path(token))
     }
@@ -249,7 +264,7 @@ impl Repository {
         self.objects.put_document(&token_path(token), used)
     }
 
-    /// The prefix that has the object or directory at the location; `None` for a whole bucket.
+    /// The prefix one level above the location, or `None` if the location is a whole bucket.
     pub fn parent(&self) -> Option<Self> {
         self.location().split_last().map(|(parent, _)| Self { objects: self.objects.at(parent) })
     }
@@ -263,14 +278,15 @@ impl Repository {
             Ok(0) => Ok(None),
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind == ErrorKind::Missing => Ok(None),
-            // A policy for `prefix/*` does not cover an object named `prefix`.
+            // A policy that allows only `prefix/*` refuses the request for an object named
+            // `prefix`. If the location has subdirectories, it is a prefix.
             Err(_) if self.objects.directories().is_ok_and(|it| !it.is_empty()) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// Copies the object at the location itself, such as a snapshot of etcd, to the file `to`.
-    /// `progress` gets the bytes so far, and all bytes.
+    /// `progress` is called with the bytes copied so far and the total size.
     pub fn download_object(
         &self,
         to: &Path,
@@ -292,7 +308,8 @@ impl Repository {
     }
 }
 
-/// Whether the directory that is named by the cluster's id still has backups.
+/// Whether `renamed` is only a copy: `others` includes a directory that is named after the same
+/// cluster id and still has backups.
 fn is_copy(renamed: &Archive, others: &[Archive]) -> Result<bool> {
     let has_name = |it: &&Archive| id_in_name(it.location()) == Some(renamed.cluster_id);
     let Some(original) = others.iter().find(has_name) else { return Ok(false) };
@@ -312,19 +329,19 @@ fn cluster_id(name: &str) -> Option<u64> {
     u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:x}") == name)
 }
 
-/// Two minutes, and time for the last request to fail.
+/// How long requests are retried: two minutes, plus time for the last request to fail.
 const OUTAGE_MAX: Duration = Duration::from_secs(150);
-/// The limit after one such wait has failed. An object store may fail permanently for some of its
-/// objects.
+/// Replaces [`OUTAGE_MAX`] after that limit was reached once. An object store may fail permanently
+/// for some objects, and a restore should not wait the full time for each of them.
 const LATER_OUTAGE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// Waits out an outage of the object store, so that a restore keeps what it has downloaded.
 pub struct Retry<'a> {
-    /// `None` for a directory, whose errors last.
+    /// `None` for a local directory, whose errors are not retried.
     clocks: Option<Arc<Clocks>>,
     notify: &'a dyn Fn(&str),
-    /// When the first of the requests that have failed in a row did so.
+    /// When the current series of failures began.
     failed: Cell<Option<Instant>>,
     limit: Cell<Duration>,
 }

@@ -1,7 +1,8 @@
-//! Trusts a server whose own certificate is in `SSL_CERT_FILE`.
+//! Trusts an object store whose own TLS certificate is in `SSL_CERT_FILE`.
 //!
-//! `openssl req -x509` marks a self-signed certificate as a CA. OpenSSL and Go accept it from a
-//! server if the client trusts exactly that certificate, and rustls does not.
+//! `openssl req -x509` marks a self-signed certificate as a CA. OpenSSL and Go accept such a
+//! certificate from a server if the client trusts exactly that certificate, but rustls refuses it.
+//! The verifier here accepts it if its name and its period of validity are correct.
 
 use std::sync::Arc;
 
@@ -15,11 +16,13 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
-/// The certificates of the file that name a server. A bundle of CAs has none.
+/// The certificates in the file that have a DNS name or an IP address as a subjectAltName. An
+/// ordinary bundle of CAs contains no such certificate.
 #[derive(Clone, Debug)]
 pub(super) struct Pinned(Vec<CertificateDer<'static>>);
 
 impl Pinned {
+    /// Returns `None` if the file is unreadable, or contains no server certificate.
     pub(super) fn read(file: impl AsRef<std::path::Path>) -> Option<Self> {
         let names_a_server = |certificate: &CertificateDer<'_>| {
             let parsed = x509_parser::parse_x509_certificate(certificate).ok();
@@ -34,7 +37,9 @@ impl Pinned {
         if pinned.is_empty() { None } else { Some(Self(pinned)) }
     }
 
-    /// `None` if `options` require what only the library's own client supports.
+    /// Builds an HTTP client that also accepts the pinned certificates. Returns `None` if that
+    /// fails, or if `options` ask for a proxy or disable verification. The caller then uses the
+    /// default client of `object_store`.
     pub(super) fn client(&self, options: &ClientOptions) -> Option<HttpClient> {
         let value = |key| options.get_config_value(&key);
         let is_set = |key| value(key).is_some_and(|it| is_true(&it));
@@ -45,8 +50,8 @@ impl Pinned {
         }
 
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let others = Verifier::new(Arc::clone(&provider)).ok()?;
-        let verifier = Arc::new(PinningVerifier { pinned: self.clone(), others });
+        let platform = Verifier::new(Arc::clone(&provider)).ok()?;
+        let verifier = Arc::new(PinningVerifier { pinned: self.clone(), platform });
         let tls =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let tls = tls.ok()?.dangerous().with_custom_certificate_verifier(verifier);
@@ -65,7 +70,7 @@ impl Pinned {
     }
 }
 
-/// As `object_store` reads a switch.
+/// Parses a boolean setting in the same way as `object_store`.
 pub(super) fn is_true(value: &str) -> bool {
     ["1", "true", "on", "yes", "y"].iter().any(|it| it.eq_ignore_ascii_case(value))
 }
@@ -73,24 +78,24 @@ pub(super) fn is_true(value: &str) -> bool {
 #[derive(Debug)]
 struct PinningVerifier {
     pinned: Pinned,
-    others: Verifier,
+    platform: Verifier,
 }
 
 impl ServerCertVerifier for PinningVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.pinned.0.contains(own) {
-            return self.others.verify_server_cert(own, intermediates, name, ocsp, now);
+        if !self.pinned.0.contains(end_entity) {
+            return self.platform.verify_server_cert(end_entity, intermediates, name, ocsp, now);
         }
-        verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
-        let (_, parsed) =
-            x509_parser::parse_x509_certificate(own).map_err(|_| CertificateError::BadEncoding)?;
+        verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(end_entity)
+            .map_err(|_| CertificateError::BadEncoding)?;
         let validity = parsed.validity();
         let now = now.as_secs().cast_signed();
         if now < validity.not_before.timestamp() {
@@ -108,7 +113,7 @@ impl ServerCertVerifier for PinningVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.others.verify_tls12_signature(message, certificate, signature)
+        self.platform.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -117,10 +122,10 @@ impl ServerCertVerifier for PinningVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.others.verify_tls13_signature(message, certificate, signature)
+        self.platform.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.others.supported_verify_schemes()
+        self.platform.supported_verify_schemes()
     }
 }

@@ -1,4 +1,6 @@
-//! Uploads one backup: the pieces that the object store lacks, and then the manifest.
+//! Uploads one backup. Its files are split into *pieces*, which are named by their hash, and only
+//! the pieces that the object store lacks are sent. The manifest, which lists the pieces, is
+//! written last.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io::Read;
@@ -12,16 +14,18 @@ use crate::format::documents::{Manifest, PIECE_BYTES, StoredFile};
 use crate::format::keys::Recipients;
 use crate::format::names::{FILES, Id, PieceKey, piece_path};
 
-/// With the piece that is being read and its encrypted copy, an upload holds 40 MiB.
+/// The number of concurrent requests. Together with the piece that is being read and its encrypted
+/// copy, an upload buffers five pieces, or 40 MiB.
 const PIECES_IN_FLIGHT: usize = 3;
 
-/// Dropping it abandons the backup. The next one finds the pieces that have arrived.
+/// A backup in progress. Dropping it abandons the backup, and the next upload reuses the pieces
+/// that were already stored.
 pub struct Upload {
     archive: Archive,
     recipients: Recipients,
     /// The stored size of each piece that is in the object store, or on its way.
     stored: BTreeMap<PieceKey, u64>,
-    /// The tables of earlier backups, by the hash of their end.
+    /// The SST files (tables) of earlier backups, by the hash of their last bytes.
     known: HashMap<String, StoredFile>,
     /// Each request, with the number of its bytes.
     in_flight: VecDeque<(Pending<()>, u64)>,
@@ -31,7 +35,8 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// `holder` must differ between processes that run at the same time.
+    /// Takes the lock that keeps retention from deleting pieces, and lists the stored pieces.
+    /// `holder` identifies the lock, and must differ between processes that run at the same time.
     pub fn begin(archive: &Archive, recipients: &Recipients, holder: Id) -> Result<Self> {
         let mut lock = Lock::for_upload(archive, holder)?.ok_or_else(|| {
             let message =
@@ -56,7 +61,8 @@ impl Upload {
         })
     }
 
-    /// Uploads each piece again, which replaces those that were damaged in the object store.
+    /// Makes this upload send every piece again, to replace pieces that are damaged in the object
+    /// store.
     pub fn reuse_nothing(&mut self) {
         self.stored.clear();
         self.known.clear();
@@ -72,12 +78,13 @@ impl Upload {
         self.uploaded_bytes
     }
 
-    /// Adds a table without reading it, if an earlier backup has it and all its pieces are there.
+    /// Adds a table without reading it, if an earlier backup contains it and all its pieces are
+    /// still stored. Returns whether the table was added.
     pub fn reuse(&mut self, name: &str, bytes: u64, end_hash: &str) -> bool {
         let Some(file) = self.known.get(end_hash) else { return false };
         let is_reusable = file.name == name
             && file.bytes == bytes
-            && file.sized_pieces().all(|(hash, bytes)| self.has(hash, bytes));
+            && file.sized_pieces().all(|(hash, bytes)| self.has_piece(hash, bytes));
         if is_reusable {
             self.files.push(file.clone());
         }
@@ -85,7 +92,7 @@ impl Upload {
     }
 
     /// Whether a piece of this size is stored. Encryption makes the stored object larger.
-    fn has(&self, hash: &str, bytes: u64) -> bool {
+    fn has_piece(&self, hash: &str, bytes: u64) -> bool {
         let stored = self.stored.get(&PieceKey::new(self.recipients.id(), hash));
         stored.is_some_and(|&it| if self.recipients.is_empty() { it == bytes } else { it > bytes })
     }
@@ -118,20 +125,20 @@ impl Upload {
     fn add_piece(&mut self, piece: Vec<u8>) -> Result<String> {
         self.lock.renew()?;
         let hash = hex(&sha256(&[&piece]));
-        if !self.has(&hash, piece.len() as u64) {
+        if !self.has_piece(&hash, piece.len() as u64) {
             let path = piece_path(self.recipients.id(), &hash);
             let piece = self.recipients.encrypt(piece)?;
             let bytes = piece.len() as u64;
-            self.wait_until(PIECES_IN_FLIGHT - 1)?;
-            let request = self.archive.objects.put_once(&path, vec![piece.into()]);
+            self.wait_until_in_flight(PIECES_IN_FLIGHT - 1)?;
+            let request = self.archive.objects.put_immutable(&path, vec![piece.into()]);
             self.in_flight.push_back((request, bytes));
             self.stored.insert(PieceKey::of(&path), bytes);
         }
         Ok(hash)
     }
 
-    fn wait_until(&mut self, in_flight: usize) -> Result<()> {
-        while self.in_flight.len() > in_flight {
+    fn wait_until_in_flight(&mut self, in_flight_max: usize) -> Result<()> {
+        while self.in_flight.len() > in_flight_max {
             let Some((request, bytes)) = self.in_flight.pop_front() else { break };
             // The renewals show other members that this one still uploads.
             request.wait_with(|| self.lock.renew())?;
@@ -143,7 +150,7 @@ impl Upload {
 
     /// Waits until all pieces have arrived.
     pub fn flush(&mut self) -> Result<()> {
-        self.wait_until(0)
+        self.wait_until_in_flight(0)
     }
 
     /// Writes `manifest`, with the cluster id, the recipients and the files of this upload.
@@ -155,21 +162,23 @@ impl Upload {
         self.lock.renew()?;
         let bytes = manifest.encode();
         let size = bytes.len() as u64;
-        self.archive.objects.put_once(&manifest.name.path(), vec![bytes.into()]).wait()?;
+        self.archive.objects.put_immutable(&manifest.name.path(), vec![bytes.into()]).wait()?;
         self.uploaded_bytes += size;
         Ok(manifest)
     }
 }
 
-/// The tables of each member's last backup. If a manifest cannot be read, its tables are read and
-/// hashed again, but still not uploaded.
+/// Returns the tables in the last backup of each of the most recent uploaders. An unreadable
+/// manifest is skipped: its tables are then read and hashed again, but their stored pieces are
+/// still reused.
 fn known_tables(archive: &Archive, recipients: Id) -> Result<HashMap<String, StoredFile>> {
     const MEMBERS_MAX: usize = 4;
-    let mut members = HashSet::new();
+    let mut seen_members = HashSet::new();
     let backups = archive.backups()?;
-    let last =
-        backups.iter().rev().filter(|it| it.recipients == recipients && members.insert(it.member));
-    let manifests = last.take(MEMBERS_MAX).filter_map(|name| archive.manifest(name).ok());
+    let same_keys = backups.iter().rev().filter(|it| it.recipients == recipients);
+    let last_of_each_member = same_keys.filter(|it| seen_members.insert(it.member));
+    let manifests =
+        last_of_each_member.take(MEMBERS_MAX).filter_map(|name| archive.manifest(name).ok());
     let tables = manifests.flat_map(|it| it.files).filter(|file| !file.end_hash.is_empty());
     Ok(tables.map(|file| (file.end_hash.clone(), file)).collect())
 }

@@ -1,4 +1,8 @@
-//! Finds the data of other programs in a data directory.
+//! Detects a data directory that core must not use, because it contains another program's data or
+//! because a script written for etcd has changed it.
+//!
+//! etcd keeps its data in the subdirectory `member`. Core puts a small *guard* file of that name in
+//! its own data directory, so that etcd cannot start there.
 
 use std::fmt;
 use std::io;
@@ -9,9 +13,9 @@ use super::guard::{Change, is_guard};
 use super::names::Name;
 use crate::words::shell_quoted;
 
-/// Entries by which the data of other stores is known: of etcd's directory `member` and its proxy,
-/// RocksDB and LevelDB, PostgreSQL, MySQL, MongoDB, Redis, ZooKeeper, Consul and Kafka.
-const OF_STORES: [&str; 14] = [
+/// File and directory names that indicate the data of another store: etcd's `member` directory and
+/// its proxy, RocksDB and LevelDB, PostgreSQL, MySQL, MongoDB, Redis, ZooKeeper, Consul and Kafka.
+const OTHER_STORES_NAMES: [&str; 14] = [
     "snap",
     "wal",
     "proxy",
@@ -28,7 +32,7 @@ const OF_STORES: [&str; 14] = [
     "meta.properties",
 ];
 
-/// Data of another program: what it is, and what to do.
+/// Why core must not use a directory, and what the operator should do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
     pub reason: String,
@@ -41,10 +45,10 @@ impl fmt::Display for Foreign {
     }
 }
 
-/// The data of another program in this directory, or a change by a script for etcd; `None` if core
-/// may use the directory. It is an error if the directory does not exist, or if this user may not
-/// read it.
+/// Returns the reason why core must not use `directory`, or `None` if core may use it. Fails if the
+/// directory does not exist, or if this user may not read it.
 pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
+    // If core has initialised the directory, or has begun to, only the guard file is checked.
     for own in [Name::Creating, Name::Identity] {
         if directory.join(own).try_exists()? {
             return Ok(Change::in_directory(directory).map(|change| Foreign {
@@ -68,7 +72,9 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     foreign_entries(directory)
 }
 
-/// The part of [`foreign`] that still applies once etcd's `member` is renamed for a conversion.
+/// Looks for the data of a member in a subdirectory, and for entries of other programs. Unlike
+/// [`foreign`], this does not object to etcd's data in `member`, or in a renamed `member` that is
+/// about to be converted.
 pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
     let mut names = Vec::new();
     for entry in directory.read_dir()? {
@@ -91,24 +97,27 @@ pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
         return Ok(Some(Foreign { reason, remedy }));
     }
 
-    // Core makes `LOCK` first. Without it, a `checkpoint` among other files is not core's to
-    // remove.
+    // Core creates `LOCK` before anything else. If `LOCK` is missing and unrelated files exist, an
+    // entry with one of core's names, such as `checkpoint`, belongs to another program, and core
+    // must not remove it.
     let is_shared = !own.iter().any(|name| *name == Name::Lock.as_str())
         && others.iter().any(|name| !is_socket(&directory.join(name)));
-    // Beside etcd's data, `wal` is its `--wal-dir`.
-    let has_etcds =
+    // Next to etcd's data, `wal` is that etcd's `--wal-dir`, and does not indicate another store.
+    let has_etcd_data =
         renamed_member(directory).is_some() || directory.join(Name::EtcdMember).is_dir();
-    let is_of_store = |name: &str| OF_STORES.contains(&name) && !(has_etcds && name == "wal");
-    let of_store = others.iter().find(|name| is_of_store(name));
-    let in_the_way =
+    let indicates_other_store =
+        |name: &str| OTHER_STORES_NAMES.contains(&name) && !(has_etcd_data && name == "wal");
+    let other_store = others.iter().find(|name| indicates_other_store(name));
+    let name_conflict =
         own.iter().find(|name| is_shared && name.as_str() != Name::SelfSigned.as_str());
-    Ok(of_store.or(in_the_way).map(|name| Foreign {
+    Ok(other_store.or(name_conflict).map(|name| Foreign {
         reason: format!("{name} belongs to another program"),
         remedy: "METASTORE_DATA_DIR must be a directory of metastore, or a new one".to_owned(),
     }))
 }
 
-/// A script has put its backup of `member` into an emptied directory. Core always makes `LOCK`.
+/// Detects a guard file without core's data. This happens if a script backs up only `member`, as it
+/// would for etcd, and later copies it into an empty directory.
 fn lone_guard(directory: &Path) -> Option<Foreign> {
     let member = directory.join(Name::EtcdMember);
     let is_alone = [Name::Lock, Name::State].iter().all(|name| !directory.join(name).exists());
@@ -130,14 +139,16 @@ fn lone_guard(directory: &Path) -> Option<Foreign> {
     })
 }
 
-/// etcd's directory `member` under another name, as a swap leaves it.
+/// Finds etcd's data in a subdirectory that is not named `member`. An operator renames `member`
+/// when replacing etcd with core in the same directory.
 pub fn renamed_member(directory: &Path) -> Option<PathBuf> {
     let entries = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
     entries.filter(|it| !it.ends_with(Name::EtcdMember) && it.join("snap/db").is_file()).min()
 }
 
-/// A member may join a cluster beside a [`renamed_member`]. It must not bootstrap one: the restore
-/// has failed, or was left out.
+/// Returns the reason why a new cluster must not be bootstrapped here, if the directory contains a
+/// [`renamed_member`]: the restore of etcd's data has failed or was skipped, so the cluster would
+/// be empty. Joining an existing cluster is still allowed.
 pub fn unconverted(directory: &Path) -> Option<Foreign> {
     let found = renamed_member(directory)?;
     let found = found.display();
@@ -151,7 +162,7 @@ pub fn unconverted(directory: &Path) -> Option<Foreign> {
     })
 }
 
-/// The admin socket may have any name.
+/// Core's admin socket may have any name, so it is recognised by its file type.
 fn is_socket(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket())
 }

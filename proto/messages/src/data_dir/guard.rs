@@ -1,8 +1,11 @@
-//! The file `member`, which keeps etcd from starting here, and reveals what scripts for etcd did.
+//! The guard file `member`, which keeps etcd from starting in core's data directory, and reveals
+//! changes by scripts that were written for etcd.
 //!
-//! etcd keeps its data in a directory of that name, so scripts remove or replace it to reset or to
-//! restore a member. Core must not serve its old data after that. The file `GUARD` proves that
-//! `member` has existed. Both contain a [`Stamp`], which reveals an older or a foreign copy.
+//! etcd keeps its data in a directory named `member`, so scripts remove or replace that path to
+//! reset or restore a member. Core's data is unaffected by this, and core must not go on serving it
+//! as if nothing had happened. A second file, `GUARD`, proves that `member` has existed. Both files
+//! contain a [`Stamp`], so an older copy of `member`, or a copy from another directory, is detected
+//! too.
 
 use std::fmt;
 use std::fs::File;
@@ -12,14 +15,15 @@ use std::path::Path;
 use super::names::Name;
 use crate::words::shell_quoted;
 
-/// The first line of `member`. Release 5a593b7 writes only this line.
+/// The first line of `member`. In release 5a593b7, the file contains only this line, and no stamp.
 pub const NOTICE: &str = "This is a data directory of metastore. This file keeps etcd from starting \
     here, where it would serve an empty store.\n";
 
 /// Core's own files are shorter than this.
 const READ_BYTES_MAX: u64 = 1024;
 
-/// Identifies a data directory at one time. Each start and each stop raises the counter.
+/// Identifies a data directory and a point in its life. Each start and each stop of core increments
+/// the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// Random.
@@ -28,7 +32,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp in the last line of a text.
+    /// Parses the stamp in the last line of `text`.
     pub fn of(text: &str) -> Option<Self> {
         let (id, counter) = text.strip_suffix('\n')?.lines().last()?.split_once(' ')?;
         Some(Self { id: u64::from_str_radix(id, 16).ok()?, counter: counter.parse().ok()? })
@@ -41,7 +45,7 @@ impl fmt::Display for Stamp {
     }
 }
 
-/// The beginning of `member` or `GUARD`.
+/// Reads the beginning of `member` or `GUARD`.
 pub fn read(path: &Path) -> io::Result<String> {
     // Opening a pipe would block.
     if !path.metadata()?.is_file() {
@@ -57,9 +61,10 @@ pub fn is_guard(path: &Path) -> bool {
     read(path).is_ok_and(|text| text.starts_with(NOTICE))
 }
 
-/// What has happened to `member` beside core's data.
+/// What has happened to `member` in a directory that contains core's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
+    /// It is now a directory, as etcd would create it.
     Directory,
     Removed,
     /// It is an older copy, or another file.
@@ -67,7 +72,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// `None` also for the directories of earlier releases, which contain no `GUARD`.
+    /// Returns `None` if `member` is unchanged, or if a change cannot be proven. For example, the
+    /// directories of earlier releases contain no `GUARD`.
     pub fn in_directory(directory: &Path) -> Option<Self> {
         let member = directory.join(Name::EtcdMember);
         if member.is_dir() {
@@ -77,7 +83,8 @@ impl Change {
             return None;
         }
 
-        // Core writes `member` first. In this order, a running core cannot cause a mismatch.
+        // Core updates `member` before `GUARD`. They are read in the opposite order, so a running
+        // core cannot make `member` appear older than `GUARD`.
         let recorded = Stamp::of(&read(&directory.join(Name::Guard)).ok()?);
         let found = match read(&member).map_err(|error| error.kind()) {
             Ok(text) if text.is_empty() => return None,
@@ -87,6 +94,7 @@ impl Change {
             Err(ErrorKind::PermissionDenied) => None,
             Err(_) => return None,
         };
+        // If `GUARD` contains no stamp, only a removal can be detected.
         let recorded = recorded?;
         let is_current = |it: Stamp| it.id == recorded.id && it.counter >= recorded.counter;
         if found.is_some_and(is_current) { None } else { Some(Self::Replaced) }
@@ -111,8 +119,10 @@ impl Change {
         }
     }
 
-    /// A shell command for each intention. None of them deletes data. Each fails before it moves
-    /// anything if core runs, or if one of them has moved something before.
+    /// Returns advice with three shell commands: to keep core's data, to restore other data, and to
+    /// empty the member. No command deletes data; it is moved to a new directory `left.N`. Each
+    /// command fails before it moves anything if core is running, or if one of the commands has
+    /// already moved data there.
     pub(super) fn remedy(self, directory: &Path) -> String {
         let directory = &std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let quoted = |path: &Path| shell_quoted(&path.to_string_lossy());
@@ -121,14 +131,16 @@ impl Change {
         let left = names.find(|name| !exists(name)).unwrap_or_default();
         let path_of = |name: Name| quoted(&directory.join(name));
 
-        // Without the file no core runs, and `flock` would create it for the wrong user.
+        // If `LOCK` is missing, core is not running. The check is then omitted, because `flock`
+        // would create the file with the wrong owner.
         let if_stopped = if exists(Name::Lock.as_str()) {
             format!("flock -n {} true && ", path_of(Name::Lock))
         } else {
             String::new()
         };
         let enter = format!("cd {}", quoted(directory));
-        // Two levels, because core refuses to start empty directly above a member's data.
+        // The old data moves two levels down, because core refuses to start empty if a direct
+        // subdirectory contains a member's data.
         let prepare = format!("{enter} && mkdir -p {left} && mkdir {left}/old");
         let data = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
         let data = data.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");

@@ -1,7 +1,9 @@
-//! The names in METASTORE_DATA_DIR, and whose data is there.
+//! Defines the names of the files in METASTORE_DATA_DIR, and checks whose data the directory
+//! contains.
 //!
-//! Core writes nothing into the directory of another store, or into one that a script for etcd has
-//! changed. The sidecar reports such a directory before core starts. Other files are left alone.
+//! Core writes nothing into the directory of another store, or into a directory that a script for
+//! etcd has changed. The sidecar reports such a directory before core starts. Unrelated files are
+//! left alone.
 
 mod foreign;
 pub mod guard;

@@ -6,9 +6,10 @@ use std::path::Path;
 /// What an entry of the data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The member. The entry moves when a pod sets its data aside.
+    /// The entry belongs to the member. When a pod sets its data aside to join the cluster again,
+    /// the entry moves to `set-aside/`.
     Member,
-    /// The directory, whichever member it contains.
+    /// The entry belongs to the directory, and stays when the member's data is set aside.
     Directory,
     /// An operator or etcd may have an entry of this name, too.
     Shared,
@@ -45,7 +46,8 @@ macro_rules! names {
     };
 }
 
-// The member's entries are set aside in this order. `REJOIN` is last, because it has the reason.
+// The member's entries are set aside in this order. `REJOIN` moves last, because it records why the
+// data is being set aside.
 names! {
     Lock "LOCK" Directory,
     Identity "IDENTITY" Member,
@@ -107,9 +109,12 @@ impl Name {
         Self::own().filter(|it| it.scope() == Scope::Member)
     }
 
-    /// What core writes into a directory in which it stages data, in the order of removal. Markers
-    /// go first, so that a crash cannot leave half-deleted data marked. `COMPLETE` is the last of
-    /// them: any other marker without it requests a snapshot.
+    /// For a directory in which core stages data, returns the entries that core may write there, in
+    /// the order in which they must be removed. For any other name, the result is empty.
+    ///
+    /// Marker files are removed before the data, so that a crash cannot leave half-deleted data
+    /// marked as complete. `COMPLETE` is the last marker to go, because any other marker without it
+    /// makes core request a snapshot.
     pub fn staged(self) -> Vec<Self> {
         match self {
             Self::Incoming => {
@@ -119,7 +124,8 @@ impl Name {
             Self::Restoring => {
                 vec![Self::State, Self::Log, Self::Checkpoints, Self::Downloaded, Self::Unpacked]
             }
-            // An operator may have started core on it.
+            // An operator may have started core on the data that was set aside, so any of core's
+            // names may be there.
             Self::SetAside | Self::SettingAside => {
                 Self::own().chain([Self::EtcdMember, Self::AdminSocket]).collect()
             }

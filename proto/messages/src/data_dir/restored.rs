@@ -5,13 +5,14 @@ use std::path::Path;
 
 use super::names::Name;
 
-/// The number of members of the etcd cluster from whose data directory this directory was restored.
-/// It is 1 for every other source, for the restores of older releases, and after the first start.
+/// If the data was restored from the data directory of etcd, returns the number of members in that
+/// etcd cluster. Returns 1 for any other source, for a restore by an older release, and after the
+/// first start, when the file no longer exists.
 pub fn etcd_members(directory: &Path) -> usize {
     let text = fs::read_to_string(directory.join(Name::State).join(Name::Restored));
     match text.unwrap_or_default().trim() {
         "" => 1,
-        // The file is empty unless there were several.
+        // A number is written only if there were several members, so unparsable text counts as 2.
         number => number.parse().unwrap_or(2),
     }
 }

@@ -1,4 +1,5 @@
-//! Warnings about values that are allowed, and are probably unintended.
+//! Warns of settings that are valid, but probably unintended. Each rule is a function that is named
+//! after the problem that it detects.
 
 use std::time::Duration;
 
@@ -17,30 +18,32 @@ use crate::value::{CompactionMode, ListenHost, ListenUrl};
 
 /// A request limit above 10 MiB gets a warning, as in etcd.
 const REQUEST_BYTES_MAX: usize = 10 << 20;
-/// The cache holds the indices of the store, too.
+/// A smaller block cache gets a warning, because the cache must also hold RocksDB's indexes.
 const BLOCK_CACHE_MIN: u64 = 8 << 20;
-/// Disks often stall for several seconds.
+/// A shorter liveness window gets a warning, because disks often stall for several seconds.
 const LIVENESS_WINDOW_MIN: Duration = Duration::from_secs(10);
-/// A busy store writes 1,000 revisions while a watcher reconnects.
+/// Keeping fewer revisions gets a warning, because a busy store writes this many while a watcher
+/// reconnects.
 const REVISIONS_MIN: i64 = 1000;
 const YEAR: Duration = Duration::from_secs(8760 * 3600);
-/// The log of a leap year at the default interval. Retention lists it within 128 MiB.
+/// A backup log with more segments gets a warning. This is a leap year at the default interval,
+/// which the sidecar can list within 128 MiB of memory.
 const SEGMENTS_MAX: u128 = 366 * 8640;
 
 /// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
 
 const RULES: [Rule; 30] = [
-    compaction_of_etcd,
-    token_of_etcd,
+    compaction_off_by_etcd_default,
+    token_is_etcd_default,
     even_number_of_members,
     local_among_others,
     advertises_any_address,
     advertises_any_peer_address,
-    advertises_itself_only,
+    advertises_only_localhost,
     public_without_tls,
     peers_without_tls,
-    few_heartbeats,
+    short_election_timeout,
     large_requests,
     large_transactions,
     short_progress_interval,
@@ -50,14 +53,14 @@ const RULES: [Rule; 30] = [
     |fields, _| without_unit(&fields.disk_capacity_bytes, 1 << 20, "8GiB"),
     |fields, _| without_unit(&fields.ballast_bytes, 4 << 10, "128MiB"),
     |fields, _| without_unit(&fields.max_request_bytes, 1 << 10, "2MiB"),
-    quota_behind_the_disk,
-    sidecar_goes_first,
-    short_window,
+    quota_exceeds_disk,
+    sidecar_stops_before_core,
+    short_liveness_window,
     mode_without_retention,
     wrong_kind_of_retention,
     retention_of_zero,
     policy_without_compaction,
-    seldom_checked,
+    check_interval_exceeds_retention,
     little_history,
     many_segments,
     |fields, settings| traces::wrong_port(fields, &settings.traces),
@@ -87,8 +90,9 @@ fn many_segments(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
-/// Why etcd's defaults apply.
-fn cause(settings: &Settings) -> &'static str {
+/// Explains why etcd's defaults apply instead of metastore's own. They apply as soon as the program
+/// is configured in one of etcd's ways.
+fn why_etcd_defaults_apply(settings: &Settings) -> &'static str {
     match settings.way {
         Way::Flags | Way::Own => "the program was started with a flag or under the name etcd",
         Way::Variables => "an ETCD_ variable is set",
@@ -96,14 +100,15 @@ fn cause(settings: &Settings) -> &'static str {
     }
 }
 
-/// One added flag turns the sidecar's compaction off. A retention of 0 asks for that.
-fn compaction_of_etcd(fields: &Fields, settings: &Settings) -> Option<Warning> {
+/// Warns if compaction is off only because etcd's default applies, which a single added flag can
+/// cause. There is no warning if the operator has asked to keep all history.
+fn compaction_off_by_etcd_default(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.auto_compact;
     (settings.is_etcd_default(field.variable.name) && !retains_all(fields)).then(|| {
         let reason = format!(
             "this is etcd's default, which applies because {}: without automatic compaction, \
              history grows until a client compacts it",
-            cause(settings)
+            why_etcd_defaults_apply(settings)
         );
         let remedy = "set METASTORE_AUTO_COMPACTION_RETENTION (0 keeps all history), or \
                       METASTORE_AUTO_COMPACT=true for a sidecar";
@@ -111,9 +116,10 @@ fn compaction_of_etcd(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
-/// One added flag gives a member another token than the others. A single member that is configured
-/// only in etcd's ways is not affected.
-fn token_of_etcd(fields: &Fields, settings: &Settings) -> Option<Warning> {
+/// Warns if the cluster token is etcd's default. Adding a single flag to one member would give it a
+/// different token from the others. There is no warning for a single member whose data directory is
+/// not set with metastore's own variable.
+fn token_is_etcd_default(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.initial_cluster_token;
     let mut effective = settings.effective.iter();
     let is_mixed = effective
@@ -123,7 +129,7 @@ fn token_of_etcd(fields: &Fields, settings: &Settings) -> Option<Warning> {
         let reason = format!(
             "this is etcd's default, which applies because {}: a member with only metastore's own \
              variables has the token {}, and does not bootstrap a cluster with this one",
-            cause(settings),
+            why_etcd_defaults_apply(settings),
             field.variable.default
         );
         field.finding(reason, "set the same token on every member")
@@ -141,7 +147,8 @@ fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warnin
     })
 }
 
-/// Warns of a list that mixes `localhost` with other hosts: their members cannot reach that URL.
+/// Warns of an initial cluster that mixes `localhost` with other hosts. The members on those hosts
+/// cannot reach the local URL.
 fn local_among_others(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let listed = settings.member.cluster.iter().flat_map(|member| &member.peer_urls);
     let (local, others): (Vec<_>, Vec<_>) = listed.partition(|text| urls::is_local(text));
@@ -164,8 +171,9 @@ fn advertises_any_address(fields: &Fields, settings: &Settings) -> Option<Warnin
     Some(field.finding(reason, "set METASTORE_ADVERTISE_CLIENT_URLS to a name of this host"))
 }
 
-/// A wildcard address works between members on one host. With other members, `rules.rs` refuses
-/// port 0.
+/// Warns of an advertised peer URL that other hosts cannot reach. This is not an error, because a
+/// wildcard address works between members on one host. `rules.rs` refuses port 0 if there are other
+/// members.
 fn advertises_any_peer_address(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let given = &fields.initial_advertise_peer_urls;
     let field = if given.is_given() { given } else { &fields.initial_cluster };
@@ -175,13 +183,13 @@ fn advertises_any_peer_address(fields: &Fields, settings: &Settings) -> Option<W
     Some(field.finding(unreachable, remedy))
 }
 
-fn advertises_itself_only(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn advertises_only_localhost(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.advertise_client_urls;
     let is_public = settings.listen.client_urls.iter().any(is_public);
     let advertised = &settings.member.advertise_client_urls;
-    let is_invalid =
+    let is_unreachable =
         field.is_given() && is_public && advertised.iter().all(|it| urls::is_local(it));
-    is_invalid.then(|| {
+    is_unreachable.then(|| {
         let reason = "core serves other hosts, and tells their clients to connect to localhost";
         field.finding(reason, "write a name of this host")
     })
@@ -218,7 +226,7 @@ fn peers_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
-fn few_heartbeats(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn short_election_timeout(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let heartbeat = settings.raft.heartbeat_interval;
     (settings.raft.election_timeout < heartbeat * 10).then(|| {
         let reason = "shorter than ten times METASTORE_HEARTBEAT_INTERVAL: members may elect a new \
@@ -239,6 +247,7 @@ fn large_requests(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
+/// Warns if the limit is at the maximum that core supports.
 fn large_transactions(fields: &Fields, settings: &Settings) -> Option<Warning> {
     (settings.limits.max_txn_ops == TXN_OPS_MAX).then(|| {
         let reason = format!("core takes at most {TXN_OPS_MAX} operations in one transaction");
@@ -246,6 +255,7 @@ fn large_transactions(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
+/// Warns if the given interval was below the minimum, and has been raised to it.
 fn short_progress_interval(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.watch_progress_notify_interval;
     let interval = settings.watch.progress_notify_interval;
@@ -277,13 +287,13 @@ fn without_unit(field: &Field, least: u64, example: &str) -> Option<Warning> {
     Some(field.finding(reason, format!("write a larger size with its unit, for example {example}")))
 }
 
-fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn quota_exceeds_disk(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let capacity = settings.store.disk_capacity_bytes;
     let quota = settings.store.quota_backend_bytes;
     let usable =
         (capacity - keep_free_bytes(capacity)).saturating_sub(settings.store.ballast_bytes);
-    let is_behind = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;
-    is_behind.then(|| {
+    let exceeds_disk = capacity > 0 && quota > 0 && quota.unsigned_abs() > usable;
+    exceeds_disk.then(|| {
         let reason = "core refuses writes for lack of disk space before it reaches this quota";
         let remedy = match usable {
             0 => "raise METASTORE_DISK_CAPACITY_BYTES, or lower METASTORE_BALLAST_BYTES".to_owned(),
@@ -296,7 +306,7 @@ fn quota_behind_the_disk(fields: &Fields, settings: &Settings) -> Option<Warning
     })
 }
 
-fn sidecar_goes_first(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn sidecar_stops_before_core(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let core = settings.listen.shutdown_grace;
     (settings.sidecar.shutdown_grace <= core).then(|| {
         let reason = "not longer than METASTORE_SHUTDOWN_GRACE: core's probes would fail while core \
@@ -306,7 +316,7 @@ fn sidecar_goes_first(fields: &Fields, settings: &Settings) -> Option<Warning> {
     })
 }
 
-fn short_window(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn short_liveness_window(fields: &Fields, settings: &Settings) -> Option<Warning> {
     (settings.sidecar.health.liveness_window < LIVENESS_WINDOW_MIN).then(|| {
         let reason = "core would be restarted when its disk stalls for a moment";
         let remedy = format!("write {} or more", shown(LIVENESS_WINDOW_MIN));
@@ -373,7 +383,7 @@ fn policy_without_compaction(fields: &Fields, settings: &Settings) -> Option<War
     Some(field.finding(reason, "set METASTORE_AUTO_COMPACT=true, or remove it"))
 }
 
-fn seldom_checked(fields: &Fields, settings: &Settings) -> Option<Warning> {
+fn check_interval_exceeds_retention(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let policy = &settings.sidecar.compaction;
     let is_by_time = fields.auto_compaction_retention.is_given()
         && !retains_all(fields)

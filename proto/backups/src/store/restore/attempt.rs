@@ -1,5 +1,8 @@
-//! Passes a backup and the log after it to a target, by one listing. An object that cannot be used
-//! counts as lost, and the attempt goes on for as long as the others lead to the same moment.
+//! One attempt to restore a moment, based on one listing of the object store.
+//!
+//! The attempt makes a plan, downloads a backup into the target, and applies the log segments
+//! (*links*) that follow the backup. If an object is unusable, the attempt makes a new plan without
+//! it. It continues as long as the new plan leads to the same moment as the first one.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -51,47 +54,50 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// The command for a revision of `timeline`, or of the source as the operator has named it.
+    /// Formats the command that restores `revision` from `timeline`. Without a timeline, the
+    /// command uses the source that the operator gave.
     fn command(&self, timeline: Option<Id>, revision: i64) -> String {
         let Restore { archive, command, .. } = *self.restore;
         let timeline = timeline.or(archive.timeline).map(|it| format!("/{it}"));
         command(&format!("{}{}", archive.location(), timeline.unwrap_or_default()), revision)
     }
 
-    /// Each round ends the attempt, or leaves more objects out of the next plan.
+    /// Makes and follows plans until one succeeds. The loop repeats only if the last round has
+    /// found more unusable objects, so it terminates.
     pub(super) fn run(&mut self, target: &mut dyn Target, lock: &mut ReadLock) -> Result<Outcome> {
         loop {
-            let lost = self.unusable.borrow().lost();
+            let lost_before = self.unusable.borrow().lost_count();
             let error = match self.plan() {
                 Ok(plan) => {
                     let first = self.first_plan.get_or_insert_with(|| plan.clone());
                     let is_same = self.unusable.borrow().allows(self.restore.until, first, &plan);
-                    if !is_same || self.has_rival() {
+                    if !is_same || self.has_conflicting_replacement() {
                         return Err(self.failure());
                     }
                     match self.follow(&plan, target, lock) {
                         Ok(outcome) => return Ok(outcome),
-                        Err(error) => self.unless_fatal(error)?,
+                        Err(error) => self.propagate_if_fatal(error)?,
                     }
                 }
-                Err(error) if lost == 0 && !self.unusable.borrow().has(&error) => {
+                // No unusable object has caused this error, so another plan would not help.
+                Err(error) if lost_before == 0 && !self.unusable.borrow().has_noted(&error) => {
                     return Err(error);
                 }
-                Err(error) => self.unless_fatal(error)?,
+                Err(error) => self.propagate_if_fatal(error)?,
             };
             let unusable = self.unusable.borrow();
-            if unusable.lost() == lost || !self.restore.avoids_damage {
+            if unusable.lost_count() == lost_before || !self.restore.avoids_damage {
                 return match unusable.failure() {
-                    Some(failure) if unusable.lost() > 0 => Err(failure),
+                    Some(failure) if unusable.lost_count() > 0 => Err(failure),
                     _ => Err(error),
                 };
             }
         }
     }
 
-    /// Whether a segment that could replace a lost one is of another history. A copy of the cluster
-    /// may have written to the same timeline.
-    fn has_rival(&self) -> bool {
+    /// Whether a segment that could replace a lost segment belongs to another history. That can
+    /// happen if a copy of the cluster has written to the same timeline.
+    fn has_conflicting_replacement(&self) -> bool {
         let differs = |lost: &SegmentName, other: &SegmentName| {
             let times = [lost.first_ms, other.first_ms];
             let begins_differently =
@@ -114,9 +120,10 @@ impl<'a> Attempt<'a> {
         failure.unwrap_or_else(|| Error::new(ErrorKind::Damaged, "no backup can be used"))
     }
 
-    /// Fails if no other object can help: the operator must choose, or this machine or the whole
-    /// object store has failed.
-    fn unless_fatal(&self, error: Error) -> Result<Error> {
+    /// Returns the error as `Ok` if other objects may still help, so that `?` propagates only fatal
+    /// errors. An error is fatal if the operator must choose a revision, or if this machine or the
+    /// whole object store has failed.
+    fn propagate_if_fatal(&self, error: Error) -> Result<Error> {
         match error.kind {
             ErrorKind::Ambiguous | ErrorKind::Local | ErrorKind::NoSpace => Err(error),
             ErrorKind::Unavailable if self.restore.archive.backups().is_err() => Err(error),
@@ -124,10 +131,14 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Tries the plan's backups until one loads, and applies the log to it. The backups up to
+    /// `since_ms` are tried first, newest first, and then the later ones, oldest first.
     fn follow(&self, plan: &Plan, target: &mut dyn Target, lock: &mut ReadLock) -> Result<Outcome> {
         let is_later = |backup: &&BackupName| backup.unix_ms > self.restore.since_ms;
         let earlier = plan.backups.iter().rev().filter(|backup| !is_later(backup));
         for &backup in earlier.chain(plan.backups.iter().filter(is_later)) {
+            // A backup is marked as unusable before it is tried, and unmarked once it has loaded.
+            // One that is already marked has failed before.
             if !self.unusable.borrow_mut().backups.insert(backup) {
                 continue;
             }
@@ -139,7 +150,7 @@ impl<'a> Attempt<'a> {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    let error = self.of_backup(&backup, self.unless_fatal(error)?);
+                    let error = self.with_backup_url(&backup, self.propagate_if_fatal(error)?);
                     self.unusable.borrow_mut().note(error);
                     if !self.restore.avoids_damage {
                         break;
@@ -155,7 +166,7 @@ impl<'a> Attempt<'a> {
         format!("{}/{}", self.restore.archive.location(), backup.path())
     }
 
-    fn of_backup(&self, backup: &BackupName, Error { kind, message }: Error) -> Error {
+    fn with_backup_url(&self, backup: &BackupName, Error { kind, message }: Error) -> Error {
         Error::new(kind, format!("{}: {message}", self.url(backup)))
     }
 
@@ -169,15 +180,16 @@ impl<'a> Attempt<'a> {
                 every sidecar the same METASTORE_BACKUP_RECIPIENTS";
             warnings.push(mixed.to_owned());
         }
-        if let Some(warning) = self.earlier_log(backup) {
+        if let Some(warning) = self.earlier_log_warning(backup) {
             warnings.push(warning);
         }
         warnings.extend(self.unusable.borrow().warnings());
         warnings
     }
 
-    /// Names a part of the log that was asked for, and that ends before `backup`.
-    fn earlier_log(&self, backup: &BackupName) -> Option<String> {
+    /// If the caller asked for the entries since `since_ms`, and some of them are stored before a
+    /// gap that precedes `backup`, returns a warning with the command that reads those entries.
+    fn earlier_log_warning(&self, backup: &BackupName) -> Option<String> {
         if self.restore.since_ms == Restore::SHORTEST_LOG {
             return None;
         }
@@ -196,7 +208,8 @@ impl<'a> Attempt<'a> {
         ))
     }
 
-    /// `None`: the backup is known to fail, or the log of the plan is of another history.
+    /// Downloads a backup into the target, and opens it. Returns `None` if the backup is known to
+    /// be unusable, or if it belongs to another history than the plan's log.
     fn load(
         &self,
         plan: &Plan,
@@ -205,12 +218,13 @@ impl<'a> Attempt<'a> {
         lock: &mut ReadLock,
     ) -> Result<Option<Loaded>> {
         let manifest = self.restore.retry.run(|| self.restore.archive.manifest(name))?;
-        if self.unusable.borrow().spoils(&manifest) {
+        if self.unusable.borrow().is_known_to_fail(&manifest) {
             return Ok(None);
         }
 
         let link = plan.links.get(plan.links.partition_point(|link| link.last < name.index));
-        // A segment that cannot be read is reported if it is needed.
+        // The segment where the backup meets the log is read first, to compare their histories. A
+        // read error is ignored here, and is reported later if the segment is needed.
         let joint = link.and_then(|link| Some((link, self.reader.segment(&link).ok()?)));
         if joint.as_ref().is_some_and(|(link, entries)| !is_on_the_log(&manifest, link, entries)) {
             let message = format!(
@@ -235,7 +249,7 @@ impl<'a> Attempt<'a> {
         target: &mut dyn Target,
         lock: &mut ReadLock,
     ) -> Result<()> {
-        // A piece that cannot be read may also be stored for other recipients.
+        // If a piece is unreadable, a copy that is encrypted to another set of keys may exist.
         let backups = if self.restore.avoids_damage { self.catalog.backups() } else { &[] };
         let fallbacks: BTreeSet<_> = backups.iter().map(|it| it.recipients).collect();
         let fallbacks = Vec::from_iter(fallbacks);
@@ -277,9 +291,10 @@ impl<'a> Attempt<'a> {
             }
             lock.renew();
             let Some(entries) = segments.next() else { break };
-            // No other segment helps then.
+            // A segment of another history is not marked as lost, because no other segment would
+            // help.
             if entries.as_ref().is_ok_and(|it| !continues(&link, it, position)) {
-                return Err(other_history(&link, position.index, revision));
+                return Err(other_history_error(&link, position.index, revision));
             }
             let mut apply = |mut entries: Vec<Entry>| {
                 let wanted = position.index + 1..=link.last.min(plan.last_index);
@@ -291,7 +306,7 @@ impl<'a> Attempt<'a> {
                 if error.kind == ErrorKind::Damaged {
                     error.message += &format!("; the log before it reaches revision {revision}");
                 }
-                self.lose_segment(&link, error)
+                self.mark_segment_lost(&link, error)
             })?;
         }
 
@@ -302,7 +317,7 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    fn lose_segment(&self, link: &Link, error: Error) -> Error {
+    fn mark_segment_lost(&self, link: &Link, error: Error) -> Error {
         let mut unusable = self.unusable.borrow_mut();
         unusable.segments.insert(link.segment);
         unusable.note(error.clone());
@@ -313,7 +328,7 @@ impl<'a> Attempt<'a> {
 impl Contents for Attempt<'_> {
     fn manifest(&self, name: &BackupName) -> Result<Manifest> {
         let manifest = self.restore.retry.run(|| self.restore.archive.manifest(name));
-        manifest.map_err(|error| self.of_backup(name, error)).inspect_err(|error| {
+        manifest.map_err(|error| self.with_backup_url(name, error)).inspect_err(|error| {
             let mut unusable = self.unusable.borrow_mut();
             unusable.manifests.insert(*name);
             unusable.note(error.clone());
@@ -321,7 +336,7 @@ impl Contents for Attempt<'_> {
     }
 
     fn entries(&self, link: &Link) -> Result<Vec<Entry>> {
-        self.reader.segment(link).map_err(|error| self.lose_segment(link, error))
+        self.reader.segment(link).map_err(|error| self.mark_segment_lost(link, error))
     }
 
     fn now_ms(&self) -> i64 {
@@ -329,7 +344,8 @@ impl Contents for Attempt<'_> {
     }
 }
 
-/// `entries` are those of the link that has the backup's index, or follows it.
+/// Whether the backup and the log belong to the same history. `link` is the segment that contains
+/// or directly follows the backup's last entry, and `entries` are its entries.
 fn is_on_the_log(manifest: &Manifest, link: &Link, entries: &[Entry]) -> bool {
     let own = manifest.position();
     let is_same = |entry: &Entry| {
@@ -341,7 +357,7 @@ fn is_on_the_log(manifest: &Manifest, link: &Link, entries: &[Entry]) -> bool {
     continues(link, entries, own) && entries.iter().all(is_same)
 }
 
-fn other_history(link: &Link, index: u64, revision: i64) -> Error {
+fn other_history_error(link: &Link, index: u64, revision: i64) -> Error {
     let message = format!(
         "{} does not follow entry {index} of the same history: two clusters with one id have \
         written here; the log before it reaches revision {revision}",

@@ -1,4 +1,5 @@
-//! Reads the files of a backup and the log after it. Every hash is verified.
+//! Downloads, decrypts and verifies the objects of a restore: the *pieces* into which the files of
+//! a backup are split, and the log segments (*links*) that follow the backup.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -16,22 +17,23 @@ use crate::store::archive::Archive;
 use crate::store::objects::Pending;
 use crate::store::repository::Retry;
 
-/// Objects that are requested ahead. Each has about 8 MiB at most.
+/// The number of concurrent downloads. An object normally has at most about 8 MiB.
 const AHEAD: usize = 4;
-/// A piece with the header and the tags of age.
+/// The size limit of a stored piece, with room for the overhead of encryption.
 const PIECE_BYTES_MAX: u64 = PIECE_BYTES + (1 << 20);
-/// A segment's last entry may be as large as the largest request.
+/// The size limit of a stored segment. Its last entry may be as large as the largest request.
 const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (32 << 20);
 
 pub(super) struct Reader<'a> {
     pub archive: &'a Archive,
     pub identities: &'a Identities,
     pub retry: &'a Retry<'a>,
-    /// The highest first index of the segments that were read and were not encrypted.
+    /// The first index of the latest unencrypted segment that was read, or 0. The restore uses it
+    /// to warn of an unencrypted log after an encrypted backup.
     pub last_plain: Cell<u64>,
 }
 
-/// The objects with the given names, in their order.
+/// Downloads a sequence of objects ahead of their use, and returns them in order.
 struct Prefetch<'a> {
     reader: &'a Reader<'a>,
     names: Box<dyn Iterator<Item = String> + 'a>,
@@ -48,6 +50,7 @@ impl<'a> Prefetch<'a> {
         Self { reader, names: Box::new(names), bytes_max, requested: VecDeque::new() }
     }
 
+    /// Waits for the next object. The caller must not ask for more objects than there are names.
     fn take(&mut self) -> Result<Bytes> {
         let objects = &self.reader.archive.objects;
         for name in self.names.by_ref().take(AHEAD - self.requested.len()) {
@@ -55,6 +58,7 @@ impl<'a> Prefetch<'a> {
             self.requested.push_back((name, request));
         }
         let Some((name, request)) = self.requested.pop_front() else { return Ok(Bytes::new()) };
+        // The first attempt waits for the prefetched request, and a retry sends a new one.
         let mut first = Some(request);
         let attempt = || first.take().unwrap_or_else(|| objects.get(&name, self.bytes_max)).wait();
         self.reader.retry.run(attempt).map_err(|error| match error.kind {
@@ -65,13 +69,13 @@ impl<'a> Prefetch<'a> {
 }
 
 impl Reader<'_> {
-    /// The pieces of a backup in their order, each with its file and its hash. An empty file has an
-    /// empty piece. One that cannot be read is also looked for among those of the `other`
-    /// recipients.
+    /// Yields the pieces of a backup in order, each with its file and its hash. An empty file
+    /// yields one empty piece. If a piece is unreadable, this looks for a copy that is encrypted to
+    /// one of the sets of keys in `fallbacks`.
     pub(super) fn pieces<'a>(
         &'a self,
         manifest: &'a Manifest,
-        other: &'a [Id],
+        fallbacks: &'a [Id],
     ) -> impl Iterator<Item = (&'a StoredFile, &'a str, Result<Bytes>)> + 'a {
         let own = manifest.name.recipients;
         let hashes = manifest.files.iter().flat_map(|file| &file.pieces);
@@ -85,7 +89,7 @@ impl Reader<'_> {
             if bytes == 0 {
                 return (file, hash, Ok(Bytes::new()));
             }
-            let open = |recipients, stored: Result<Bytes>| {
+            let decrypt_and_verify = |recipients, stored: Result<Bytes>| {
                 let object = format!("{} (of {})", piece_path(recipients, hash), file.name);
                 let piece = match recipients {
                     Id(0) => stored?,
@@ -94,17 +98,18 @@ impl Reader<'_> {
                 let is_right = piece.len() as u64 == bytes && hex(&sha256(&[&piece])) == hash;
                 if is_right { Ok(piece) } else { Err(Error::damaged(&object, "its hash is wrong")) }
             };
-            let copy = |recipients: &Id| {
+            let read_copy = |recipients: &Id| {
                 let name = std::iter::once(piece_path(*recipients, hash));
-                open(*recipients, Prefetch::new(self, name, PIECE_BYTES_MAX).take()).ok()
+                decrypt_and_verify(*recipients, Prefetch::new(self, name, PIECE_BYTES_MAX).take())
+                    .ok()
             };
-            let piece = open(own, objects.take());
-            let mut others = other.iter().filter(|it| **it != own);
-            (file, hash, piece.or_else(|error| others.find_map(copy).ok_or(error)))
+            let piece = decrypt_and_verify(own, objects.take());
+            let mut others = fallbacks.iter().filter(|it| **it != own);
+            (file, hash, piece.or_else(|error| others.find_map(read_copy).ok_or(error)))
         })
     }
 
-    /// The entries of each link, with those that the links before and after it contain too.
+    /// Yields all entries of each link's segment, including entries that overlap an adjacent link.
     pub(super) fn segments<'a>(
         &'a self,
         links: &'a Links,
@@ -130,7 +135,8 @@ impl Reader<'_> {
     }
 }
 
-/// Whether the `entries` of `link` are of the history that has the entry at `position`.
+/// Whether `link`, whose entries are `entries`, belongs to the same history as the entry at
+/// `position`. The segment must contain that entry, or directly follow it.
 pub(super) fn continues(link: &Link, entries: &[Entry], position: Position) -> bool {
     match entries.iter().find(|entry| entry.index == position.index) {
         Some(same) => position.agrees_with(same.position().checksum),

@@ -1,5 +1,6 @@
-//! Restores a moment. `run` lists the objects, `attempt` follows the plans of one listing, and
-//! `download` reads and verifies.
+//! Point-in-time recovery from an object store. `request` defines the interface, and `run` lists
+//! the stored objects. `attempt` chooses a backup and log segments from one listing and passes them
+//! to the target, and `download` reads and verifies them.
 
 mod attempt;
 mod download;

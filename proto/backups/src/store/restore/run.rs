@@ -1,4 +1,5 @@
-//! Restores a moment: plans it, and plans again if objects are damaged or were just deleted.
+//! The outer loop of a restore. It lists the stored objects and makes an attempt. If objects are
+//! missing or damaged, it lists them again, because retention may just have deleted them.
 
 use std::time::Duration;
 
@@ -17,15 +18,17 @@ const STORED_WITHIN: Duration = Duration::from_secs(15);
 /// A cluster may be running if it has stored something within this time.
 const RUNNING_WITHIN_MS: i64 = 30_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Retention may delete what a restore has listed, if the restore has no lock.
+/// The restore gives up after this many attempts. If it holds no lock, retention may keep deleting
+/// the objects that it has listed.
 const LISTINGS_MAX: usize = 5;
 
 impl Restore<'_> {
-    /// Damage is reported only if a new listing leads to the same attempt.
+    /// Restores the requested moment into `target`. Damage is reported only after a new listing has
+    /// shown that retention did not cause the failure.
     pub fn run(&self, target: &mut dyn Target) -> Result<Outcome> {
         let mut lock = self.holder.map(|it| ReadLock::new(self.archive, it)).unwrap_or_default();
         let mut catalog = self.first_catalog(&mut lock)?;
-        let mut earlier = None;
+        let mut previous_failure = None;
         for _ in 0..LISTINGS_MAX {
             let mut attempt = Attempt::new(self, &catalog);
             let failure = match attempt.run(target, &mut lock) {
@@ -35,15 +38,15 @@ impl Restore<'_> {
                 ended => return ended,
             };
             let listed = self.catalog(&mut lock)?;
-            let is_settled = match attempt.into_first_plan() {
+            let would_fail_again = match attempt.into_first_plan() {
                 Some(plan) => has_all(&listed, &plan),
-                None => listed == catalog || earlier.as_ref() == Some(&failure),
+                None => listed == catalog || previous_failure.as_ref() == Some(&failure),
             };
-            if is_settled {
+            if would_fail_again {
                 return Err(failure);
             }
             catalog = listed;
-            earlier = Some(failure);
+            previous_failure = Some(failure);
         }
         let message = "retention keeps deleting what the restore needs: allow the restore to \
             write below the prefix, or stop the sidecars";
@@ -58,10 +61,12 @@ impl Restore<'_> {
         self.retry.run(|| self.archive.catalog_with(&mut renew))
     }
 
-    /// Waits if a running cluster is about to store the moment.
+    /// Lists the stored objects. If a running cluster is about to upload the requested moment, this
+    /// waits up to [`STORED_WITHIN`] for it.
     fn first_catalog(&self, lock: &mut ReadLock) -> Result<Catalog> {
         let clocks = self.archive.clocks();
-        // After a listing that takes minutes, a running cluster would seem to have stopped.
+        // The time is taken before the listing, which may last minutes. Compared with a later time,
+        // the last upload would look old, and a running cluster would seem to have stopped.
         let asked = clocks.now();
         let mut catalog = self.catalog(lock)?;
         let started = clocks.monotonic();
@@ -82,7 +87,9 @@ impl Restore<'_> {
         Ok(catalog)
     }
 
-    /// A revision was made before the restore was `asked` for it.
+    /// Whether the requested moment lies between the last upload and the present, and that upload
+    /// is recent enough for the cluster to be running. A revision that is not yet stored is assumed
+    /// to have been created by the time `asked`, when the restore began.
     fn is_about_to_be_stored(&self, catalog: &Catalog, asked: Reading) -> bool {
         let now = self.archive.clocks().now();
         let is_beyond =
@@ -104,8 +111,9 @@ impl Restore<'_> {
     }
 }
 
+/// Whether `catalog` still contains every backup and segment of `plan`.
 fn has_all(catalog: &Catalog, plan: &Plan) -> bool {
-    // A chain may use its segments in another order than that of the catalog.
+    // The plan's segments are sorted like the catalog's, so that one pass over `listed` suffices.
     let mut needed = Sorter::default();
     plan.links.iter().for_each(|link| needed.add(Link::whole(link.segment)));
     let mut listed = catalog.segments();

@@ -26,9 +26,9 @@ pub(crate) fn execute() -> ExitCode {
 
     let Review { mut settings, mut errors, warnings } = environment::review(None);
     log::init(&settings);
-    errors.extend(metastore_settings::wrong_store(&settings));
+    errors.extend(metastore_settings::data_dir_errors(&settings));
     let patience = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
-    errors.extend(metastore_settings::other_address(&settings, patience));
+    errors.extend(metastore_settings::peer_address_mismatch(&settings, patience));
     let secrets = Secrets::load(&settings);
     if errors.is_empty()
         && secrets.is_ok()

@@ -31,7 +31,7 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
         let of_follow = server::follow_warnings(&settings, || running_role(&settings));
         warnings.extend(of_follow.unwrap_or_default());
         errors.extend(missing_addresses(&settings));
-        errors.extend(metastore_settings::refused_by_directory(&settings));
+        errors.extend(metastore_settings::predict_directory_error(&settings));
     }
     errors.extend(missing_directories(&settings));
     for Unwritable { finding, is_certain } in unwritable(&settings) {
@@ -41,8 +41,8 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
             warnings.push(finding);
         }
     }
-    errors.extend(metastore_settings::other_address(&settings, Duration::ZERO));
-    errors.extend(metastore_settings::wrong_store(&settings));
+    errors.extend(metastore_settings::peer_address_mismatch(&settings, Duration::ZERO));
+    errors.extend(metastore_settings::data_dir_errors(&settings));
     match Secrets::load(&settings) {
         Ok(secrets) => warnings.extend(secrets.warnings),
         Err(found) => errors.extend(found.into_iter().map(|error| settings.respelled(error))),

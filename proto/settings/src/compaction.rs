@@ -1,16 +1,17 @@
-//! The revision up to which history may be compacted. Pure. The sidecar compacts by this rule,
-//! and so does a core without a sidecar.
+//! Computes the revision up to which history may be compacted, without any I/O. The sidecar uses
+//! this policy, and so does a core that runs without a sidecar.
 //!
-//! Two rules hold at the same time: a number of revisions and a duration. What either of them keeps
-//! stays. Times come from the time marks in the replicated store, and core reports the present time
-//! by the same clock: a restart of the sidecar, a change of leader or a change of the system clock
-//! does not move the window (docs/design/replication.md#time).
+//! The policy keeps a number of revisions and a duration of history. A revision stays if either
+//! rule keeps it.
 //!
-//! A mark says that a revision was readable at a time. All later revisions are younger than the
-//! mark. The policy therefore compacts to the newest mark that is older than the window: each
-//! revision that was the newest one at some moment of the window stays. Marks are at least ten
-//! seconds apart, and core thins out old ones, so the policy may keep the history between two marks
-//! longer than it must.
+//! The duration is measured with *time marks*. A mark is stored in the replicated store, and
+//! records which revision was current at a given time. Core reports the present time by the same
+//! clock, so a restart of the sidecar, a change of leader or a change of the system clock does not
+//! move the window (docs/design/replication.md#time).
+//!
+//! The policy compacts to the newest mark that is older than the window, so every revision that was
+//! current at some moment in the window stays. Marks are at least ten seconds apart, and core thins
+//! out old marks, so history may be kept longer than necessary.
 
 use std::time::Duration;
 
@@ -20,11 +21,12 @@ use crate::{CompactionSettings, Settings, ValueSource};
 
 /// The oldest readable revision of a store that was never compacted.
 const FIRST: i64 = 1;
-/// History that stays while core is short of disk space: a watcher that connects again within this
-/// time finds its revision.
+/// The history that stays while core is short of disk space. A watcher that reconnects within this
+/// time can still resume from its revision.
 const URGENT_WINDOW: Duration = Duration::from_secs(10);
-/// The time from a start or a change of the settings to the first run, unless the interval is
-/// shorter. Core gets ready meanwhile, and a process that restarts each minute still compacts.
+/// The delay of the first compaction after a start or a change of the settings, unless the check
+/// interval is shorter. It gives core time to become ready, and is short enough that a process
+/// which restarts every minute still compacts.
 pub const FIRST_RUN: Duration = Duration::from_secs(30);
 
 /// The policy while core is short of disk space: keep at most 10 s of history. Core refuses deletes
@@ -34,7 +36,7 @@ pub fn urgent(settings: &CompactionSettings) -> CompactionSettings {
     CompactionSettings { keep_revisions: 0, keep_duration, ..settings.clone() }
 }
 
-/// The settings as members report them to each other.
+/// Converts the settings to the message in which members report them to each other.
 pub fn retention(settings: &CompactionSettings) -> Retention {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Retention {
@@ -45,28 +47,33 @@ pub fn retention(settings: &CompactionSettings) -> Retention {
     }
 }
 
-/// The retention of a member whose core has these settings, and whose sidecar made `last_call`.
-/// Core may have reloaded its settings since then, so it keeps what either keeps. Core's defaults
-/// do not count, because only the sidecar may have been given the settings.
+/// Returns the retention that a member reports. `core` contains core's settings, and `last_call` is
+/// the sidecar's latest request, which contains the sidecar's retention.
 ///
-/// `None` if the sidecar is of a release that does not report its retention.
+/// The two can differ, for example if core has reloaded its settings since that request. If core
+/// has an explicit retention, the result keeps whatever either process keeps. If core has only its
+/// defaults, the sidecar's retention applies, because the operator may have configured only the
+/// sidecar.
+///
+/// Returns `None` if the sidecar is from a release that does not report its retention.
 pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Option<Retention> {
     let own = &core.sidecar.compaction;
     let Some(last_call) = last_call else { return Some(retention(own)) };
     let sent = last_call.retention?;
-    let is_set = own.has_retention
+    let has_explicit_retention = own.has_retention
         || core.effective.iter().any(|setting| {
             ["METASTORE_KEEP_REVISIONS", "METASTORE_KEEP_DURATION"].contains(&setting.variable.name)
                 && setting.source != ValueSource::Default
         });
     Some(match longer(own, &sent) {
         None => Retention { auto_compact: false, ..sent },
-        Some(longer) if is_set => retention(&longer),
+        Some(longer) if has_explicit_retention => retention(&longer),
         Some(_) => sent,
     })
 }
 
-/// The policy that keeps whatever either member keeps; `None` if compaction is off at either.
+/// Merges two policies into one that keeps whatever either keeps. Returns `None` if either has
+/// automatic compaction turned off.
 pub fn longer(own: &CompactionSettings, other: &Retention) -> Option<CompactionSettings> {
     (own.auto_compact && other.auto_compact).then(|| CompactionSettings {
         keep_revisions: own.keep_revisions.max(other.keep_revisions),
@@ -76,10 +83,11 @@ pub fn longer(own: &CompactionSettings, other: &Retention) -> Option<CompactionS
     })
 }
 
-/// The number of revisions that are still readable although a run would have removed them `ago`.
+/// Returns how many revisions are still readable although a compaction at the time `ago` before now
+/// would have removed them. Returns `None` if there are none, or if no mark is that old.
 pub fn overdue(history: &History, settings: &CompactionSettings, ago: Duration) -> Option<u64> {
-    let then_ms = moment(ago, history.now_ms);
-    let then = History { revision: newest_then(&history.marks, then_ms)?, ..history.clone() };
+    let then_ms = time_before(ago, history.now_ms);
+    let then = History { revision: revision_at(&history.marks, then_ms)?, ..history.clone() };
     Some(removed(history, target(&then, settings, then_ms)?))
 }
 
@@ -90,7 +98,7 @@ pub fn target(history: &History, settings: &CompactionSettings, now_ms: i64) -> 
     let by_time = if settings.keep_duration.is_zero() {
         by_count
     } else {
-        newest_then(&history.marks, moment(settings.keep_duration, now_ms))?
+        revision_at(&history.marks, time_before(settings.keep_duration, now_ms))?
     };
     let target = by_count.min(by_time);
     (target > oldest(history)).then_some(target)
@@ -101,8 +109,8 @@ pub fn removed(history: &History, target: i64) -> u64 {
     u64::try_from(target.saturating_sub(oldest(history))).unwrap_or(0)
 }
 
-/// The present time by the clock of the marks. A core that does not send it is older than this
-/// sidecar and makes marks by its wall clock: then the sidecar uses its own wall clock.
+/// Returns the present time by the clock of the marks. An older core does not report that time, and
+/// stamps its marks with its wall clock; the caller's wall clock `wall_ms` is then used.
 pub fn now_ms(history: &History, wall_ms: i64) -> i64 {
     if history.now_ms > 0 { history.now_ms } else { wall_ms }
 }
@@ -112,16 +120,16 @@ fn oldest(history: &History) -> i64 {
     history.compacted_revision.max(FIRST)
 }
 
-fn moment(ago: Duration, now_ms: i64) -> i64 {
+fn time_before(ago: Duration, now_ms: i64) -> i64 {
     now_ms.saturating_sub(i64::try_from(ago.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The revision of the newest mark that is not younger than a moment; `None` if all marks are
-/// younger.
+/// Returns the revision of the last mark that was made at or before `moment_ms`, or `None` if all
+/// marks are later.
 ///
-/// Marks are in the order of their creation. Marks by the wall clock of an older core may go back
-/// in time; then the last one that is old enough is right by the present clock.
-fn newest_then(marks: &[TimeMark], moment_ms: i64) -> Option<i64> {
+/// Marks are ordered by creation, not by time: those that an older core stamped with its wall clock
+/// may go backward. The search therefore runs from the end instead of bisecting.
+fn revision_at(marks: &[TimeMark], moment_ms: i64) -> Option<i64> {
     let mark = marks.iter().rev().find(|mark| mark.unix_ms <= moment_ms);
     mark.map(|mark| mark.revision)
 }

@@ -7,7 +7,8 @@ use clap_complete::Shell;
 use super::help;
 use super::variable::Kind;
 
-/// `command` has the program's own arguments, and the subcommand `validate`.
+/// Generates the completion script for `shell`. `command` defines the program's own arguments and
+/// must have the subcommand `validate`. etcd's flags are added to both.
 pub fn completions(shell: Shell, command: Command, program: &str) -> String {
     let flags = || {
         help::flags().map(|flag| {

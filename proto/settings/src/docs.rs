@@ -1,4 +1,5 @@
-//! The table as people read it: `docs/reference/configuration.md`.
+//! Generates `docs/reference/configuration.md` from the table of variables and the prose below. A
+//! test checks that the committed page is up to date.
 
 use super::table::TABLE;
 use super::table::etcd::{self, Fate};
@@ -35,7 +36,7 @@ single member.
   file returns to its default, and a warning shows the old and the new value.
 ";
 
-const WAYS_OF_ETCD: &str = r#"
+const ETCD_SOURCES_SECTION: &str = r#"
 ## etcd's flags, variables and file
 
 The following commands are equivalent. Pass the same settings to core, the sidecar, `validate`, `probe`, `prestop` and
@@ -138,7 +139,7 @@ pod of a StatefulSet. The second is a member whose settings list other members, 
 `METASTORE_FORCE_NEW_CLUSTER` in the process environment, and not as a flag, as an `ETCD_` variable or in a file.
 "#;
 
-const FILE: &str = r#"
+const SETTINGS_FILE_SECTION: &str = r#"
 ## The settings file
 
 The file is limited to 1 MiB. Its syntax is the subset that shells, systemd and `.env` tools have in common.
@@ -193,7 +194,7 @@ Core's first log line shows the absolute data directory, the member's name, the 
 data takes longer than 2 s, that line omits the revision, and a later line, `the data is open`, shows all four.
 "#;
 
-const OF_RELEASES: &str = "
+const RETIRED_TABLE_HEAD: &str = "
 ## Variables without effect
 
 These obsolete variables are accepted with a warning.
@@ -202,7 +203,7 @@ These obsolete variables are accepted with a warning.
 |---|---|
 ";
 
-const VALIDATION: &str = "
+const VALIDATION_SECTION: &str = "
 ## Check the settings
 
 `metastore-sidecar validate` takes the same flags and variables as core, checks them and the machine, and prints all errors
@@ -244,7 +245,7 @@ Core checks the limits of its own container when it starts. It warns about a low
 files is below about 760, core exits with code 71.
 ";
 
-const OF_ETCD: &str = "
+const UNSUPPORTED_TABLE_HEAD: &str = "
 ## Settings of etcd that metastore does not have
 
 These settings cause a warning, whether they are given as a flag, as a YAML key, or as a variable with the prefix
@@ -267,19 +268,20 @@ pub fn markdown() -> String {
         text += &format!(
             "\n## {title}\n\n| variable | type | default | meaning | flag |\n|---|---|---|---|---|\n"
         );
-        text.extend(TABLE.iter().filter(|row| row.process == process).map(markdown_row));
+        text.extend(TABLE.iter().filter(|row| row.process == process).map(variable_row));
     }
     let retired = RETIRED.iter().map(|(name, instead)| format!("| `{name}` | {instead} |\n"));
-    text + WAYS_OF_ETCD
-        + FILE
-        + VALIDATION
-        + OF_RELEASES
+    text + ETCD_SOURCES_SECTION
+        + SETTINGS_FILE_SECTION
+        + VALIDATION_SECTION
+        + RETIRED_TABLE_HEAD
         + &retired.collect::<String>()
-        + OF_ETCD
-        + &etcd::SETTINGS.iter().map(markdown_row_of_etcd).collect::<String>()
+        + UNSUPPORTED_TABLE_HEAD
+        + &etcd::SETTINGS.iter().map(unsupported_row).collect::<String>()
 }
 
-fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
+/// Formats the row for a group of etcd's settings that metastore does not support.
+fn unsupported_row((fate, names): &(Fate, &str)) -> String {
     let reason = match fate {
         Fate::Ignored(reason) => (*reason).to_owned(),
         Fate::Moved(to, reason) => format!("set `{to}` instead: {reason}"),
@@ -294,7 +296,7 @@ fn markdown_row_of_etcd((fate, names): &(Fate, &str)) -> String {
     format!("| `{}` | {reason} |\n", names.replace(' ', "`, `"))
 }
 
-fn markdown_row(row: &Variable) -> String {
+fn variable_row(row: &Variable) -> String {
     let default = if row.default.is_empty() { String::new() } else { format!("`{}`", row.default) };
     let mark = if row.is_at_run_time() { " ↻" } else { "" };
     let flag = Flag::of_variable(row).map(|flag| format!("`--{}`", flag.name)).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The effective text of a variable, and where it comes from.
+//! The value that is in effect for a variable after all sources are merged, and where that value
+//! comes from.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,16 +12,20 @@ use super::variable::Variable;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueSource {
     Default,
+    /// The process environment.
     Process,
+    /// The settings file that METASTORE_ENV_FILE names.
     File,
     /// The data directory, which keeps the URLs of the member's last start.
     Data,
     Flag,
     /// etcd's YAML file.
     ConfigFile,
-    /// The default of a program that was started in one of etcd's ways.
+    /// etcd's default, which applies if the program was configured with etcd's flags, variables or
+    /// YAML file.
     EtcdDefault,
-    /// The default that an image or a unit sets.
+    /// A default that a container image or a systemd unit sets with a `METASTORE_DEFAULT_`
+    /// variable.
     Installation,
 }
 
@@ -29,8 +34,11 @@ pub enum ValueSource {
 pub(crate) enum Way {
     /// With `METASTORE_` variables, or with nothing.
     Own,
+    /// With etcd's command-line flags.
     Flags,
+    /// With `ETCD_` variables.
     Variables,
+    /// With etcd's YAML file.
     File,
 }
 
@@ -58,7 +66,7 @@ impl fmt::Display for Written {
     }
 }
 
-/// The variables of the table that do not have its default.
+/// The variables that some source has set, by name. All others have the default from the table.
 pub(crate) type Known = BTreeMap<&'static str, Effective>;
 
 impl ValueSource {
@@ -82,7 +90,8 @@ impl ValueSource {
     }
 }
 
-/// A variable with the effective text. Prints as a line, without passwords.
+/// A variable with the value that is in effect. `Display` and `Debug` print one line, without
+/// passwords.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Effective {
     pub variable: &'static Variable,
@@ -102,7 +111,8 @@ impl Effective {
         self.written.as_ref().map_or(self.variable.name, |written| &written.name)
     }
 
-    /// The flag, etcd's variable, or the file with the line and the key, if it was given so.
+    /// If the value was given in one of etcd's spellings, returns that spelling: the flag, the
+    /// `ETCD_` variable, or the YAML key with its file and line.
     pub fn written_as(&self) -> Option<String> {
         self.written.as_ref().map(Written::to_string)
     }

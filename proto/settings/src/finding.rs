@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::shown::{self, harmless};
 
-/// One thing that an operator should change. Prints as a line. Neither the line nor its JSON can
-/// control a terminal, whatever the environment holds.
+/// Something that an operator should change. Control characters are escaped both in `Display` and
+/// in the JSON form, so no value from the environment can send commands to a terminal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// The name of the variable, or of the machine's limit, that the finding is about.
     #[serde(serialize_with = "shown::serialize")]
     pub variable: String,
-    /// The flag, etcd's variable, or the file with the line and the key. The line shows it in place
-    /// of `variable`.
+    /// The setting as the operator wrote it: a flag, an `ETCD_` variable, or a YAML key with its
+    /// file and line. If it is set, `Display` prints it instead of `variable`.
     #[serde(serialize_with = "shown::serialize_optional", skip_serializing_if = "Option::is_none")]
     pub written_as: Option<String>,
     /// The effective value, without the user and the password of a URL; `None` if there is none, or
@@ -36,19 +36,21 @@ pub type ConfigError = Finding;
 /// Something that an operator should know, and that does not keep a process from starting.
 pub type Warning = Finding;
 
-/// At most 20 errors are reported, and 100 warnings about names. The others are only counted: a
-/// file of 1 MiB may have half a million.
+/// [`Findings`] keeps at most this many errors and warnings, and only counts the rest. A settings
+/// file of 1 MiB may contain half a million invalid lines.
 const ERRORS_MAX: usize = 20;
 const WARNINGS_MAX: usize = 100;
 
-/// The findings about an environment.
+/// Collects errors and warnings while the settings are read.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     errors: Vec<ConfigError>,
     more_errors: usize,
     warnings: Vec<Warning>,
     more_warnings: usize,
-    /// About etcd's discovery service, which has three settings.
+    /// Findings about the settings for etcd's discovery service. They are kept apart because they
+    /// are errors only at a first start. There are only three such settings, so the list needs no
+    /// limit.
     pub(super) of_discovery: Vec<Finding>,
 }
 
@@ -58,6 +60,7 @@ impl Findings {
         self.errors.len() < ERRORS_MAX
     }
 
+    /// Records an error. `make` is called only if the error will be reported.
     pub(super) fn error(&mut self, make: impl FnOnce() -> ConfigError) {
         if self.has_space() {
             self.errors.push(make());
@@ -74,7 +77,8 @@ impl Findings {
         }
     }
 
-    /// The errors and the warnings. The last of each counts those that are left out.
+    /// Returns the errors and the warnings. If some were omitted, the list ends with an entry that
+    /// counts them.
     pub(super) fn finish(self) -> (Vec<ConfigError>, Vec<Warning>) {
         let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
             if more > 0 {
@@ -92,7 +96,7 @@ impl Findings {
 }
 
 impl Finding {
-    /// Whether one of `errors` repeats this warning, perhaps with its consequence.
+    /// Whether one of `errors` repeats this warning, possibly with more text after the same reason.
     pub fn is_among(&self, errors: &[ConfigError]) -> bool {
         errors.iter().any(|it| it.variable == self.variable && it.reason.starts_with(&self.reason))
     }

@@ -6,14 +6,14 @@ use super::table::TABLE;
 use super::table::flags::Flag;
 use super::variable::{Kind, Process, Variable};
 
-/// The commit that the programs were built from, as 12 hex digits, or `unknown`: without git and
-/// `METASTORE_BUILD_COMMIT`, and in a debug build of a clone.
+/// The commit that the programs were built from, as 12 hex digits. It is `unknown` if neither git
+/// nor `METASTORE_BUILD_COMMIT` was available, and in a debug build from a git clone.
 const COMMIT: &str = env!("BUILT_FROM");
 
-/// The columns of `--help`.
+/// The width of `--help`, in columns.
 pub const HELP_WIDTH: usize = 100;
 
-/// The end of `-h`.
+/// The last line of the short help, `-h`.
 pub const MORE_HELP: &str = "Run with --help for examples, exit codes and all settings.";
 
 const PRECEDENCE: &str = "A setting with a flag is also a variable that begins with ETCD_, and a \
@@ -41,7 +41,8 @@ pub(super) fn flags() -> impl Iterator<Item = FlagHelp> {
     })
 }
 
-/// What `--version` prints behind the program's name. Scripts look for etcd's line.
+/// Returns what `--version` prints after the program's name. It includes the line `etcd Version:`,
+/// which scripts written for etcd look for.
 pub fn version() -> String {
     format!("{}\nCommit: {COMMIT}\netcd Version: {ETCD_VERSION}", env!("CARGO_PKG_VERSION"))
 }

@@ -1,17 +1,22 @@
-//! The environment of core and the sidecar: which variables exist, and the one way to read them.
+//! Defines every setting of core and the sidecar, and reads and checks them for both programs.
 //!
-//! [`read()`] takes variables as values, which a `main` gets from the process. It reports every
-//! error at once. Only [`read_file`], [`wrong_store`], [`unit_warnings`] and the checks of a first
-//! start look at the machine: whether a directory can be written or a port is free is checked by
-//! the process that needs it.
+//! [`read()`] receives the variables as arguments, and reports all errors at once. Only
+//! [`read_file`], [`data_dir_errors`], [`unit_warnings`] and the checks of a first start inspect
+//! the machine. Whether a directory is writable or a port is free is checked by the process that
+//! needs it.
 //!
-//! `read.rs` takes the variables of `table/` from the process and from the settings file (`file/`),
-//! adds etcd's flags, variables and YAML file (`etcd/`),
-//! parses them (`value/`) into the structs of `settings/`, and applies the rules of `check/`.
+//! `read.rs` drives these steps:
+//!
+//! * It collects the variables that `table/` defines from the process environment and the settings
+//!   file (`file/`).
+//! * It adds etcd's flags, variables and YAML file (`etcd/`).
+//! * It parses the values (`value/`) into the structs of `settings/`.
+//! * It applies the rules of `check/`.
+//!
 //! `change.rs` decides which new values a reload applies.
 //!
-//! Both programs also act alike on two groups of settings: [`compaction`] decides when history may
-//! be compacted, and [`listen`] binds a TCP address.
+//! The crate also contains two pieces of behaviour that both programs share: [`compaction`] decides
+//! when history may be compacted, and [`listen`] binds a TCP address.
 
 mod change;
 mod check;
@@ -35,10 +40,10 @@ mod variable;
 
 pub use change::Change;
 pub use check::first_start::{
-    forces_without_data, omitted_peers, other_address, refused_by_directory,
+    force_requires_data, omitted_peers, peer_address_mismatch, predict_directory_error,
 };
 pub use check::rules::sidecar_conflict;
-pub use check::stores::wrong_store;
+pub use check::stores::data_dir_errors;
 pub use check::units::{
     ETCD_DROP_IN, SETTINGS_FILE, misses_unit_settings, paths_in, unit_warnings,
 };

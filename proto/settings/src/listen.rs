@@ -13,8 +13,8 @@ use crate::ListenSettings;
 /// EAFNOSUPPORT, for which the standard library has no `ErrorKind`.
 const FAMILY_NOT_SUPPORTED: i32 = 97;
 
-/// The address that serves `address`: `[::]` for `0.0.0.0`, unless a setting names an IPv6 address
-/// with the same port.
+/// Returns the address to bind for `address`. `0.0.0.0` becomes `[::]`, which serves both families,
+/// unless a setting names an IPv6 address with the same port.
 pub fn widened(address: SocketAddr, settings: &ListenSettings) -> SocketAddr {
     if address.ip() == Ipv4Addr::UNSPECIFIED && !settings.ipv6_ports.contains(&address.port()) {
         SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port())
@@ -23,9 +23,10 @@ pub fn widened(address: SocketAddr, settings: &ListenSettings) -> SocketAddr {
     }
 }
 
-/// Binds the address, and does not listen yet. A wildcard serves only IPv4 on a machine without
-/// IPv6; so does `0.0.0.0` if another process holds the port for IPv6 alone. `shares_port` sets
-/// SO_REUSEPORT.
+/// Binds the address, but does not listen yet. `shares_port` sets SO_REUSEPORT.
+///
+/// A wildcard address falls back to IPv4 on a machine without IPv6. `0.0.0.0` also falls back to
+/// IPv4 if another process holds the port for IPv6 only.
 pub fn bind(
     address: SocketAddr,
     settings: &ListenSettings,
@@ -36,7 +37,8 @@ pub fn bind(
     let ipv4 = || bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()));
     match bind(wide) {
         Err(_) if wide != address => {
-            // The second attempt keeps IPv6 if the holder of both families has just exited.
+            // Test whether the port is free for IPv4. If it is, a process that held both families
+            // may have just exited, so try both families once more before settling for IPv4.
             drop(ipv4()?);
             bind(wide).or_else(|_| ipv4())
         }
@@ -65,8 +67,9 @@ pub fn is_address_missing(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(FAMILY_NOT_SUPPORTED)
 }
 
-/// Binds and releases each address of a URL, and returns the reason why core could not listen
-/// there. `localhost` has two addresses, of which one may be missing.
+/// Returns the error that would keep core from listening on the addresses of one URL, by binding
+/// and releasing each. `localhost` has two addresses, and it is enough if the machine has one of
+/// them.
 pub fn obstacle(addresses: Vec<SocketAddr>, settings: &ListenSettings) -> Option<io::Error> {
     let mut missing = None;
     let mut is_free = false;

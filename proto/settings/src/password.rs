@@ -5,7 +5,8 @@ use std::io::Read;
 
 use crate::{PASSWORD_BYTES_MAX, Password, Secret};
 
-/// The error says why the file cannot be used.
+/// Returns the password, reading it from its file if necessary. The error says why the file cannot
+/// be used.
 pub fn password_text(password: &Password) -> Result<Secret, String> {
     match password {
         Password::Text(text) => Ok(text.clone()),
@@ -16,6 +17,7 @@ pub fn password_text(password: &Password) -> Result<Secret, String> {
 /// Reads a password to the end of `source`. Line breaks at its end are not part of it.
 pub fn read_password(source: impl Read) -> Result<Secret, String> {
     let mut bytes = Vec::new();
+    // The limit leaves room for trailing line breaks, and ends the read of an endless source.
     let most = 2 * PASSWORD_BYTES_MAX as u64;
     source.take(most).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
     let text = str::from_utf8(&bytes).map_err(|_invalid| match bytes[..] {
@@ -34,7 +36,8 @@ pub fn read_password(source: impl Read) -> Result<Secret, String> {
 /// as it is, because clients may read the same file.
 pub fn invisible_in_password(password: &Secret) -> Option<String> {
     let text = password.expose();
-    // After a letter, a combining mark is visible, and is not escaped.
+    // `escape_debug` escapes unprintable characters, but also a combining mark at the start of a
+    // string. The leading `a` prevents the latter, because a combining mark is visible.
     let is_invisible = |letter: &char| {
         let is_variation_selector = ('\u{fe00}'..='\u{fe0f}').contains(letter);
         is_variation_selector

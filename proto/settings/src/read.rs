@@ -1,4 +1,8 @@
-//! From the flags, the variables and the files of a process to settings, or to every error in them.
+//! Reads the flags, the environment variables and the files of a process, and produces the settings
+//! together with all errors and warnings. [`Input::review`] is the entry point.
+//!
+//! "The table" is [`TABLE`], which lists every `METASTORE_` variable. etcd's flags, `ETCD_`
+//! variables and YAML keys are other spellings of those variables.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -27,7 +31,8 @@ use super::variable::Variable;
 /// Settings, errors and warnings of an environment.
 #[derive(Debug)]
 pub struct Review {
-    /// The effective settings, if there is no error. An invalid variable has its default here.
+    /// The effective settings. Each invalid variable is replaced by its default, so a program must
+    /// not run with these unless `errors` is empty.
     pub settings: Settings,
     pub errors: Vec<ConfigError>,
     pub warnings: Vec<Warning>,
@@ -47,7 +52,8 @@ pub struct Input {
     pub flags: Vec<OsString>,
     /// The process environment.
     pub vars: Vec<(OsString, OsString)>,
-    /// Replaces the file of METASTORE_ENV_FILE: the variables that the sidecar sends to core.
+    /// If set, these names and values are used instead of the settings file. The sidecar sends them
+    /// to core for a reload.
     pub lines: Option<Vec<(String, String)>>,
 }
 
@@ -68,7 +74,7 @@ impl Input {
         let flags =
             (!self.flags.is_empty()).then(|| flags::read(&self.flags, &mut environment.findings));
         let variables = environment.take_etcd_variables();
-        let mut known = environment.known();
+        let mut known = environment.classify_variables();
         let Environment { findings, file: Lines { refused, lacks_data_dir, .. }, .. } =
             &mut environment;
         let mut wal_dir = None;
@@ -125,8 +131,8 @@ fn fields_of(known: &Known) -> Fields {
 /// The value and the source of each given variable; the value is `None` if it is not UTF-8.
 type AllGiven = BTreeMap<String, (Option<String>, ValueSource)>;
 
-/// The variables that each release of the chart sets.
-const OF_THE_CHART: [&str; 4] = [
+/// Every release of the Helm chart sets these variables, so together they identify one of its pods.
+const CHART_VARIABLES: [&str; 4] = [
     "METASTORE_ADMIN_SOCKET",
     DATA_DIR,
     "METASTORE_LISTEN_CLIENT_URLS",
@@ -139,6 +145,7 @@ struct Environment {
     given: AllGiven,
     file: Lines,
     findings: Findings,
+    /// Findings that become errors if core would create an empty store.
     suspicious: Vec<Finding>,
     is_in_kubernetes: bool,
 }
@@ -153,7 +160,8 @@ impl Environment {
             if let Some(finding) = suspects::of_spelling(&name) {
                 environment.suspicious.push(finding);
             }
-            // The cause is a shell variable that is not set, or an empty key of a Secret.
+            // An empty password usually comes from an unset shell variable, or an empty key in a
+            // Secret.
             if text.is_empty() && is_secret(&name) {
                 let reason = "it is empty, so it does not turn auth on";
                 let remedy = "give it a password, or remove it";
@@ -170,20 +178,25 @@ impl Environment {
         }
     }
 
-    /// The chart translates the `ETCD_` variables that it sees, and its pods never read one. Those
-    /// in a ConfigMap or a Secret were written for another chart, with its paths and its members.
+    /// Whether this process runs in a pod of metastore's Helm chart. Such a pod ignores `ETCD_`
+    /// variables. The chart has already translated those in its values. Any others come from a
+    /// ConfigMap or a Secret that was written for another chart, with that chart's paths and
+    /// members.
     fn is_pod_of_the_chart(&self) -> bool {
         let is_set = |name: &str| self.given.contains_key(name);
         is_set("METASTORE_STATEFUL_SET")
-            || (self.is_in_kubernetes && OF_THE_CHART.into_iter().all(is_set))
+            || (self.is_in_kubernetes && CHART_VARIABLES.into_iter().all(is_set))
     }
 
-    /// Takes the variables that are settings of etcd out of the given ones.
+    /// Removes the `ETCD_` variables that correspond to etcd's flags from `given`, and returns
+    /// them.
     fn take_etcd_variables(&mut self) -> Vec<Entry> {
         if self.is_pod_of_the_chart() {
             return Vec::new();
         }
         let mut entries = Vec::new();
+        // The closure returns `false`, and so removes the variable, for each entry that it
+        // collects.
         self.given.retain(|name, (text, source)| {
             let Some(flag) = Flag::of_etcd_variable(name) else { return true };
             let written = Written::named(name.clone());
@@ -197,21 +210,22 @@ impl Environment {
         entries
     }
 
-    /// The settings, and what is wrong with them.
+    /// Parses the merged variables in `known`, applies the rules, and collects all findings.
     fn into_review(mut self, known: &Known, way: Way) -> Review {
         let effective = TABLE.iter().map(|row| {
             let default = || Effective::new(row, row.default.to_owned(), ValueSource::Default);
             known.get(row.name).cloned().unwrap_or_else(default)
         });
         let fields = fields_of(known);
-        let mut of_values = Vec::new();
-        let mut settings = Settings::parse(&fields, effective.collect(), way, &mut of_values);
+        let mut value_errors = Vec::new();
+        let mut settings = Settings::parse(&fields, effective.collect(), way, &mut value_errors);
 
-        // An invalid variable has its default here, about which another finding would mislead.
+        // An invalid variable has been replaced by its default. Further findings about it would
+        // describe that default and mislead, so they are suppressed.
         let mut invalid: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
-        invalid.extend(of_values.iter().map(|it| it.variable.clone()));
-        of_values.extend(rules::errors(&fields, &settings, &invalid));
-        invalid.extend(of_values.iter().map(|it| it.variable.clone()));
+        invalid.extend(value_errors.iter().map(|it| it.variable.clone()));
+        value_errors.extend(rules::errors(&fields, &settings, &invalid));
+        invalid.extend(value_errors.iter().map(|it| it.variable.clone()));
         let is_about_valid = |warning: &Warning| {
             !invalid.iter().any(|name| warning.variable == *name || warning.reason.contains(name))
         };
@@ -219,27 +233,29 @@ impl Environment {
         self.suspicious.extend(suspects::of_values(&settings));
         settings.suspects = self.finish_suspects(&settings, is_about_valid);
         settings.suspects.other_data_dir = self.other_data_dir(known);
-        let of_start = self.finish_first_start(&fields, &mut settings, &invalid);
+        let first_start_warnings = self.finish_first_start(&fields, &mut settings, &invalid);
 
-        let harmless: Vec<_> =
-            of_values.extract_if(.., |it| is_unused(&it.variable, &settings)).collect();
-        for error in of_values {
+        let tolerated: Vec<_> = value_errors
+            .extract_if(.., |it| tolerates_invalid_value(&it.variable, &settings))
+            .collect();
+        for error in value_errors {
             self.findings.error(|| settings.respelled(error));
         }
         let (errors, mut warnings) = self.findings.finish();
 
         warnings.extend(settings.suspects.findings.iter().cloned());
-        warnings.extend(of_start);
+        warnings.extend(first_start_warnings);
         let advice = advice::warnings(&fields, &settings).into_iter().filter(is_about_valid);
         let without_effect =
             |it: ConfigError| Warning { reason: it.reason + ", so it has no effect", ..it };
-        let others = advice.chain(harmless.into_iter().map(without_effect));
+        let others = advice.chain(tolerated.into_iter().map(without_effect));
         warnings.extend(others.map(|warning| settings.respelled(warning)));
         Review { settings, errors, warnings }
     }
 
-    /// Records in the settings what stops only a member without data. Returns all of it as
-    /// warnings, with those about the name and the token.
+    /// Records in `settings.suspects` the findings that stop only a first start. Returns the same
+    /// findings as warnings, followed by any warnings about the member's name and the cluster
+    /// token.
     fn finish_first_start(
         &mut self,
         fields: &Fields,
@@ -268,6 +284,8 @@ impl Environment {
         warnings.into_iter().chain(of_name).chain(of_token).collect()
     }
 
+    /// Collects the signs that the data directory may not be the intended one. `check/stores.rs`
+    /// later compares them with the disk.
     fn finish_suspects(
         &mut self,
         settings: &Settings,
@@ -275,8 +293,8 @@ impl Environment {
     ) -> Suspects {
         let data_dir = settings.effective.iter().find(|it| it.variable.name == DATA_DIR);
         let source = data_dir.map_or(ValueSource::Default, |it| it.source);
-        let has_own = source.is_given() || source == ValueSource::Installation;
-        let lack = if has_own { None } else { self.file.lacks_data_dir.take() };
+        let is_data_dir_set = source.is_given() || source == ValueSource::Installation;
+        let lack = if is_data_dir_set { None } else { self.file.lacks_data_dir.take() };
         let findings = self.suspicious.drain(..).chain(lack).filter(is_about_valid).collect();
 
         let is_in_file =
@@ -286,6 +304,7 @@ impl Environment {
             return Suspects { findings, ..Suspects::default() };
         }
 
+        // An older release may have read another directory from the same settings file.
         let legacy = match self.file.legacy_data_dir.as_deref() {
             Some(text) if source != ValueSource::Process => {
                 Some(PathBuf::from(if text.is_empty() { own_default() } else { text }))
@@ -297,26 +316,29 @@ impl Environment {
         Suspects { findings, legacy_data_dir, is_data_dir_unknown, ..Suspects::default() }
     }
 
-    /// Where the store is if settings that older releases ignore were added, or if the last of
-    /// etcd's settings was removed. `None` where the operator has chosen the directory knowingly.
+    /// Returns the directory in which the store would be if the data directory has changed by
+    /// accident. That happens when an upgrade gives effect to settings that older releases ignored,
+    /// or when the last of etcd's settings is removed. Returns `None` if the operator has chosen
+    /// the directory knowingly.
     fn other_data_dir(&self, known: &Known) -> Option<PathBuf> {
         let source = |name| known.get(name).map_or(ValueSource::Default, |it| it.source);
         let installed = known.get(DEFAULT_DATA_DIR).map(Effective::text);
-        let own = self.given.get(DATA_DIR).map(|(_, source)| *source);
+        let data_dir_source = self.given.get(DATA_DIR).map(|(_, source)| *source);
         let path = match source(DATA_DIR) {
             ValueSource::Default => return Some(defaults::data_dir(known).into()),
-            // Older releases refuse flags.
+            // Older releases refuse flags, so a flag cannot be left over from one of them.
             ValueSource::Flag | ValueSource::Installation => None,
             ValueSource::ConfigFile if source(CONFIG_FILE) == ValueSource::Flag => None,
-            // In an older image, the image's variable overrides the settings file.
-            _ if own == Some(ValueSource::File) => installed,
-            _ if own.is_some() => None,
+            // In an older image, the image's directory overrode the one in the settings file.
+            _ if data_dir_source == Some(ValueSource::File) => installed,
+            _ if data_dir_source.is_some() => None,
             _ => installed.or(Some(own_default())),
         };
         path.map(PathBuf::from)
     }
 
-    fn known(&mut self) -> Known {
+    /// Returns the given variables that are in the table, and reports all other given variables.
+    fn classify_variables(&mut self) -> Known {
         let mut known = Known::new();
         let is_pod = self.is_pod_of_the_chart();
         let Self { given, findings, suspicious, .. } = self;
@@ -338,7 +360,7 @@ impl Environment {
                     }
                     let text = text.as_deref().unwrap_or_default();
                     let is_set = |name: &str| given.contains_key(name);
-                    let unsafe_to_drop = unknown::other_store(name, text, is_set)
+                    let unsafe_to_drop = unknown::unread_cluster(name, text, is_set)
                         .or_else(|| unknown::unread_password(name, is_set))
                         .or_else(|| unknown::unread_tls(name, text, has_peers, is_set));
                     let verdict = match unsafe_to_drop {
@@ -349,7 +371,7 @@ impl Environment {
                         Verdict::Silence => {}
                         Verdict::Warning(warning) => findings.warning(warning),
                         Verdict::Discovery(finding) => findings.of_discovery.push(finding),
-                        // Pods of older releases start with these.
+                        // Pods of older releases start with these set, so an upgrade only warns.
                         Verdict::ConfigError(error)
                             if is_pod
                                 && ["ETCD_PROXY", "ETCD_START_FROM_SNAPSHOT"]
@@ -366,9 +388,9 @@ impl Environment {
     }
 }
 
-/// Whether etcd, or a released version, starts with any value of this variable. A wrong value is
-/// then only a warning.
-fn is_unused(variable: &str, settings: &Settings) -> bool {
+/// Whether an invalid value in this variable causes only a warning. That is the case where etcd, or
+/// an earlier release of metastore, starts with any value.
+fn tolerates_invalid_value(variable: &str, settings: &Settings) -> bool {
     match variable {
         "METASTORE_METRICS" => true,
         "METASTORE_LISTEN_PEER_URLS" => !settings.expects_peers(),
@@ -405,7 +427,7 @@ fn is_secret(name: &str) -> bool {
     row.is_some_and(Variable::is_secret)
 }
 
-/// The data directory of a program that is told nothing.
+/// metastore's default data directory.
 fn own_default() -> &'static str {
     Variable::find(DATA_DIR).map_or("", |row| row.default)
 }

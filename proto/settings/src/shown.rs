@@ -9,12 +9,12 @@ use super::variable::{Kind, Variable};
 /// What is printed in place of a secret.
 pub(crate) const HIDDEN: &str = "<hidden>";
 
-/// The text with control characters and other invisible ones escaped as in Rust: `\u{1b}`. A line
-/// stays one line.
+/// Escapes control characters and other invisible characters as Rust does (`\u{1b}`), so that the
+/// text stays on one line and cannot send commands to a terminal.
 pub fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
-        if shows(letter) {
+        if is_printable(letter) {
             shown.push(letter);
         } else {
             shown.extend(letter.escape_debug());
@@ -23,16 +23,16 @@ pub fn harmless(text: &str) -> String {
     shown
 }
 
-/// A JSON document with the same values, in which invisible characters are escaped as JSON allows
-/// it: `\u009b`.
+/// Escapes the invisible characters in a JSON document with JSON's own syntax (`\u009b`), so that
+/// the document still has the same values.
 pub fn harmless_json(document: &str) -> String {
     let mut shown = String::with_capacity(document.len());
     for letter in document.chars() {
         match letter {
-            // JSON allows these only between texts.
+            // In valid JSON, these three occur unescaped only as whitespace outside strings.
             '\n' => shown.push('\n'),
             '\r' | '\t' => shown.push(' '),
-            letter if shows(letter) => shown.push(letter),
+            letter if is_printable(letter) => shown.push(letter),
             letter => {
                 for unit in letter.encode_utf16(&mut [0; 2]) {
                     shown.push_str(&format!("\\u{unit:04x}"));
@@ -44,7 +44,7 @@ pub fn harmless_json(document: &str) -> String {
 }
 
 /// Whether a character is visible, and controls nothing.
-fn shows(letter: char) -> bool {
+fn is_printable(letter: char) -> bool {
     matches!(letter, '"' | '\'' | '\\') || letter.escape_debug().len() == 1
 }
 
@@ -73,9 +73,11 @@ pub(super) fn shortened(text: &str) -> String {
     }
 }
 
-/// The text of a variable without the users, passwords and queries of its URLs, as
-/// `http://…@host:2379`. A URL may be malformed, or in a variable that takes none: so all before
-/// the last `@` is left out, unless the `@` is known to be part of a name.
+/// Returns a variable's value with anything removed that may be a credential. A URL loses its user,
+/// password and query, as in `http://…@host:2379`.
+///
+/// The URL may be malformed, or in a variable that expects no URL. Everything before the last `@`
+/// is therefore omitted, unless the `@` is known to be part of a name.
 pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     let has_only_names =
         |members: Vec<(String, String)>| members.iter().all(|(name, _)| !name.contains(':'));
@@ -83,7 +85,7 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     if let Some((before, _)) = text.split_once("_PASSWORD=") {
         return format!("{}_PASSWORD={HIDDEN}", without_users(variable, before));
     }
-    // A private key of age, in place of a public key or of a path.
+    // An `age` private key may have been pasted where a public key or a path belongs.
     if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
         return HIDDEN.to_owned();
     }
@@ -101,19 +103,21 @@ pub(super) fn without_users(variable: &Variable, text: &str) -> String {
     }
 }
 
-/// Whether an item of a list of clients is no part of a URL. A name may have any letter, as in
-/// `user:alice@example.com`.
+/// Whether an item in a list of rate-limit exemptions cannot be part of a URL. A user name may
+/// contain any character, as in `user:alice@example.com`.
 fn has_no_url(item: &str) -> bool {
     let is_name = ["user:", "cn:"].into_iter().any(|kind| item.trim_start().starts_with(kind));
     is_name || !(item.contains(['@', '?']) || item.contains("://"))
 }
 
-/// The same for a name or a path, in which an `@` is usual. It counts only behind a colon.
+/// Like [`without_users`], for a name or a path, where an `@` is common. The text is redacted only
+/// if it contains `://`, or a colon before an `@`.
 pub(super) fn without_url_users(text: &str) -> String {
     let has_password = text.rsplit_once('@').is_some_and(|(before, _)| before.contains(':'));
     if has_password || text.contains("://") { without_secrets(text) } else { text.to_owned() }
 }
 
+/// Omits everything between the scheme and the last `@`, and a query that contains `=`.
 fn without_secrets(text: &str) -> String {
     let text = match text.rsplit_once('@') {
         Some((before, after)) => format!("{}…@{after}", scheme(before)),

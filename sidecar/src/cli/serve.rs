@@ -22,7 +22,7 @@ pub fn execute() -> ExitCode {
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !errors.is_empty() {
         // In a pod core does not start after this, and so cannot name a store that is elsewhere.
-        errors.extend(metastore_settings::wrong_store(&settings));
+        errors.extend(metastore_settings::data_dir_errors(&settings));
         return refuse_settings(settings.log.format, &errors);
     }
     serve(settings, warnings, verbosity)

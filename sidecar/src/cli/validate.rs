@@ -14,10 +14,10 @@ pub fn execute(explain: bool, format: Format) -> ExitCode {
     let mut review = environment::review(None);
     let Review { settings, errors, warnings } = &mut review;
     if errors.is_empty() {
-        errors.extend(metastore_settings::refused_by_directory(settings));
+        errors.extend(metastore_settings::predict_directory_error(settings));
     }
     errors.extend(metastore_settings::sidecar_conflict(settings));
-    errors.extend(metastore_settings::other_address(settings, Duration::ZERO));
+    errors.extend(metastore_settings::peer_address_mismatch(settings, Duration::ZERO));
     warnings.extend(endpoint::warnings(settings));
     warnings.extend(metastore_settings::unit_warnings(settings, Process::Sidecar));
     let report = runtime.block_on(report::report(review));

@@ -1,7 +1,7 @@
-//! Whether core can run on this machine, as far as the sidecar's container shows it.
+//! Checks whether core can run on this machine: its data directory, admin socket and ports.
 //!
-//! The containers of a pod share volumes and network. Core itself checks what its container has
-//! alone: memory, processors and open files.
+//! The containers of a pod share volumes and the network, so the sidecar can check those. Core
+//! itself checks the resources of its own container: memory, processors and open files.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use metastore_backups::Repository;
 use metastore_messages::data_dir;
 use metastore_messages::words::bytes;
 use metastore_settings::listen;
-use metastore_settings::{DEFAULT_QUOTA, Finding, Settings, wrong_store};
+use metastore_settings::{DEFAULT_QUOTA, Finding, Settings, data_dir_errors};
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ const DATA: &str = "METASTORE_DATA_DIR";
 const SOCKET: &str = "METASTORE_ADMIN_SOCKET";
 pub(super) const QUOTA: &str = "METASTORE_QUOTA_BACKEND_BYTES";
 
-/// A file system that does not answer within this time hangs.
+/// A file system that does not answer within this time is reported as hung.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default)]
@@ -32,47 +32,53 @@ pub struct Machine {
     /// Why core cannot start.
     pub errors: Vec<Finding>,
     pub warnings: Vec<Finding>,
-    /// The quota in bytes if the settings have none; `None`: the volume cannot be measured.
+    /// The quota in bytes that applies if none is set; `None` if the volume cannot be measured.
     pub default_quota: Option<u64>,
 }
 
-/// Returns within the deadline, also when a file system hangs. The runtime must not wait for its
-/// blocking threads at its end.
+/// Runs all checks, and returns within the deadline even if a file system hangs. A blocking thread
+/// then stays stuck, so the caller's runtime must not wait for such threads when it shuts down.
 pub async fn check(settings: &Settings) -> Machine {
     let copy = settings.clone();
-    let looking = timeout(DEADLINE, spawn_blocking(move || files(&copy)));
+    let looking = timeout(DEADLINE, spawn_blocking(move || check_files(&copy)));
     let mut machine = looking.await.ok().and_then(Result::ok).unwrap_or_else(|| {
         let reason = "its file system has not answered for 5s";
         let warning = settings.finding(DATA, reason, "check the volume: core may hang as well");
         Machine { warnings: vec![warning], ..Machine::default() }
     });
-    machine.errors.extend(ports(settings));
+    machine.errors.extend(check_ports(settings));
     machine
 }
 
-fn files(settings: &Settings) -> Machine {
+/// Runs the checks that access the file system, and may therefore block.
+fn check_files(settings: &Settings) -> Machine {
     let data = &settings.member.data_dir;
-    // The sidecar logs an error of the measurement while it runs.
+    // A failed measurement is ignored here, because the running sidecar logs it.
     let volume = measure(data).ok();
     let total = volume.map(|volume| volume.bytes.total);
-    let of_data = unusable(data, DATA, settings)
-        .or_else(|| without_space(total, settings))
-        .or_else(|| of_another_program(data, settings));
+    let data_error = check_writable(data, DATA, settings)
+        .or_else(|| check_volume_size(total, settings))
+        .or_else(|| check_foreign_data(data, settings));
     let share =
         volume.map(|volume| volume.share(None, settings.store.disk_capacity_bytes).bytes.total);
     Machine {
-        errors: wrong_store(settings).into_iter().chain(of_data).chain(socket(settings)).collect(),
-        warnings: volatile(data, settings)
+        errors: data_dir_errors(settings)
             .into_iter()
-            .chain(large_quota(total, settings))
-            .chain(backups(settings))
+            .chain(data_error)
+            .chain(check_socket(settings))
+            .collect(),
+        warnings: check_persistence(data, settings)
+            .into_iter()
+            .chain(check_quota_fits(total, settings))
+            .chain(check_backup_location(settings))
             .collect(),
         default_quota: share.filter(|share| *share > 0).map(|share| DEFAULT_QUOTA.bytes_of(share)),
     }
 }
 
-/// Sends no request. A backup that cannot be made is no reason not to start.
-fn backups(settings: &Settings) -> Option<Finding> {
+/// Checks the backup location without sending a request. The result is only a warning, because core
+/// can start without backups.
+fn check_backup_location(settings: &Settings) -> Option<Finding> {
     const URL: &str = "METASTORE_BACKUP_URL";
     let location = settings.backup.url.as_ref()?;
     let Some(directory) = location.directory() else {
@@ -88,20 +94,22 @@ fn backups(settings: &Settings) -> Option<Finding> {
     Some(settings.finding(URL, reason, "mount the directory, and give it to the sidecar's user"))
 }
 
-/// `total`: the bytes of the volume, if they are known.
-fn without_space(total: Option<u64>, settings: &Settings) -> Option<Finding> {
+/// Reports a file system of size 0, such as `/proc`. `total` is the size of the volume, if it is
+/// known.
+fn check_volume_size(total: Option<u64>, settings: &Settings) -> Option<Finding> {
     let reason = "its file system has no space for files";
     (total == Some(0)).then(|| settings.finding(DATA, reason, "set a path on a disk"))
 }
 
 /// Reports another program's data, in the words with which core would refuse it. Reports nothing if
 /// this user may not read the directory.
-fn of_another_program(data: &Path, settings: &Settings) -> Option<Finding> {
+fn check_foreign_data(data: &Path, settings: &Settings) -> Option<Finding> {
     let foreign = data_dir::foreign(data).ok().flatten()?;
     Some(settings.finding(DATA, foreign.reason, foreign.remedy))
 }
 
-fn large_quota(total: Option<u64>, settings: &Settings) -> Option<Finding> {
+fn check_quota_fits(total: Option<u64>, settings: &Settings) -> Option<Finding> {
+    // A negative quota becomes 0, which causes no warning.
     let quota = u64::try_from(settings.store.quota_backend_bytes).unwrap_or_default();
     let total = total?;
     if total == 0 || total >= quota {
@@ -116,13 +124,15 @@ fn large_quota(total: Option<u64>, settings: &Settings) -> Option<Finding> {
 }
 
 /// Why core cannot write to a directory, or create it.
-fn unusable(path: &Path, variable: &str, settings: &Settings) -> Option<Finding> {
+fn check_writable(path: &Path, variable: &str, settings: &Settings) -> Option<Finding> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    // Includes a link without a target, where core cannot create a directory.
+    // Find the nearest ancestor that exists. A dangling symbolic link counts, because core cannot
+    // create a directory in its place.
     let nearest = absolute.ancestors().find(|it| it.symlink_metadata().is_ok())?;
     let is_directory = match fs::metadata(nearest) {
         Ok(metadata) => metadata.is_dir(),
-        // Core may see the target of a link that this user cannot see.
+        // If this user may not follow the link, assume a directory, because core's user may have
+        // access.
         Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
     };
     let shown = nearest.display();
@@ -143,7 +153,7 @@ fn unusable(path: &Path, variable: &str, settings: &Settings) -> Option<Finding>
     })
 }
 
-fn socket(settings: &Settings) -> Option<Finding> {
+fn check_socket(settings: &Settings) -> Option<Finding> {
     let socket = &settings.admin.socket;
     if socket.symlink_metadata().is_ok_and(|found| !found.file_type().is_socket()) {
         let reason = format!("{} is not a socket", socket.display());
@@ -159,11 +169,11 @@ fn socket(settings: &Settings) -> Option<Finding> {
         let remedy = "create it (in a pod: an emptyDir that both containers mount)";
         return Some(settings.finding(SOCKET, reason, remedy));
     }
-    unusable(directory, SOCKET, settings)
+    check_writable(directory, SOCKET, settings)
 }
 
 /// Warns if the data is on tmpfs, ramfs or overlayfs.
-fn volatile(data: &Path, settings: &Settings) -> Option<Finding> {
+fn check_persistence(data: &Path, settings: &Settings) -> Option<Finding> {
     let nearest = data.ancestors().find(|it| it.exists())?;
     let kind = statfs(nearest).ok()?.f_type.cast_unsigned() & 0xffff_ffff;
     // These are the magic numbers of statfs(2) for tmpfs and ramfs, and for overlayfs.
@@ -175,7 +185,7 @@ fn volatile(data: &Path, settings: &Settings) -> Option<Finding> {
     Some(settings.finding(DATA, reason, "mount a volume there"))
 }
 
-fn ports(settings: &Settings) -> impl Iterator<Item = Finding> {
+fn check_ports(settings: &Settings) -> impl Iterator<Item = Finding> {
     settings.listened().filter_map(|(variable, url)| {
         let error = listen::obstacle(url.addresses(), &settings.listen)?;
         let socket = &settings.admin.socket;
@@ -210,7 +220,7 @@ mod tests {
     fn found(dir: &TempDir, data: &str, more: &[(&str, &str)]) -> (Vec<String>, Vec<String>) {
         let data = dir.path().join(data);
         let vars = [&[(DATA, data.to_str().unwrap())], more].concat();
-        let machine = files(&reviewed(&vars).settings);
+        let machine = check_files(&reviewed(&vars).settings);
         let text = |it: &Finding| format!("{}: {}", it.variable, it.reason);
         (machine.errors.iter().map(text).collect(), machine.warnings.iter().map(text).collect())
     }
@@ -262,7 +272,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data = (DATA, dir.path().to_str().unwrap());
         let capacity = ("METASTORE_DISK_CAPACITY_BYTES", "1000000");
-        let quota = |vars: &[(&str, &str)]| files(&reviewed(vars).settings).default_quota;
+        let quota = |vars: &[(&str, &str)]| check_files(&reviewed(vars).settings).default_quota;
         assert_eq!(quota(&[data, capacity]), Some(800_000));
         assert!(quota(&[data]) > Some(800_000));
         assert_eq!(quota(&[(DATA, "/proc/metastore")]), None);

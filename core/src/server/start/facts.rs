@@ -3,7 +3,7 @@
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::{Data, Disk, Pod, Rejoin, ToPromote, Wishes};
 use metastore_messages::data_dir::unconverted;
-use metastore_settings::{ClusterState, Settings, forces_without_data, omitted_peers};
+use metastore_settings::{ClusterState, Settings, force_requires_data, omitted_peers};
 
 use crate::format1;
 use crate::server::cluster::force;
@@ -78,7 +78,7 @@ pub(super) fn wishes(settings: &Settings, lists_others: bool) -> Wishes {
     let promotes = settings.follow.promote.is_some();
     Wishes {
         force: settings.member.force_new_cluster,
-        force_needs_data: forces_without_data(settings),
+        force_needs_data: force_requires_data(settings),
         only_joins: settings.member.initial_cluster_state == ClusterState::Existing || promotes,
         follows: !settings.follow.urls.is_empty(),
         lists_others,

@@ -1,4 +1,8 @@
-//! Settings that matter only until a member has data. As in etcd, they never stop a later start.
+//! Checks the settings that matter only at a member's first start, such as the initial cluster. As
+//! in etcd, a mistake in them is an error for a member without data, and never stops a later start.
+//!
+//! Some of the checks also apply to the first start after a restore, because a restored member
+//! forms its cluster from the same settings.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::channel;
@@ -14,17 +18,20 @@ use crate::value::{ClusterState, urls};
 
 const CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
 const FORCE: &str = "METASTORE_FORCE_NEW_CLUSTER";
-/// For the look-ups of one attempt. A dead name server costs 5 s for each search domain.
+/// The minimum time allowed for DNS look-ups. It is long because an unresponsive name server costs
+/// 5 s for each search domain.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a name that does not resolve is looked up again.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// What the data directory contains.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Contents {
     Empty,
     /// Restored data before its first start, or etcd's data, which is about to be restored.
     Restored,
-    /// Also if this user may not look into the directory: core decides then.
+    /// The data of a member that has started before. A directory that this user may not read also
+    /// counts as this case, so the checks are left to core.
     Member,
 }
 
@@ -40,13 +47,14 @@ fn contents(settings: &Settings) -> Contents {
 
 /// The findings that stop a first start.
 pub(crate) struct Obstacles {
-    /// All of them stop a member without data.
+    /// The findings that stop a member without data.
     pub(crate) all: Vec<Finding>,
-    /// Those of them that also stop restored data.
+    /// The subset that also stops the first start after a restore.
     pub(crate) of_restored: Vec<Finding>,
 }
 
-/// `of_discovery` are about settings for etcd's discovery service.
+/// Collects the mistakes that would stop a first start, without looking at the disk. `of_discovery`
+/// contains the findings about etcd's discovery service, which core does not support.
 pub(crate) fn findings(
     fields: &Fields,
     settings: &Settings,
@@ -55,31 +63,33 @@ pub(crate) fn findings(
     let member = &settings.member;
     let is_advertised = fields.initial_advertise_peer_urls.is_given();
     let advertised = is_advertised.then_some(member.advertise_peer_urls.as_slice());
-    let explained = |finding: Finding| {
+    let with_consequence = |finding: Finding| {
         let reason = format!("{}, which prevents the first start of a member", finding.reason);
         settings.respelled(Finding { reason, ..finding })
     };
 
     let mut all = Vec::new();
     let mut of_restored = Vec::new();
-    if let Err(of_list) = members::listed(fields, &member.name, advertised) {
-        let of_list = explained(*of_list);
-        // Restored data announces the other listed members. Without them it would be a cluster of
-        // one.
+    if let Err(list_error) = members::listed(fields, &member.name, advertised) {
+        let list_error = with_consequence(*list_error);
+        // A restored member takes its peers from this list. If an invalid list of several members
+        // were ignored, the member would form a cluster of one.
         if fields.initial_cluster.text().contains(',') {
-            of_restored.push(of_list.clone());
+            of_restored.push(list_error.clone());
         }
-        all.push(of_list);
+        all.push(list_error);
     }
-    all.extend(of_discovery.into_iter().map(explained));
-    if let Some(finding) = own_source(fields, settings) {
-        all.push(explained(finding));
+    all.extend(of_discovery.into_iter().map(with_consequence));
+    if let Some(finding) = follows_itself_finding(fields, settings) {
+        all.push(with_consequence(finding));
     }
     Obstacles { all, of_restored }
 }
 
-fn own_source(fields: &Fields, settings: &Settings) -> Option<Finding> {
-    // The default says nothing about a command that runs beside the source.
+/// Returns a finding if a standby is told to follow one of its own client URLs.
+fn follows_itself_finding(fields: &Fields, settings: &Settings) -> Option<Finding> {
+    // The default listen URL is not compared: a command that runs on the source's host has the same
+    // default as the source, although it does not listen there.
     if !fields.listen_client_urls.is_given() {
         return None;
     }
@@ -89,7 +99,7 @@ fn own_source(fields: &Fields, settings: &Settings) -> Option<Finding> {
     Some(fields.follow.finding(reason, "list the source's URLs"))
 }
 
-/// The findings of [`findings`] that apply to the data directory.
+/// Returns those results of [`findings`] that are errors for the data directory's current contents.
 pub(super) fn errors(settings: &Settings) -> &[ConfigError] {
     match contents(settings) {
         Contents::Empty => &settings.suspects.of_first_start,
@@ -98,12 +108,13 @@ pub(super) fn errors(settings: &Settings) -> &[ConfigError] {
     }
 }
 
-/// The error for a first start whose entry in METASTORE_INITIAL_CLUSTER does not lead to the
-/// advertised peer URLs. A member that may only join is not checked, as in etcd.
+/// Returns an error if, at a first start, this member's entry in METASTORE_INITIAL_CLUSTER and its
+/// advertised peer URLs resolve to different addresses. As in etcd, a member that joins an existing
+/// cluster is not checked.
 ///
-/// Blocks while it resolves names: for at most 30 s, or for `patience` if that is longer. A name
-/// that does not resolve is tried again until `patience` is over.
-pub fn other_address(settings: &Settings, patience: Duration) -> Option<ConfigError> {
+/// This blocks while it resolves names: for at most 30 s, or for `patience` if that is longer. A
+/// name that does not resolve is retried until `patience` has elapsed.
+pub fn peer_address_mismatch(settings: &Settings, patience: Duration) -> Option<ConfigError> {
     let member = &settings.member;
     let listed = member.listed_peer_urls();
     let advertised = member.advertise_peer_urls.as_slice();
@@ -118,7 +129,7 @@ pub fn other_address(settings: &Settings, patience: Duration) -> Option<ConfigEr
 
     let began = Instant::now();
     let why = loop {
-        match are_same(listed, advertised, began + patience.max(LOOKUP_TIMEOUT)) {
+        match resolve_to_same_addresses(listed, advertised, began + patience.max(LOOKUP_TIMEOUT)) {
             Ok(true) => return None,
             Ok(false) => break "these are different addresses".to_owned(),
             Err(why) if began.elapsed() + RETRY >= patience => break why,
@@ -135,15 +146,20 @@ pub fn other_address(settings: &Settings, patience: Duration) -> Option<ConfigEr
     Some(settings.finding(CLUSTER, reason, remedy))
 }
 
-/// Whether each URL of either list leads to one of the other. `Err`: a name does not resolve.
-fn are_same(listed: &[String], advertised: &[String], until: Instant) -> Result<bool, String> {
+/// Whether the lists have the same length, and each URL has a counterpart in the other list that is
+/// equal or resolves to a common address. Fails if a name does not resolve.
+fn resolve_to_same_addresses(
+    listed: &[String],
+    advertised: &[String],
+    until: Instant,
+) -> Result<bool, String> {
     for (these, others) in [(listed, advertised), (advertised, listed)] {
         for url in these.iter().filter(|url| !others.iter().any(|it| it.eq_ignore_ascii_case(url)))
         {
             let mut is_found = false;
-            for other in others.iter().filter(|other| may_be_same(url, other)) {
-                let ours = addresses(url, until)?;
-                let theirs = addresses(other, until)?;
+            for other in others.iter().filter(|other| have_same_scheme_and_port(url, other)) {
+                let ours = resolve(url, until)?;
+                let theirs = resolve(other, until)?;
                 is_found |= ours.iter().any(|address| theirs.contains(address));
             }
             if !is_found {
@@ -154,15 +170,16 @@ fn are_same(listed: &[String], advertised: &[String], until: Instant) -> Result<
     Ok(listed.len() == advertised.len())
 }
 
-/// Whether two TCP URLs differ only in their hosts.
-fn may_be_same(one: &str, other: &str) -> bool {
+/// Whether two TCP URLs have the same scheme and the same port.
+fn have_same_scheme_and_port(one: &str, other: &str) -> bool {
     one.starts_with("http")
         && one.split(':').next() == other.split(':').next()
         && one.rsplit(':').next() == other.rsplit(':').next()
 }
 
-/// A look-up cannot be cancelled, so it runs on a thread that may outlive this call.
-fn addresses(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
+/// Resolves the host of `url`, waiting no later than `until`. A look-up cannot be cancelled, so it
+/// runs on a thread that may outlive this call.
+fn resolve(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
     let authority = urls::authority(url).to_owned();
     let (sender, found) = channel();
     let look_up = move || drop(sender.send(authority.to_socket_addrs().map(Iterator::collect)));
@@ -175,27 +192,35 @@ fn addresses(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
     }
 }
 
-/// Whether METASTORE_FORCE_NEW_CLUSTER must stop a member without data: in a pod, and as a
-/// `METASTORE_` variable of the process beside other members. Elsewhere core ignores the setting,
-/// as etcd does.
-pub fn forces_without_data(settings: &Settings) -> bool {
-    let is_own = settings.effective.iter().any(|setting| {
+/// Whether core must refuse to start with an empty data directory because
+/// METASTORE_FORCE_NEW_CLUSTER is set. This holds in two cases:
+///
+/// * The member is a pod of a StatefulSet.
+/// * The settings name other members, and the setting was given as a `METASTORE_` variable in the
+///   process environment.
+///
+/// In all other cases a member without data ignores the setting, as etcd does.
+pub fn force_requires_data(settings: &Settings) -> bool {
+    let is_process_variable = settings.effective.iter().any(|setting| {
         setting.variable.name == FORCE
             && setting.source == ValueSource::Process
             && setting.written.is_none()
     });
     let has_others = settings.expects_peers() || settings.member.discovery.is_some();
-    settings.member.force_new_cluster > 0 && (settings.pod.is_some() || (is_own && has_others))
+    settings.member.force_new_cluster > 0
+        && (settings.pod.is_some() || (is_process_variable && has_others))
 }
 
-/// The error for data that was restored from the directory of an etcd member, if the settings list
-/// so few members that the others may still serve. METASTORE_FORCE_NEW_CLUSTER overrides it.
+/// Returns an error if the data was restored from the directory of an etcd member, and the settings
+/// list too few of that cluster's members. The omitted members may still run etcd, so two clusters
+/// would accept writes. The operator can override the error with METASTORE_FORCE_NEW_CLUSTER, which
+/// the callers check.
 pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
     let member = &settings.member;
     let (variable, listed, correction) = match &settings.pod {
         Some(pod) if pod.manage_members => return None,
         Some(pod) => ("METASTORE_REPLICAS", pod.replicas as usize, "run as many pods"),
-        // Only a member without data looks the others up.
+        // A member with data does not look up SRV records, so it would start alone.
         None if member.discovery.is_some() => (
             "METASTORE_DISCOVERY_SRV",
             1,
@@ -221,15 +246,16 @@ pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
     Some(settings.finding(variable, reason, remedy))
 }
 
-/// Whether a single member is listed, or fewer than half. Only the numbers are compared, because
-/// the members may move to other hosts.
+/// Whether `listed` is less than 2 or less than half of etcd's `members`. A cluster of one member
+/// always passes. Only the numbers are compared, because the members may move to other hosts.
 fn is_too_few(listed: usize, members: usize) -> bool {
     members > 1 && listed < members.div_ceil(2).max(2)
 }
 
-/// For `validate`: why core would refuse an empty or a restored data directory after it has taken
-/// it. A pod without data decides that together with the other pods.
-pub fn refused_by_directory(settings: &Settings) -> Option<ConfigError> {
+/// For `validate`: predicts the error with which core would refuse an empty or a restored data
+/// directory at its start. There is no prediction for a pod without data, because the outcome
+/// depends on the other pods.
+pub fn predict_directory_error(settings: &Settings) -> Option<ConfigError> {
     let member = &settings.member;
     if contents(settings) == Contents::Restored && member.force_new_cluster == 0 {
         return omitted_peers(settings);
@@ -241,7 +267,7 @@ pub fn refused_by_directory(settings: &Settings) -> Option<ConfigError> {
     if member.data_dir.join(Name::Restoring).exists() {
         let remedy = "run `metastore-core restore` again";
         Some(settings.finding(DATA_DIR, "a restore into it has not finished", remedy))
-    } else if forces_without_data(settings) {
+    } else if force_requires_data(settings) {
         let reason =
             "it makes a member with data leave its cluster, and the data directory is empty";
         Some(settings.finding(FORCE, reason, "mount the volume, or remove the setting"))

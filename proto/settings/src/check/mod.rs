@@ -1,5 +1,6 @@
-//! Rules over the parsed settings: errors, warnings, and guards against starting on the wrong
-//! store.
+//! Checks of the parsed settings: `rules.rs` and `tls.rs` find errors, `advice.rs` and `units.rs`
+//! find warnings, and `first_start.rs`, `suspects.rs` and `stores.rs` keep core from starting with
+//! the wrong data.
 
 pub(super) mod advice;
 pub(super) mod first_start;

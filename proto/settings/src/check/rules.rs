@@ -1,8 +1,8 @@
-//! Rules that concern several variables. A value that breaks one keeps both processes from
-//! starting.
+//! Rules that concern several variables. If the settings break a rule, neither core nor the sidecar
+//! starts.
 //!
-//! A rule is skipped if one of its variables is invalid by itself: its value is only the default
-//! then.
+//! A rule is skipped if one of its variables is already invalid by itself. That variable has been
+//! replaced by its default, so the rule would judge a value that the operator did not write.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,36 +23,51 @@ pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
 type Rule = fn(&Fields, &Settings) -> Vec<ConfigError>;
 
-/// The errors that concern several variables. `known` names the variables that are invalid.
-pub(crate) fn errors(f: &Fields, settings: &Settings, known: &[String]) -> Vec<ConfigError> {
+/// Applies every rule that does not depend on one of the `invalid` variables.
+pub(crate) fn errors(fields: &Fields, settings: &Settings, invalid: &[String]) -> Vec<ConfigError> {
     // The variables that a rule uses, and the rule.
     let rules: [(&[&Field], Rule); 11] = [
-        (&[&f.admin_socket], socket_path),
-        (&[], one_listener_a_file),
-        (&[&f.initial_cluster, &f.initial_advertise_peer_urls], advertised_peers),
-        (&[&f.listen_client_urls, &f.auto_tls, &f.client_cert_auth], tls::client_errors),
-        (&[&f.listen_peer_urls, &f.peer_auto_tls, &f.peer_client_cert_auth], tls::peer_errors),
-        (&[&f.cipher_suites, &f.tls_min_version, &f.tls_max_version], tls::protocol_errors),
+        (&[&fields.admin_socket], socket_path),
+        (&[], distinct_socket_files),
+        (&[&fields.initial_cluster, &fields.initial_advertise_peer_urls], advertised_peers),
         (
-            &[&f.listen_client_urls, &f.sidecar_listen, &f.listen_peer_urls, &f.initial_cluster],
-            one_listener_a_port,
+            &[&fields.listen_client_urls, &fields.auto_tls, &fields.client_cert_auth],
+            tls::client_errors,
         ),
-        (&[&f.heartbeat_interval, &f.election_timeout], pace),
-        (&[&f.ballast_bytes, &f.disk_capacity_bytes], ballast_and_capacity),
-        (&[&f.observe_interval, &f.observation_max_age], observation_age),
-        (&[&f.observation_max_age, &f.liveness_window], liveness_window),
+        (
+            &[&fields.listen_peer_urls, &fields.peer_auto_tls, &fields.peer_client_cert_auth],
+            tls::peer_errors,
+        ),
+        (
+            &[&fields.cipher_suites, &fields.tls_min_version, &fields.tls_max_version],
+            tls::protocol_errors,
+        ),
+        (
+            &[
+                &fields.listen_client_urls,
+                &fields.sidecar_listen,
+                &fields.listen_peer_urls,
+                &fields.initial_cluster,
+            ],
+            distinct_ports,
+        ),
+        (&[&fields.heartbeat_interval, &fields.election_timeout], raft_timeouts),
+        (&[&fields.ballast_bytes, &fields.disk_capacity_bytes], ballast_and_capacity),
+        (&[&fields.observe_interval, &fields.observation_max_age], observation_age),
+        (&[&fields.observation_max_age, &fields.liveness_window], liveness_window),
     ];
-    let is_invalid = |field: &&Field| known.iter().any(|it| it == field.variable.name);
+    let is_invalid = |field: &&Field| invalid.iter().any(|it| it == field.variable.name);
     let applicable = rules.iter().filter(|(used, _)| !used.iter().any(is_invalid));
-    applicable.flat_map(|(_, rule)| rule(f, settings)).collect()
+    applicable.flat_map(|(_, rule)| rule(fields, settings)).collect()
 }
 
 /// A list with the error if `is_error`, and otherwise an empty list.
-fn when(is_error: bool, error: impl FnOnce() -> ConfigError) -> Vec<ConfigError> {
+fn error_if(is_error: bool, error: impl FnOnce() -> ConfigError) -> Vec<ConfigError> {
     if is_error { vec![error()] } else { Vec::new() }
 }
 
-fn pace(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
+/// The election timeout must be at least five heartbeat intervals, and at most 50 s.
+fn raft_timeouts(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let heartbeat = settings.raft.heartbeat_interval;
     let election = settings.raft.election_timeout;
     if heartbeat < Duration::from_millis(1) {
@@ -74,17 +89,21 @@ fn pace(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     Vec::new()
 }
 
-/// The socket in the data directory may have any length: `ShortPath` reaches it.
+/// A configured admin socket must fit in a socket address. The default socket in the data directory
+/// is exempt, because the programs reach it through a shorter alias (`ShortPath`).
 fn socket_path(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let len = settings.admin.socket.as_os_str().as_bytes().len();
-    when(fields.admin_socket.is_given() && len > BYTES_MAX, || {
+    error_if(fields.admin_socket.is_given() && len > BYTES_MAX, || {
         let reason = format!("{len} bytes are too many for the path of a socket");
         fields.admin_socket.finding(reason, format!("write a path of at most {BYTES_MAX} bytes"))
     })
 }
 
-/// The variables with the listen URLs for clients and for metrics.
-fn listened<'f>(fields: &'f Fields, settings: &'f Settings) -> [(&'f Field, &'f [ListenUrl]); 3] {
+/// Pairs each variable that lists client or metrics listen URLs with its parsed URLs.
+fn listen_variables<'f>(
+    fields: &'f Fields,
+    settings: &'f Settings,
+) -> [(&'f Field, &'f [ListenUrl]); 3] {
     let listen = &settings.listen;
     [
         (&fields.listen_client_urls, &listen.client_urls),
@@ -93,10 +112,11 @@ fn listened<'f>(fields: &'f Fields, settings: &'f Settings) -> [(&'f Field, &'f 
     ]
 }
 
-fn one_listener_a_file(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
+/// Two variables must not name the same Unix socket.
+fn distinct_socket_files(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let mut owners = BTreeMap::from([(settings.admin.socket.as_path(), &fields.admin_socket)]);
     let mut found = Vec::new();
-    for (field, urls) in listened(fields, settings) {
+    for (field, urls) in listen_variables(fields, settings) {
         for path in urls.iter().filter_map(ListenUrl::socket_path) {
             let owner = owners.entry(path).or_insert(field).variable.name;
             if owner != field.variable.name {
@@ -108,8 +128,9 @@ fn one_listener_a_file(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
     found
 }
 
-/// Other members must be able to connect to this one. A wildcard address is only a warning, because
-/// it works between members on one host.
+/// In a cluster, an advertised peer URL must not have port 0, because other members could not
+/// connect to it. A wildcard address causes only a warning elsewhere, because it works between
+/// members on one host.
 fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     if settings.member.cluster.len() == 1 {
         return Vec::new();
@@ -125,14 +146,16 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
 
 /// Two variables must not claim one port. The URLs of a single variable may overlap. The sidecar's
 /// default address does not count, because core may run alone: see [`sidecar_conflict`].
-fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
-    let of_urls = |urls: &[ListenUrl]| -> Vec<(String, SocketAddr)> {
+fn distinct_ports(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
+    let addresses_of = |urls: &[ListenUrl]| -> Vec<(String, SocketAddr)> {
         let each = |url: &ListenUrl| {
             url.addresses().into_iter().map(|it| (url.text.clone(), it)).collect::<Vec<_>>()
         };
         urls.iter().flat_map(each).collect()
     };
-    let mut all = listened(fields, settings).map(|(field, urls)| (field, of_urls(urls))).to_vec();
+    let mut all = listen_variables(fields, settings)
+        .map(|(field, urls)| (field, addresses_of(urls)))
+        .to_vec();
     if fields.sidecar_listen.is_given() {
         let address = settings.sidecar.listen;
         all.push((&fields.sidecar_listen, vec![(address.to_string(), address)]));
@@ -140,9 +163,10 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
     if settings.expects_peers() {
         let given = &fields.listen_peer_urls;
         let field = if given.is_given() { given } else { &fields.initial_cluster };
-        all.push((field, of_urls(&settings.listen.peer_urls)));
+        all.push((field, addresses_of(&settings.listen.peer_urls)));
     }
 
+    // Compares the variable at index `at` with those before it, so each conflict is reported once.
     let conflict = |at: usize| {
         let (field, later) = all.get(at)?;
         all.iter().take(at).find_map(|(owner, earlier)| {
@@ -156,7 +180,8 @@ fn one_listener_a_port(fields: &Fields, settings: &Settings) -> Vec<ConfigError>
     (0..all.len()).filter_map(conflict).collect()
 }
 
-/// The error for a sidecar whose default address is one of core's. Core itself ignores that.
+/// Returns an error if the sidecar uses its default address and core listens on the same port. Only
+/// the sidecar applies this rule, because core may run without a sidecar.
 pub fn sidecar_conflict(settings: &Settings) -> Option<ConfigError> {
     const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
     let is_given =
@@ -175,15 +200,15 @@ pub fn sidecar_conflict(settings: &Settings) -> Option<ConfigError> {
     Some(settings.finding(LISTEN, reason, "set it to a free address, such as 127.0.0.1:2390"))
 }
 
-/// Whether only one of the two addresses can be bound. `0.0.0.0` does not conflict with an IPv6
-/// address, because it then serves only IPv4.
+/// Whether the two addresses cannot both be bound. `0.0.0.0` does not conflict with an IPv6 address
+/// on the same port, because core then binds it for IPv4 only.
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     covers(a, b) || covers(b, a)
 }
 
 fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let capacity = settings.store.disk_capacity_bytes;
-    when(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
+    error_if(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
         let reason = "not less than METASTORE_DISK_CAPACITY_BYTES: the store has no space";
         fields.ballast_bytes.finding(reason, format!("write less than {}", capacity / 10))
     })
@@ -191,7 +216,7 @@ fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError
 
 fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let interval = settings.sidecar.observe_interval;
-    when(settings.sidecar.health.observation_max_age < interval * 2, || {
+    error_if(settings.sidecar.health.observation_max_age < interval * 2, || {
         let reason = "shorter than twice METASTORE_OBSERVE_INTERVAL: one late response from core would \
                       make it unready";
         let remedy = format!("write at least {}", shown(interval * 2));
@@ -201,7 +226,7 @@ fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
 
 fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let health = &settings.sidecar.health;
-    when(health.liveness_window <= health.observation_max_age, || {
+    error_if(health.liveness_window <= health.observation_max_age, || {
         let reason = "not longer than METASTORE_OBSERVATION_MAX_AGE: an old response would have core \
                       restarted";
         let remedy = format!("write more than {}", shown(health.observation_max_age));

@@ -1,5 +1,11 @@
-//! Keeps core from creating an empty store, or opening another one, when the operator means
-//! an existing store. Compares suspicious settings with the disk, and writes nothing.
+//! Keeps core from creating an empty store, or opening the wrong one, when the operator means an
+//! existing store. The checks compare the settings with the disk, and write nothing.
+//!
+//! A store is *misplaced* if an older release created it in a directory that the operator did not
+//! mean. Those releases took a value in the settings file literally. For the line
+//! `METASTORE_DATA_DIR=/srv/store  # on the SSD`, they created a directory whose name ends with the
+//! comment. This release reads the same line as `/srv/store`, and would create an empty store
+//! there.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -13,75 +19,96 @@ use crate::finding::{ConfigError, Finding};
 use crate::settings::Settings;
 use crate::table::DATA_DIR;
 
-/// The search for a misread directory reads at most 10,000 names of each directory, and 200
-/// directories. It finds nothing beyond them.
+/// The search for a misplaced store reads at most this many entries of each directory.
 const NAMES_MAX: usize = 10_000;
+/// The search gives up after it has examined this many directories.
 const DIRECTORIES_MAX: usize = 200;
 
-/// The reasons not to start that depend on what the data directory has. May wait for the disk.
-pub fn wrong_store(settings: &Settings) -> Vec<ConfigError> {
-    [other_store(settings).as_slice(), first_start::errors(settings)].concat()
+/// Returns the reasons not to start that depend on which directories contain a store. This may
+/// block on the disk.
+pub fn data_dir_errors(settings: &Settings) -> Vec<ConfigError> {
+    [location_errors(settings).as_slice(), first_start::errors(settings)].concat()
 }
 
-fn other_store(settings: &Settings) -> Vec<ConfigError> {
+/// Returns the errors which show that the data directory is not the one that the operator means.
+fn location_errors(settings: &Settings) -> Vec<ConfigError> {
     let suspects = &settings.suspects;
+    // If the working directory is unknown, the empty path makes the searches in it find nothing.
     let working = std::env::current_dir().unwrap_or_default();
     let meant = settings.member.absolute_data_dir();
-    let legacy = suspects.legacy_data_dir.as_ref().map(|path| absolute(path));
-    let legacy = legacy.filter(|path| has_store(path));
+    let legacy_store = find_legacy_store(settings);
     if suspects.is_data_dir_unknown {
-        return match legacy {
-            Some(found) => vec![left_behind(&found, None)],
+        return match legacy_store {
+            Some(found) => vec![misplaced_store_error(&found, None)],
             None => Vec::new(),
         };
     }
 
-    // A user that may not look into the directory leaves the decision to core.
+    // If this user may not read the directory, it does not count as empty. Core checks it again.
     let is_empty = meant.join(Name::Identity).try_exists().is_ok_and(|exists| !exists);
-    let mut misplaced = legacy.filter(|path| !is_same(path, &meant));
+    let mut misplaced = legacy_store.filter(|path| !is_same(path, &meant));
     if misplaced.is_none() && is_empty {
-        misplaced = misread_store(&working, &meant);
-    }
-    let mut errors = Vec::new();
-    if let Some(found) = misplaced {
-        errors.push(left_behind(&found, Some(&meant)));
-    } else if is_empty
-        && let Some(other) = suspects.other_data_dir.as_deref().map(absolute)
-        && has_store(&other)
-    {
-        errors.push(elsewhere(settings, &other, &meant));
-    }
-    if !is_empty {
-        return errors;
+        misplaced = search_misplaced_store(&working, &meant);
     }
 
-    errors.extend(suspects.findings.iter().map(|finding| with_empty_store(finding, &meant)));
-    // The store may be that of the name without its quotes or its comment.
-    let is_named = |it: PathBuf| it.extension().is_some_and(|end| end == "etcd") && has_store(&it);
-    if let Some(finding) = &suspects.of_name
-        && directories(&working).any(is_named)
-    {
-        errors.push(with_empty_store(finding, &meant));
+    let mut errors = Vec::new();
+    if let Some(found) = misplaced {
+        errors.push(misplaced_store_error(&found, Some(&meant)));
+    } else if is_empty && let Some(found) = find_store_at_other_default(settings) {
+        errors.push(other_default_error(settings, &found, &meant));
+    }
+    if is_empty {
+        errors.extend(suspects.findings.iter().map(|finding| empty_store_error(finding, &meant)));
+        errors.extend(suspicious_name_error(settings, &working, &meant));
     }
     errors
 }
 
-/// The error that a suspicious setting becomes if the data directory `meant` is empty.
-fn with_empty_store(finding: &Finding, meant: &Path) -> ConfigError {
-    let reason =
-        format!("{}, and core would create an empty store in {}", finding.reason, shown(meant));
+/// Returns the directory that older releases derive from the current settings file, if that
+/// directory contains a store.
+fn find_legacy_store(settings: &Settings) -> Option<PathBuf> {
+    let directory = absolute(settings.suspects.legacy_data_dir.as_deref()?);
+    has_store(&directory).then_some(directory)
+}
+
+/// The default data directory is `NAME.etcd` with etcd's settings, and usually `./data` without
+/// them. Returns the default that is not in effect, if it contains a store. The operator has then
+/// probably added or removed one of etcd's settings without meaning to change the directory.
+fn find_store_at_other_default(settings: &Settings) -> Option<PathBuf> {
+    let directory = absolute(settings.suspects.other_data_dir.as_deref()?);
+    has_store(&directory).then_some(directory)
+}
+
+/// Stray quotes or a comment in the member's name also change the directory `NAME.etcd`. Returns an
+/// error if the name is suspicious and another `.etcd` directory contains a store, because that
+/// store may belong to the intended name.
+fn suspicious_name_error(settings: &Settings, working: &Path, meant: &Path) -> Option<ConfigError> {
+    let finding = settings.suspects.of_name.as_ref()?;
+    let is_dot_etcd_store =
+        |path: PathBuf| path.extension().is_some_and(|end| end == "etcd") && has_store(&path);
+    directories(working).any(is_dot_etcd_store).then(|| empty_store_error(finding, meant))
+}
+
+/// Turns the warning about a suspicious setting into an error, for the empty directory `meant`.
+fn empty_store_error(finding: &Finding, meant: &Path) -> ConfigError {
+    let reason = format!(
+        "{}, and core would create an empty store in {}",
+        finding.reason,
+        quoted_path(meant)
+    );
     ConfigError { reason, ..finding.clone() }
 }
 
-/// The settings have moved the data directory from `found`, which has a store, to `meant`.
-fn elsewhere(settings: &Settings, found: &Path, meant: &Path) -> ConfigError {
+/// Builds the error for a store in the default directory `found`, while the settings select
+/// `meant`.
+fn other_default_error(settings: &Settings, found: &Path, meant: &Path) -> ConfigError {
     let why = if settings.is_like_etcd() {
         "which core uses without etcd's settings"
     } else {
         "which core uses with etcd's settings"
     };
-    let found = shown(found);
-    let meant = shown(meant);
+    let found = quoted_path(found);
+    let meant = quoted_path(meant);
     let reason =
         format!("core would create an empty store in {meant}, and there is one in {found}, {why}");
     let remedy = format!(
@@ -98,24 +125,27 @@ fn has_store(directory: &Path) -> bool {
     directory.join(Name::Identity).exists()
 }
 
-/// One of the two may be a link to the other.
+/// Whether both paths exist and lead to the same file after symbolic links are resolved.
 pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
-/// A store that was meant to be at `meant`, from a line that has been corrected since.
-fn misread_store(working: &Path, meant: &Path) -> Option<PathBuf> {
+/// Searches for a misplaced store whose line in the settings file has since been corrected, so that
+/// the file no longer reveals the path. The search starts from the directories with a misread name,
+/// such as `store  # on the SSD` or `~`, in the working directory and in the ancestors of `meant`.
+fn search_misplaced_store(working: &Path, meant: &Path) -> Option<PathBuf> {
     let is_misread = |path: &PathBuf| {
         path.file_name().is_some_and(|name| legacy::is_misread(&name.to_string_lossy()))
     };
     let roots = meant.ancestors().filter(|it| *it != working).chain([working]);
-    let mut next: VecDeque<_> =
+    let mut queue: VecDeque<_> =
         roots.flat_map(directories).filter(is_misread).take(DIRECTORIES_MAX).collect();
     for _ in 0..DIRECTORIES_MAX {
-        let path = next.pop_front()?;
+        let path = queue.pop_front()?;
         if !has_store(&path) {
-            // Each slash of the path or of the comment made one more level.
-            next.extend(directories(&path).take(DIRECTORIES_MAX.saturating_sub(next.len())));
+            // The store may be deeper, because every slash in the misread value, even in its
+            // comment, created another level of directories.
+            queue.extend(directories(&path).take(DIRECTORIES_MAX.saturating_sub(queue.len())));
             continue;
         }
         let text = path.strip_prefix(working).unwrap_or(&path).to_string_lossy();
@@ -126,32 +156,40 @@ fn misread_store(working: &Path, meant: &Path) -> Option<PathBuf> {
     None
 }
 
+/// Lists the subdirectories of `parent`. Anything that cannot be read is skipped.
 fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = parent.read_dir().into_iter().flatten().take(NAMES_MAX).flatten();
     entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path())
 }
 
-/// `meant` is `None` if the line that names it is invalid.
-fn left_behind(found: &Path, meant: Option<&Path>) -> ConfigError {
-    let reason =
-        format!("an older release misread the settings, and created a store in {}", shown(found));
-    let keep = format!("to use it where it is, write {DATA_DIR}={}", shown(found));
+/// Builds the error for the misplaced store in `found`. `meant` is the configured data directory,
+/// or `None` if the line that sets it is invalid.
+fn misplaced_store_error(found: &Path, meant: Option<&Path>) -> ConfigError {
+    let reason = format!(
+        "an older release misread the settings, and created a store in {}",
+        quoted_path(found)
+    );
+    let keep = format!("to use it where it is, write {DATA_DIR}={}", quoted_path(found));
     let (reason, remedy) = match meant {
         None => {
             (reason, format!("move it to the directory that you mean, and write that path; {keep}"))
         }
         Some(meant) if has_store(meant) => (
-            format!("{reason}; they mean {}, which has another store", shown(meant)),
+            format!("{reason}; they mean {}, which has another store", quoted_path(meant)),
             format!("{keep}; to use the other one, move the first away"),
         ),
         Some(meant) => (
-            format!("{reason}; they mean {}, where core would create an empty one", shown(meant)),
+            format!(
+                "{reason}; they mean {}, where core would create an empty one",
+                quoted_path(meant)
+            ),
             format!("move the store there; {keep}"),
         ),
     };
     ConfigError::of_name(DATA_DIR, reason, remedy)
 }
 
-fn shown(path: &Path) -> String {
+/// Formats a path for a message: in quotes, and without any credentials.
+fn quoted_path(path: &Path) -> String {
     word(&crate::shown::without_url_users(&path.to_string_lossy()))
 }

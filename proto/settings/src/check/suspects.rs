@@ -1,5 +1,7 @@
-//! Settings that are probably unintended, but that older releases accept. Each is a warning
-//! for a member that has data, and an error where core would create an empty store (`stores.rs`).
+//! Finds settings that are probably unintended, but that older releases accept, such as a data
+//! directory with stray quotes. Such a mistake can point core at the wrong directory. It is a
+//! warning for a member that has data, and `stores.rs` turns it into an error if core would create
+//! an empty store.
 
 use crate::effective::{Effective, ValueSource};
 use crate::file::syntax;
@@ -11,7 +13,8 @@ use crate::variable::Variable;
 
 const NAME: &str = "METASTORE_NAME";
 
-/// A variable that a pod of the chart does not read, and that may say where the data is.
+/// Returns a finding for an `ETCD_` variable that may say where the data is. The caller passes only
+/// variables that are not read, as in a pod of the Helm chart.
 pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
     let remedy = match name {
         "ETCD_DATA_DIR" if !has_data_dir => format!("set {DATA_DIR}"),
@@ -21,7 +24,8 @@ pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
     Some(Finding::of_name(name, UNREAD, remedy))
 }
 
-/// A variable of the process that is one of ours but for its case or its hyphens.
+/// Returns a finding for an environment variable that would be one of ours if it were written in
+/// capitals with underscores, such as `metastore-data-dir`.
 pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
     let ours = Variable::find(&name.to_ascii_uppercase().replace(['-', '.'], "_"))?;
     if name.starts_with(PREFIX) {
@@ -31,15 +35,16 @@ pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
     Some(Finding::of_name(name, reason, format!("set {}", ours.name)))
 }
 
-/// The values that say which store this is. Nothing else would catch a typo in them.
+/// Checks the values that identify the store: the data directory and the names of the members.
+/// Almost any text is valid in them, so no parser would catch a mistake.
 pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
     let member = &settings.member;
     let mut found = Vec::new();
-    if let Some(finding) = of_value(settings, DATA_DIR) {
+    if let Some(finding) = check_value(settings, DATA_DIR) {
         found.push(finding);
     }
     if member.name.contains(is_invisible)
-        && let Some(finding) = of_value(settings, NAME)
+        && let Some(finding) = check_value(settings, NAME)
     {
         found.push(finding);
     }
@@ -51,23 +56,25 @@ pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
     found
 }
 
-/// A suspicious name. It is taken as it is, as in etcd, so this is only a warning.
+/// Returns a warning if the member's name is suspicious. As in etcd, the name is still used
+/// literally.
 pub(crate) fn of_name(settings: &Settings) -> Option<Finding> {
-    // `of_values` reports such a name.
+    // `of_values` already reports a name with an invisible character.
     if settings.member.name.contains(is_invisible) {
         return None;
     }
-    of_value(settings, NAME)
+    check_value(settings, NAME)
 }
 
-/// A suspicious token. Like the name, it causes only a warning.
+/// Returns a warning if the cluster token is suspicious. The token is still used literally.
 pub(crate) fn of_token(settings: &Settings) -> Option<Finding> {
-    of_value(settings, "METASTORE_INITIAL_CLUSTER_TOKEN")
+    check_value(settings, "METASTORE_INITIAL_CLUSTER_TOKEN")
 }
 
-fn of_value(settings: &Settings, name: &str) -> Option<Finding> {
+fn check_value(settings: &Settings, name: &str) -> Option<Finding> {
     let value = settings.effective.iter().find(|it| it.variable.name == name)?;
-    // etcd's default directory would repeat a finding about the name.
+    // etcd's default directory is `NAME.etcd`, so checking it would repeat a finding about the
+    // name.
     if value.source == ValueSource::EtcdDefault {
         return None;
     }
@@ -79,8 +86,9 @@ fn of_value(settings: &Settings, name: &str) -> Option<Finding> {
 fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
     let text = value.text();
     let is_path = value.variable.name == DATA_DIR;
-    // `docker run --env-file` and systemd pass on what the settings file would drop or refuse.
-    let has_syntax = text.starts_with(['"', '\''])
+    // `docker run --env-file` and systemd pass quotes, comments and `$VARIABLE` on literally. The
+    // parser of the settings file would have removed or refused them.
+    let has_shell_syntax = text.starts_with(['"', '\''])
         || syntax::has_expansion(text)
         || syntax::without_comment(text) != text;
     if text.contains(is_invisible) {
@@ -89,7 +97,7 @@ fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
         Some(("nothing is expanded here", "write the whole path, or ./ before such a name"))
     } else if is_path && text.contains("://") {
         Some(("it is a URL", "write the path of a directory"))
-    } else if value.source == ValueSource::Process && has_syntax {
+    } else if value.source == ValueSource::Process && has_shell_syntax {
         Some((
             "it has quotes, a comment or a variable, and they count as a part of the value",
             "write the value alone; if they belong to it, write it in quotes in METASTORE_ENV_FILE",
@@ -99,7 +107,8 @@ fn suspicion(value: &Effective) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// Control characters, and those without width that change the direction or break the line.
+/// Whether this is a control character, or a Unicode character that has no width, changes the
+/// direction of the text, or breaks the line.
 pub(crate) fn is_invisible(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')

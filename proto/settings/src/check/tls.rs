@@ -1,4 +1,7 @@
-//! Rules and warnings about TLS. None opens a file: core does that when it starts.
+//! Finds errors and warnings in the TLS settings of the client port and the peer port. No check
+//! opens a file: core does that when it starts.
+//!
+//! "Auto TLS" means that core generates a self-signed certificate, as with etcd's `--auto-tls`.
 
 use crate::finding::{ConfigError, Finding, Warning};
 use crate::settings::Settings;
@@ -7,18 +10,19 @@ use crate::table::{Field, Fields};
 use crate::value::ciphers::{self, CipherSuite, TlsVersion};
 use crate::value::parse;
 
-/// The variables of one port.
+/// The TLS variables of the client port or the peer port, so that both ports can share the checks.
 struct Port<'f> {
     settings: &'f PortTlsSettings,
+    /// The variable that messages name as the source of the port's URLs.
     urls: &'f Field,
     cert: &'f Field,
     key: &'f Field,
     auto: &'f Field,
     ca: &'f Field,
     cert_auth: &'f Field,
-    /// Whether auto TLS turns `ca` and `restrictions` off.
+    /// Whether `ca` and `restrictions` are ignored. etcd ignores them on a peer port with auto TLS.
     ignores_checks: bool,
-    /// The others that restrict callers by their certificates.
+    /// The variables that further restrict callers: the revocation list and the allowed names.
     restrictions: Vec<&'f Field>,
 }
 
@@ -31,6 +35,7 @@ impl<'f> Port<'f> {
             (&f.listen_metrics_urls, &listen.metrics_urls),
         ];
         let with_tls = sources.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
+        // If the certificate is missing, the error must name the variable that asks for TLS.
         let urls = match with_tls {
             Some((field, _)) if !settings.tls.client.has_certificate() => field,
             _ => &f.listen_client_urls,
@@ -67,7 +72,9 @@ impl<'f> Port<'f> {
         }
     }
 
-    fn lacks_certificate(&self) -> Option<Finding> {
+    /// Returns a finding if the port serves TLS and has no certificate. If a key is set, the
+    /// missing certificate is reported by [`incomplete_pair_error`] instead.
+    fn missing_certificate(&self) -> Option<Finding> {
         let lacks = self.settings.serves_tls && !self.settings.has_certificate();
         if !lacks || self.key.is_given() {
             return None;
@@ -84,7 +91,7 @@ impl<'f> Port<'f> {
 
     fn errors(&self) -> Vec<ConfigError> {
         let mut found = Vec::new();
-        if let Some(error) = half_a_pair(self.cert, self.key) {
+        if let Some(error) = incomplete_pair_error(self.cert, self.key) {
             found.push(error);
         }
         let needs_ca =
@@ -120,13 +127,14 @@ impl<'f> Port<'f> {
             found.push(self.auto.finding(reason, "remove one of the two"));
         }
         if self.settings.serves_tls {
-            found.extend(self.without_own_ca());
+            found.extend(self.missing_ca_warnings());
         }
         found
     }
 
-    /// Warns of settings that ask for certificates, and protect less than they seem to.
-    fn without_own_ca(&self) -> Vec<Warning> {
+    /// Warns of settings that ask for client certificates while no CA is configured. They protect
+    /// less than they seem to.
+    fn missing_ca_warnings(&self) -> Vec<Warning> {
         if self.settings.trusts_system() {
             let reason = "no CA is set, so a client certificate from any of the system's CAs is \
                           accepted, as in etcd";
@@ -150,11 +158,13 @@ fn name(field: &Field) -> &'static str {
     field.variable.name
 }
 
+/// Whether the variable is set to anything other than `false`. This also works for paths and lists.
 fn is_on(field: &Field) -> bool {
     field.is_given() && parse::boolean(field.text()) != Ok(false)
 }
 
-fn half_a_pair(cert: &Field, key: &Field) -> Option<ConfigError> {
+/// Returns an error if only one of a certificate and its key is set.
+fn incomplete_pair_error(cert: &Field, key: &Field) -> Option<ConfigError> {
     let (given, missing) = if cert.is_given() { (cert, key) } else { (key, cert) };
     (given.is_given() && !missing.is_given()).then(|| {
         let reason = format!("it is not set, and {} needs it", name(given));
@@ -167,7 +177,7 @@ pub(super) fn client_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigE
     if !port.settings.serves_tls {
         return Vec::new();
     }
-    port.lacks_certificate().into_iter().chain(port.errors()).collect()
+    port.missing_certificate().into_iter().chain(port.errors()).collect()
 }
 
 pub(super) fn peer_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
@@ -176,12 +186,12 @@ pub(super) fn peer_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     let port = Port::peer(f, settings);
     let mut found = port.errors();
-    if must_listen(f, settings)
-        && let Some(error) = port.lacks_certificate()
+    if requires_peer_listener(f, settings)
+        && let Some(error) = port.missing_certificate()
     {
         found.push(error);
     }
-    if let Some(error) = half_a_pair(&f.peer_client_cert_file, &f.peer_client_key_file) {
+    if let Some(error) = incomplete_pair_error(&f.peer_client_cert_file, &f.peer_client_key_file) {
         found.push(error);
     }
     if f.peer_cert_allowed_cn.is_given() && f.peer_cert_allowed_hostname.is_given() {
@@ -195,11 +205,14 @@ pub(super) fn peer_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
     found
 }
 
-/// A member that is alone opens no peer port, so an advertised `https://` does not stop it.
-fn must_listen(fields: &Fields, settings: &Settings) -> bool {
+/// Whether the peer port needs a certificate now: there are other members, or the listen URLs are
+/// set explicitly. A single member opens no peer port, so an advertised `https://` URL alone causes
+/// only a warning.
+fn requires_peer_listener(fields: &Fields, settings: &Settings) -> bool {
     settings.expects_peers() || fields.listen_peer_urls.is_given()
 }
 
+/// Checks that the TLS versions and the cipher suites are consistent with each other.
 pub(super) fn protocol_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let tls = &settings.tls;
     let is_usable = |suite: &CipherSuite| match suite {
@@ -226,8 +239,8 @@ pub(super) fn warnings(f: &Fields, settings: &Settings) -> Vec<Warning> {
     let peer = Port::peer(f, settings);
     let mut found = Port::client(f, settings).warnings();
     found.extend(peer.warnings());
-    if !must_listen(f, settings)
-        && let Some(warning) = peer.lacks_certificate()
+    if !requires_peer_listener(f, settings)
+        && let Some(warning) = peer.missing_certificate()
     {
         found.push(warning);
     }

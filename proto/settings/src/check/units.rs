@@ -1,6 +1,11 @@
-//! What `validate` says on a host with the package: that it has not checked what the systemd units
-//! would use, and which paths their sandbox takes away. It looks for the units' files, and reads
-//! none of them.
+//! The warnings of `validate` on a host where the package has installed systemd units for core and
+//! the sidecar. There are two kinds:
+//!
+//! * The command ran with other settings or permissions than the units would, so its result may not
+//!   apply to them.
+//! * A setting names a path that the units' sandbox hides, discards or makes read-only.
+//!
+//! This module checks whether the units' files exist, but does not read them.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -15,17 +20,17 @@ use crate::settings::log::LogOutput;
 use crate::table::{DATA_DIR, ENV_FILE};
 use crate::variable::{Kind, Process};
 
-/// The variables of metastore's own units.
+/// The settings file of metastore's own units.
 pub const SETTINGS_FILE: &str = "/etc/default/metastore";
 const CREDENTIALS_FILE: &str = "/etc/default/metastore-backup";
 const STATE_DIRECTORY: &str = "/var/lib/metastore";
-/// Makes etcd's unit run core (docs/deploy/replace.md).
+/// The drop-in that makes `etcd.service` run core instead of etcd (docs/deploy/replace.md).
 pub const ETCD_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
 /// The variables of Debian's unit for etcd.
 const ETCD_SETTINGS_FILE: &str = "/etc/default/etcd";
 const RUN: &str = "sudo systemd-run --pipe --wait --collect";
 
-/// What a program does with a path. Each use includes those before it.
+/// What a program does with a path. The variants are ordered: each one implies the earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Use {
     Read,
@@ -39,7 +44,9 @@ struct Restriction {
     /// The line of the units that causes it, if one does.
     directive: Option<&'static str>,
     directories: &'static [&'static str],
+    /// The weakest use that fails. All stronger uses fail too.
     prevents: Use,
+    /// The beginning of the warning, to which the directory is appended.
     effect: &'static str,
 }
 
@@ -72,7 +79,7 @@ const RESTRICTIONS: [Restriction; 4] = [
 ];
 
 /// A file or a directory that a setting names.
-struct Named {
+struct NamedPath {
     variable: &'static str,
     path: PathBuf,
     used_for: Use,
@@ -83,28 +90,33 @@ pub fn misses_unit_settings(settings: &Settings) -> bool {
     Path::new(SETTINGS_FILE).exists() && !settings.effective.iter().any(|it| it.source.is_given())
 }
 
-/// The warnings for this process, which runs `validate` of `program`. There are none on a host
-/// without the package or the drop-in.
+/// Returns the warnings for a run of `validate` by `program`. There are none on a host without the
+/// package or the drop-in.
 pub fn unit_warnings(settings: &Settings, program: Process) -> Vec<Warning> {
     let has_drop_in = Path::new(ETCD_DROP_IN).exists();
     let mut warnings = Vec::new();
-    if has_drop_in && let Some(warning) = of_etcd_unit(settings) {
+    if has_drop_in && let Some(warning) = etcd_unit_warning(settings) {
         warnings.push(warning);
     }
-    // etcd's arguments without the units' file are for etcd's unit, which has no sandbox.
+    // etcd's settings without metastore's settings file are meant for `etcd.service`, which has no
+    // sandbox.
     let is_for_etcd = settings.is_like_etcd() && !reads_unit_file(settings);
     if !Path::new(SETTINGS_FILE).exists() || (is_for_etcd && has_drop_in) {
         return warnings;
     }
 
     let paths = named_paths(settings);
-    if let Some(reason) = unchecked(settings, program).or_else(|| of_other_user(&paths)) {
-        let remedy = format!("to check what the units use, run `{}`", command(program));
+    if let Some(reason) =
+        why_settings_differ(settings, program).or_else(|| why_permissions_differ(&paths))
+    {
+        let remedy = format!("to check what the units use, run `{}`", validate_command(program));
         warnings.push(Warning::of_name(ENV_FILE, reason, remedy));
     }
     if !is_for_etcd {
-        warnings.extend(["metastore-core", "metastore-sidecar"].into_iter().filter_map(of_drop_in));
-        warnings.extend(paths.iter().filter_map(|named| restricted(settings, named)));
+        warnings.extend(
+            ["metastore-core", "metastore-sidecar"].into_iter().filter_map(drop_in_warning),
+        );
+        warnings.extend(paths.iter().filter_map(|named| sandbox_warning(settings, named)));
     }
     warnings
 }
@@ -114,12 +126,15 @@ fn reads_unit_file(settings: &Settings) -> bool {
     file.is_some_and(|it| is_same(it.text().as_ref(), SETTINGS_FILE.as_ref()))
 }
 
-/// systemd sets this variable, also for the commands in the warnings.
+/// systemd sets `INVOCATION_ID` for every unit, including the `systemd-run` commands that the
+/// warnings suggest.
 fn is_run_by_systemd() -> bool {
     std::env::var_os("INVOCATION_ID").is_some()
 }
 
-fn of_etcd_unit(settings: &Settings) -> Option<Warning> {
+/// Warns that the arguments and variables of `etcd.service` were not checked, unless this command
+/// appears to have been given them.
+fn etcd_unit_warning(settings: &Settings) -> Option<Warning> {
     let is_debian = Path::new(ETCD_SETTINGS_FILE).exists();
     let is_checked = settings.is_like_etcd() && (!is_debian || is_run_by_systemd());
     if is_checked {
@@ -139,7 +154,8 @@ fn of_etcd_unit(settings: &Settings) -> Option<Warning> {
     Some(Warning::of_name("etcd.service", reason, remedy))
 }
 
-fn of_drop_in(unit: &str) -> Option<Warning> {
+/// Warns if `unit` has a drop-in file, which may change its settings.
+fn drop_in_warning(unit: &str) -> Option<Warning> {
     let directory = PathBuf::from(format!("/etc/systemd/system/{unit}.service.d"));
     let mut files = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
     let file = files.find(|it| it.extension().is_some_and(|end| end == "conf"))?;
@@ -149,7 +165,7 @@ fn of_drop_in(unit: &str) -> Option<Warning> {
 }
 
 /// Why the settings of this command may differ from those of the units.
-fn unchecked(settings: &Settings, program: Process) -> Option<String> {
+fn why_settings_differ(settings: &Settings, program: Process) -> Option<String> {
     let overrides = |setting: &&Effective| {
         matches!(setting.source, ValueSource::Process | ValueSource::Flag)
             && setting.variable.name != ENV_FILE
@@ -173,8 +189,8 @@ fn unchecked(settings: &Settings, program: Process) -> Option<String> {
 }
 
 /// Why the permissions of this command may differ from those of the units.
-fn of_other_user(paths: &[Named]) -> Option<String> {
-    // systemd gives this directory to the units' user.
+fn why_permissions_differ(paths: &[NamedPath]) -> Option<String> {
+    // systemd makes the units' user the owner of this directory.
     let state = Path::new(STATE_DIRECTORY);
     if getuid().is_root() {
         let other = paths.iter().find(|it| it.path != state)?.path.display();
@@ -187,7 +203,8 @@ fn of_other_user(paths: &[Named]) -> Option<String> {
     }
 }
 
-fn command(program: Process) -> String {
+/// Returns the shell command that runs `validate` with the user and the settings of the unit.
+fn validate_command(program: Process) -> String {
     let (name, credentials) = match program {
         Process::Core => ("core", String::new()),
         _ => ("sidecar", format!(" --property=EnvironmentFile=-{CREDENTIALS_FILE}")),
@@ -203,8 +220,9 @@ pub fn paths_in(settings: &Settings) -> Vec<PathBuf> {
     named_paths(settings).into_iter().map(|named| named.path).collect()
 }
 
-fn named_paths(settings: &Settings) -> Vec<Named> {
-    let named = |variable, path: &Path, used_for| Named { variable, path: path.into(), used_for };
+fn named_paths(settings: &Settings) -> Vec<NamedPath> {
+    let named =
+        |variable, path: &Path, used_for| NamedPath { variable, path: path.into(), used_for };
     let mut paths = Vec::new();
     for given in settings.effective.iter().filter(|it| it.source.is_given()) {
         let used_for = match given.variable.name {
@@ -235,13 +253,15 @@ fn named_paths(settings: &Settings) -> Vec<Named> {
     paths
 }
 
-fn restricted(settings: &Settings, named: &Named) -> Option<Warning> {
+/// Warns if one of the [`RESTRICTIONS`] prevents the intended use of the path.
+fn sandbox_warning(settings: &Settings, named: &NamedPath) -> Option<Warning> {
     // The working directory of the units is the root.
     let path = Path::new("/").join(&named.path);
     let target = without_links(&path);
     let mut restrictions = RESTRICTIONS.iter().filter(|it| named.used_for >= it.prevents);
     restrictions.find_map(|Restriction { directive, directories, prevents, effect }| {
-        // A link cannot be followed if its directory cannot be read.
+        // The link's own location matters too if the units cannot read it, because they then cannot
+        // follow the link.
         let contains = |directory: &&&str| {
             target.starts_with(directory) || (*prevents == Use::Read && path.starts_with(directory))
         };
@@ -252,7 +272,7 @@ fn restricted(settings: &Settings, named: &Named) -> Option<Warning> {
     })
 }
 
-/// The path with its existing part resolved.
+/// Resolves the symbolic links in the longest prefix of `path` that exists.
 fn without_links(path: &Path) -> PathBuf {
     let resolved = |it: &Path| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?));
     path.ancestors().find_map(resolved).unwrap_or_else(|| path.to_owned())

@@ -4,10 +4,12 @@ use crate::effective::{ValueSource, Written};
 use crate::finding::{ConfigError, Finding};
 use crate::table::flags::Flag;
 
-/// It has no `Debug`, because the text may be a secret.
+/// A flag, an `ETCD_` variable or a YAML key, with its value. It does not implement `Debug`,
+/// because the value may be a secret.
 pub(crate) struct Entry {
     pub(crate) flag: Flag,
-    /// The text, or why it cannot be read. That is an error only if the entry counts.
+    /// The value, or why it cannot be read. The error is reported only if no other source overrides
+    /// this entry.
     pub(crate) text: Result<String, ConfigError>,
     pub(crate) source: ValueSource,
     pub(crate) written: Written,
@@ -21,7 +23,7 @@ impl Entry {
 }
 
 impl Written {
-    /// A finding about what is written there, without its value.
+    /// Builds a finding that names the setting as the operator wrote it, and omits the value.
     pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         let written_as = self.place.is_some().then(|| self.to_string());
         Finding { written_as, ..Finding::of_name(&self.name, reason, remedy) }

@@ -1,5 +1,5 @@
-//! A command line, read as Go's package `flag` reads it. No message has a value or a stray word:
-//! either may be a secret.
+//! Parses a command line as Go's package `flag` does. Messages never quote a value or a stray
+//! argument, because either may be a secret.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -22,7 +22,7 @@ struct Word<'w> {
 }
 
 impl<'w> Word<'w> {
-    /// `None` for a word that is no flag.
+    /// Returns `None` if the argument is not a flag.
     fn parse(word: &'w OsStr) -> Option<Self> {
         let rest = word.as_bytes().strip_prefix(b"-")?;
         let rest = rest.strip_prefix(b"-").unwrap_or(rest);
@@ -34,10 +34,16 @@ impl<'w> Word<'w> {
         Some(Self { name, value: parts.next().map(OsStr::from_bytes) })
     }
 
-    /// Whether `next` is the value. A known flag takes any word, as in Go; for an unknown one that
-    /// is a guess, which saves a second error. Messages show names and most values, so a secret
-    /// must become neither.
-    fn takes(&self, next: &OsStr) -> bool {
+    /// Whether this flag consumes the next argument as its value.
+    ///
+    /// As in Go, a known flag that needs a value consumes any argument. The exception is an
+    /// argument such as `--discovery-password=x`, because messages may print the value that it
+    /// would become.
+    ///
+    /// An unknown flag is assumed to consume an argument that is not a flag, which avoids a second
+    /// error. If its name suggests a secret, it consumes any argument, so that a password that
+    /// begins with a dash is not printed as the name of a flag.
+    fn consumes(&self, next: &OsStr) -> bool {
         let next = Word::parse(next);
         let may_be_value = match Flag::find(&self.name) {
             Some(flag) => {
@@ -53,14 +59,17 @@ impl<'w> Word<'w> {
     }
 }
 
-/// Whether etcd has a flag of this name, which has no dashes in front.
+/// Whether etcd has a flag with this name. `name` has no leading dashes.
 pub fn is_flag(name: &str) -> bool {
     Flag::find(name).is_some()
 }
 
-/// Divides a command line without the program's name into etcd's flags, and the words for the
-/// program's own parser. Without a command all are flags, unless one asks for help or the version.
-/// After a command, `is_setting` decides by the command and the name of a flag.
+/// Splits a command line, without the program's name, into etcd's flags (first) and the arguments
+/// for the program's own parser (second).
+///
+/// If the line begins with a subcommand, `is_setting(subcommand, flag_name)` selects etcd's flags.
+/// Otherwise all arguments are etcd's flags, unless one of them asks for help or the version; only
+/// that request is then returned.
 pub fn divide(
     words: Vec<OsString>,
     is_setting: impl Fn(&str, &str) -> bool,
@@ -69,21 +78,22 @@ pub fn divide(
     if !first.starts_with('-') {
         return split(words, |name| is_setting(&first, name));
     }
-    let question = |name: &str| match name {
+    let help_or_version = |name: &str| match name {
         "h" => Some("-h"),
         "help" => Some("--help"),
         "V" | "version" => Some("--version"),
         _ => None,
     };
-    let (_, others) = split(words.clone(), |name| question(name).is_none());
+    let (_, others) = split(words.clone(), |name| help_or_version(name).is_none());
     let mut others = others.iter().take_while(|word| *word != "--");
-    match others.find_map(|word| question(&Word::parse(word)?.name)) {
-        Some(question) => (Vec::new(), vec![question.into()]),
+    match others.find_map(|word| help_or_version(&Word::parse(word)?.name)) {
+        Some(help_or_version) => (Vec::new(), vec![help_or_version.into()]),
         None => (words, Vec::new()),
     }
 }
 
-/// The flags for whose name `is_setting` holds, with their values, and the other words.
+/// Returns the flags whose names satisfy `is_setting`, with their values, and then all other
+/// arguments.
 fn split(
     words: Vec<OsString>,
     is_setting: impl Fn(&str) -> bool,
@@ -94,7 +104,7 @@ fn split(
     while let Some(word) = words.next() {
         match Word::parse(&word).filter(|it| is_setting(&it.name)) {
             Some(flag) => {
-                let value = words.next_if(|next| flag.takes(next));
+                let value = words.next_if(|next| flag.consumes(next));
                 flags.push(word);
                 if let Some(value) = value {
                     flags.push(value);
@@ -106,24 +116,25 @@ fn split(
     (flags, others)
 }
 
-/// The flags of a command line. Of a flag that is repeated, the last one counts.
+/// Parses etcd's flags, and adds any errors to `findings`. If a flag is repeated, the last value
+/// wins.
 pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut words = words.iter().zip(1..).peekable();
-    let mut has_ended = false;
+    let mut is_after_double_dash = false;
     while let Some((word, number)) = words.next() {
-        if word == "--" && !has_ended {
-            has_ended = true;
+        if word == "--" && !is_after_double_dash {
+            is_after_double_dash = true;
             continue;
         }
-        let parsed = if has_ended { None } else { Word::parse(word) };
+        let parsed = if is_after_double_dash { None } else { Word::parse(word) };
         let Some(word) = parsed else {
-            findings.error(|| stray(word, number, entries.last()));
+            findings.error(|| stray_argument_error(word, number, entries.last()));
             continue;
         };
-        let next = words.next_if(|(next, _)| word.takes(next)).map(|(next, _)| next.as_os_str());
+        let next = words.next_if(|(next, _)| word.consumes(next)).map(|(next, _)| next.as_os_str());
         let Some(flag) = Flag::find(&word.name) else {
-            findings.error(|| unknown(&word.name));
+            findings.error(|| unknown_flag_error(&word.name));
             continue;
         };
 
@@ -140,7 +151,9 @@ pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
     entries
 }
 
-fn stray(word: &OsStr, number: usize, before: Option<&Entry>) -> ConfigError {
+/// Builds the error for an argument that is not a flag. `number` is its position, and `before` is
+/// the last valid flag before it.
+fn stray_argument_error(word: &OsStr, number: usize, before: Option<&Entry>) -> ConfigError {
     let boolean = word.to_str().and_then(|it| parse::boolean(it).ok());
     let remedy = match (before, boolean) {
         (Some(entry), Some(value)) if entry.flag.is_switch => {
@@ -152,7 +165,8 @@ fn stray(word: &OsStr, number: usize, before: Option<&Entry>) -> ConfigError {
     Finding::of_name(format!("argument {number}{after}"), "it is not a valid flag", remedy)
 }
 
-fn unknown(name: &str) -> ConfigError {
+/// Builds the error for an unknown flag, with a suggestion if one is similar.
+fn unknown_flag_error(name: &str) -> ConfigError {
     let first = name.split(char::is_whitespace).next().unwrap_or(name);
     let shown: String = first.chars().take(NAME_MAX).collect();
     let variable = format!("{PREFIX}{}", shown.to_ascii_uppercase().replace('-', "_"));

@@ -1,6 +1,8 @@
-//! Which of etcd's settings count. Among them the precedence is etcd's: a file silences flags and
-//! variables, and a flag with its variable is an error. Beside them, a `METASTORE_` variable
-//! overrides all but a flag.
+//! Merges etcd's flags, `ETCD_` variables and YAML keys with the `METASTORE_` variables.
+//!
+//! Among etcd's sources, etcd's rules apply: a YAML file disables flags and `ETCD_` variables, and
+//! giving a setting both as a flag and as a variable is an error. A `METASTORE_` variable overrides
+//! everything except a flag.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,24 +21,26 @@ pub(crate) struct Merge<'m> {
     pub(crate) findings: &'m mut Findings,
     /// Variables of the table whose value cannot be read.
     pub(crate) refused: &'m mut Vec<&'static str>,
-    /// Why a file seems to have lost its data directory.
+    /// Set if the YAML file is empty, so that it may have lost its `data-dir`.
     pub(crate) lacks_data_dir: &'m mut Option<Finding>,
     /// etcd's `--wal-dir`.
     pub(crate) wal_dir: &'m mut Option<PathBuf>,
 }
 
 impl Merge<'_> {
-    /// Returns the way in which the program was started. `flags` is `None` without a command
-    /// line. `file` reads the YAML file.
+    /// Performs the merge, and returns how the program was configured, which selects its defaults.
+    /// `flags` is `None` if there is no command line. `file` reads the YAML file.
     pub(crate) fn run(
         mut self,
         flags: Option<Vec<Entry>>,
         variables: Vec<Entry>,
         file: impl Fn(&Path) -> io::Result<String>,
     ) -> Way {
-        // A variable without effect must not move the data directory or turn compaction off.
+        // A variable that metastore ignores must not select etcd's defaults, which would move the
+        // data directory and turn compaction off.
         let is_any_read = variables.iter().any(|entry| entry.flag.variable().is_some());
-        // With METASTORE_DATA_DIR our defaults stay: older releases started like that.
+        // If METASTORE_DATA_DIR is set, `ETCD_` variables do not select etcd's defaults either, so
+        // that an installation from an older release keeps its defaults.
         let way = if flags.is_some() {
             Way::Flags
         } else if is_any_read && !self.known.contains_key(DATA_DIR) {
@@ -45,15 +49,16 @@ impl Merge<'_> {
             Way::Own
         };
 
-        let is_path = |entry: &Entry| entry.flag.name == "config-file";
+        let is_config_file = |entry: &Entry| entry.flag.name == "config-file";
         let (paths, entries): (Vec<_>, Vec<_>) =
-            variables.into_iter().chain(flags.into_iter().flatten()).partition(is_path);
-        // The flag is first, and wins without an error, as in etcd.
+            variables.into_iter().chain(flags.into_iter().flatten()).partition(is_config_file);
+        // The reversal adds `--config-file` before `ETCD_CONFIG_FILE`, so the flag wins. As in
+        // etcd, giving both is not an error.
         for entry in paths.into_iter().rev() {
             self.add(entry, way);
         }
-        let Some(named) = self.known.get(CONFIG_FILE).cloned() else {
-            for entry in self.without_conflicts(entries) {
+        let Some(config_file) = self.known.get(CONFIG_FILE).cloned() else {
+            for entry in self.resolve_conflicts(entries) {
                 self.add(entry, way);
             }
             return way;
@@ -61,7 +66,8 @@ impl Merge<'_> {
 
         let is_own = way == Way::Own && self.known.contains_key(DATA_DIR);
         let way = if is_own { Way::Own } else { Way::File };
-        // Bitnami's image reads its own variables beside a file, too.
+        // The file disables all other entries except the root password, which Bitnami's image also
+        // reads when there is a file.
         let (kept, silenced): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|entry| entry.flag.is_of_bitnami());
         for entry in silenced {
@@ -69,17 +75,19 @@ impl Merge<'_> {
             self.findings.warning(entry.written.finding(reason, "move it into the file"));
         }
 
-        let path = Path::new(named.text());
-        let refuse = |reason, remedy: &str| named.finding(reason, remedy);
+        let path = Path::new(config_file.text());
+        let refuse = |reason, remedy: &str| config_file.finding(reason, remedy);
         let keys = yaml::read(path, file(path), refuse, self.findings);
         match &keys {
-            // The file may have meant to set any of them.
+            // The file is invalid, and might have set any variable. All unset variables count as
+            // invalid, so that no further finding is based on their defaults.
             None => {
                 let unknown = TABLE.iter().filter(|row| !self.known.contains_key(row.name));
                 self.refused.extend(unknown.map(|row| row.name));
             }
             Some(keys) if keys.iter().all(Entry::is_blank) => {
-                *self.lacks_data_dir = Some(named.finding("it sets nothing", "set data-dir in it"));
+                *self.lacks_data_dir =
+                    Some(config_file.finding("it sets nothing", "set data-dir in it"));
             }
             Some(keys) => self.warn_of_blank_data_dir(keys),
         }
@@ -89,8 +97,8 @@ impl Merge<'_> {
         way
     }
 
-    /// A template may have lost its value. This is no error, because etcd's sample file has such a
-    /// line.
+    /// Warns of an empty `data-dir` key, which a template may have failed to fill in. It is not an
+    /// error, because etcd's sample file contains such a line.
     fn warn_of_blank_data_dir(&mut self, keys: &[Entry]) {
         let blank = keys.iter().find(|it| it.flag.name == "data-dir" && it.is_blank());
         if let Some(entry) = blank
@@ -101,9 +109,10 @@ impl Merge<'_> {
         }
     }
 
-    /// Drops each variable whose setting is also a flag. That is an error, unless only one of the
-    /// two is spelt as experimental: for etcd they are then different settings.
-    fn without_conflicts(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
+    /// Drops each variable whose setting is also given as a flag, and reports an error for it. If
+    /// only one of the two has the prefix `experimental`, etcd treats them as different settings,
+    /// so this reports only a warning.
+    fn resolve_conflicts(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
         let (flags, mut variables): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|entry| entry.source == ValueSource::Flag);
         let is_experimental =
@@ -124,12 +133,14 @@ impl Merge<'_> {
         variables.into_iter().chain(flags).collect()
     }
 
+    /// Adds the entry to `known`, unless it is blank or overridden. If the setting already has a
+    /// value, only a flag replaces that value.
     fn add(&mut self, entry: Entry, way: Way) {
         if entry.is_blank() {
             return;
         }
-        let Some(row) = entry.flag.variable() else { return self.add_unread(&entry) };
-        let is_rival = |known: &&Effective| {
+        let Some(row) = entry.flag.variable() else { return self.report_unsupported(&entry) };
+        let is_same_setting = |known: &&Effective| {
             if entry.flag.is_of_bitnami() {
                 // The password and its file are one setting.
                 known.variable.name.contains("ROOT_PASSWORD") && known.written.is_none()
@@ -137,24 +148,25 @@ impl Merge<'_> {
                 known.variable == row
             }
         };
-        if let Some(rival) = self.known.values().find(is_rival) {
-            let is_same = entry.text.as_ref().is_ok_and(|text| text == rival.text());
+        if let Some(existing) = self.known.values().find(is_same_setting) {
+            let has_same_value = entry.text.as_ref().is_ok_and(|text| text == existing.text());
             let overridden = |by: &dyn std::fmt::Display| format!("{by} overrides it");
             if entry.source != ValueSource::Flag {
                 let warning =
-                    entry.written.finding(overridden(&rival.name()), "remove one of the two");
-                if !is_same {
+                    entry.written.finding(overridden(&existing.name()), "remove one of the two");
+                if !has_same_value {
                     self.findings.warning(warning);
                 }
                 return;
             }
-            if !is_same && rival.written.is_none() {
+            if !has_same_value && existing.written.is_none() {
                 let reason = overridden(&entry.written);
                 self.findings.warning(Finding::of_name(row.name, reason, "remove one of the two"));
             }
         }
 
-        // Older releases ignore this variable, so it may have been left beside a cluster for long.
+        // Older releases ignore `ETCD_FORCE_NEW_CLUSTER`, so a running cluster may have it set by
+        // mistake. Obeying it after an upgrade would split that cluster.
         if way == Way::Own && entry.flag.name == "force-new-cluster" {
             let reason = format!("beside {DATA_DIR} it has no effect: it would split a cluster");
             let remedy = format!("remove it, or set {}", row.name);
@@ -173,7 +185,7 @@ impl Merge<'_> {
     }
 
     /// Reports a setting that metastore does not have.
-    fn add_unread(&mut self, entry: &Entry) {
+    fn report_unsupported(&mut self, entry: &Entry) {
         let text = entry.text.as_deref().unwrap_or_default();
         if entry.flag.name == "wal-dir" && !text.is_empty() {
             *self.wal_dir = Some(text.into());

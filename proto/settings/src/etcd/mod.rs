@@ -1,5 +1,6 @@
-//! etcd's three ways of configuration: flags, `ETCD_` variables and a YAML file. Each gives a list
-//! of entries, and `merge.rs` decides which of them count. Pure.
+//! Reads etcd's three sources of configuration: flags, `ETCD_` variables and a YAML file. Each
+//! source yields a list of entries, and `merge.rs` decides which entries take effect. Nothing here
+//! does I/O.
 
 pub(super) mod defaults;
 pub(super) mod entry;

@@ -1,17 +1,21 @@
-//! A YAML document as a tree with line numbers. Scalars stay text, so `name: 007` keeps its zeros.
-//! An alias shares the node of its anchor, and counts with that node's whole size.
+//! Parses a YAML document into a tree with line numbers. Scalars stay text, so `name: 007` keeps
+//! its zeros.
+//!
+//! An alias shares the node of its anchor, but counts toward the size limit as if it were a copy.
+//! This keeps a small file with nested aliases from expanding without bound.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, StrInput};
 
-/// The size of a document with its aliases expanded: its text, and [`NODE_BYTES`] for each node.
+/// The size limit of a document with its aliases expanded. The size is the length of all scalars,
+/// plus [`NODE_BYTES`] for each node.
 const BYTES_MAX: usize = 2 << 20;
 const NODE_BYTES: usize = 256;
-/// etcd's own settings have three levels.
+/// The limit on nesting. etcd's own settings need three levels.
 const DEPTH_MAX: usize = 16;
-/// Comments without a space before them. Each costs another pass over the text.
+/// The most comments that [`with_spaced_comments`] repairs. Each one costs a pass over the text.
 const TIGHT_COMMENTS_MAX: usize = 256;
 
 pub(super) struct Node {
@@ -27,7 +31,7 @@ pub(super) enum Value {
     Map(Vec<(Rc<Node>, Rc<Node>)>),
 }
 
-/// Why a text is no document.
+/// Why a text is not an acceptable YAML document.
 pub(super) struct Malformed {
     pub(super) line: usize,
     pub(super) reason: String,
@@ -36,7 +40,7 @@ pub(super) struct Malformed {
 /// The first document of the text; `None` if it has none.
 pub(super) fn parse(text: &str) -> Result<Option<Rc<Node>>, Malformed> {
     let text = with_spaced_comments(text.strip_prefix('\u{feff}').unwrap_or(text));
-    Builder { parser: Parser::new_from_str(&text), anchors: BTreeMap::new(), bytes: 0 }.node(0)
+    Builder { parser: Parser::new_from_str(&text), anchors: BTreeMap::new(), bytes: 0 }.read_node(0)
 }
 
 /// etcd accepts a comment directly after a quote or a bracket, as in `name: 'a'# first`. The parser
@@ -59,13 +63,14 @@ struct Builder<'t> {
     parser: Parser<'t, StrInput<'t>>,
     /// Each finished node that has an anchor, with its expanded size.
     anchors: BTreeMap<usize, (Rc<Node>, usize)>,
+    /// The expanded size of the document so far.
     bytes: usize,
 }
 
 impl<'t> Builder<'t> {
     /// The next node; `None` at the end of a list, a map or the text.
-    fn node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, Malformed> {
-        let Some((event, line)) = self.event()? else { return Ok(None) };
+    fn read_node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, Malformed> {
+        let Some((event, line)) = self.next_event()? else { return Ok(None) };
         let malformed = |reason: &str| Malformed { line, reason: reason.to_owned() };
         if depth > DEPTH_MAX {
             return Err(malformed("it has more than 16 levels"));
@@ -76,24 +81,26 @@ impl<'t> Builder<'t> {
                 let anchored = self.anchors.get(&anchor_id).cloned();
                 let (node, bytes) =
                     anchored.ok_or_else(|| malformed("an alias contains itself"))?;
-                self.count(bytes, line)?;
+                self.add_size(bytes, line)?;
                 return Ok(Some(node));
             }
             Event::Scalar { value, style, anchor_id, .. } => {
-                self.count(value.len(), line)?;
+                self.add_size(value.len(), line)?;
                 let is_null = matches!(style, ScalarStyle::Plain { .. })
                     && matches!(&*value, "" | "~" | "null" | "Null" | "NULL");
                 (if is_null { Value::Null } else { Value::Scalar(value.into_owned()) }, anchor_id)
             }
-            Event::SequenceStart { anchor_id, .. } => (Value::List(self.items(depth)?), anchor_id),
+            Event::SequenceStart { anchor_id, .. } => {
+                (Value::List(self.read_items(depth)?), anchor_id)
+            }
             Event::MappingStart { anchor_id, .. } => {
-                let mut items = self.items(depth)?.into_iter();
+                let mut items = self.read_items(depth)?.into_iter();
                 let pairs = std::iter::from_fn(|| items.next().zip(items.next()));
                 (Value::Map(pairs.collect()), anchor_id)
             }
             _ => return Ok(None),
         };
-        self.count(NODE_BYTES, line)?;
+        self.add_size(NODE_BYTES, line)?;
         let node = Rc::new(Node { line, value });
         // The parser gives a node without an anchor the id 0.
         if anchor > 0 {
@@ -102,12 +109,14 @@ impl<'t> Builder<'t> {
         Ok(Some(node))
     }
 
-    fn items(&mut self, depth: usize) -> Result<Vec<Rc<Node>>, Malformed> {
-        std::iter::from_fn(|| self.node(depth + 1).transpose()).collect()
+    /// Reads nodes up to the end of the current list or map. A map yields keys and values
+    /// alternately.
+    fn read_items(&mut self, depth: usize) -> Result<Vec<Rc<Node>>, Malformed> {
+        std::iter::from_fn(|| self.read_node(depth + 1).transpose()).collect()
     }
 
     /// The next event that begins or ends a node, and its line.
-    fn event(&mut self) -> Result<Option<(Event<'t>, usize)>, Malformed> {
+    fn next_event(&mut self) -> Result<Option<(Event<'t>, usize)>, Malformed> {
         for event in self.parser.by_ref() {
             let (event, span) = event
                 .map_err(|error| Malformed { line: error.marker().line(), reason: error.info() })?;
@@ -120,7 +129,8 @@ impl<'t> Builder<'t> {
         Ok(None)
     }
 
-    fn count(&mut self, bytes: usize, line: usize) -> Result<(), Malformed> {
+    /// Adds `bytes` to the size of the document, and fails if the size exceeds the limit.
+    fn add_size(&mut self, bytes: usize, line: usize) -> Result<(), Malformed> {
         self.bytes += bytes;
         if self.bytes > BYTES_MAX {
             let reason = "it has too many values, or aliases that expand to too many".to_owned();

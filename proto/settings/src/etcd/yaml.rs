@@ -1,4 +1,5 @@
-//! The keys of etcd's `--config-file`. Most are the names of flags; TLS is in two blocks.
+//! Reads the YAML file of etcd's `--config-file`. Most keys are the names of flags. The TLS
+//! settings are nested in the blocks `client-transport-security` and `peer-transport-security`.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +15,7 @@ use crate::table::flags::{CLIENT_BLOCK, Flag, IN_BLOCKS, PEER_BLOCK, key_of};
 use crate::value::parse::{self, Parsed, refusal};
 use crate::variable::Kind;
 
-/// The settings that may be a YAML list, beside those of URLs.
+/// The settings that may be written as a YAML list, in addition to all lists of URLs.
 const LISTS: [&str; 8] = [
     "cipher-suites",
     "client-cert-allowed-hostname",
@@ -28,21 +29,23 @@ const LISTS: [&str; 8] = [
 /// A longer key is cut in a message.
 const KEY_MAX: usize = 64;
 
-/// The settings of the file at `path`. `refuse` makes an error about the whole file, from a reason
-/// and a remedy.
+/// Converts `content`, which was read from `path`, to entries. Returns `None` after reporting an
+/// error if the whole file is unusable. `refuse` builds that error from a reason and a remedy.
 pub(super) fn read(
     path: &Path,
     content: io::Result<String>,
     refuse: impl Fn(String, &str) -> ConfigError,
     findings: &mut Findings,
 ) -> Option<Vec<Entry>> {
-    let refuse = |reason: String, remedy: &str| match content.as_deref().ok().and_then(invisible) {
-        Some(found) => refuse(
-            format!("{reason}, and {found}"),
-            &format!("replace it with a plain space, or else {remedy}"),
-        ),
-        None => refuse(reason, remedy),
-    };
+    // An invisible character is a likely cause of a syntax error, so the error mentions it.
+    let refuse =
+        |reason: String, remedy: &str| match content.as_deref().ok().and_then(describe_invisible) {
+            Some(found) => refuse(
+                format!("{reason}, and {found}"),
+                &format!("replace it with a plain space, or else {remedy}"),
+            ),
+            None => refuse(reason, remedy),
+        };
     let root = match content.as_deref().map(tree::parse) {
         Err(error) => {
             Err(refuse(format!("cannot be read: {error}"), "write the path of a YAML file"))
@@ -68,7 +71,7 @@ pub(super) fn read(
     let mut reader = Reader { file, findings, entries: Vec::new() };
     if let Some(root) = root {
         for (key, value) in pairs(&root) {
-            reader.top_level(&key, &value);
+            reader.read_top_level_key(&key, &value);
         }
     }
     Some(reader.entries)
@@ -76,7 +79,7 @@ pub(super) fn read(
 
 /// Names the first invisible character outside comments. A text that was copied from a web page
 /// often contains no-break spaces.
-fn invisible(content: &str) -> Option<String> {
+fn describe_invisible(content: &str) -> Option<String> {
     (1..).zip(content.trim_start_matches('\u{feff}').lines()).find_map(|(number, line)| {
         let mut letters = line.chars().take_while(|it| *it != '#');
         // A soft hyphen and the joiners are legitimate in a name, but not in the syntax.
@@ -90,7 +93,8 @@ fn invisible(content: &str) -> Option<String> {
     })
 }
 
-/// The pairs of a map, behind those that its key `<<` merges in: of equal keys the last counts.
+/// Returns the keys and values of a map. Pairs that YAML's merge key `<<` includes come first, so
+/// that the map's own pairs override them: if a key is repeated, the last value wins.
 fn pairs(node: &Node) -> Vec<(Rc<Node>, Rc<Node>)> {
     let Value::Map(all) = &node.value else { return Vec::new() };
     let (merged, own): (Vec<_>, Vec<_>) =
@@ -110,7 +114,7 @@ fn scalar(node: &Node) -> Option<&str> {
     }
 }
 
-/// Whether a value asks for nothing.
+/// Whether a value contains nothing but blanks and `false`, so that ignoring it changes nothing.
 fn is_empty(node: &Node) -> bool {
     match &node.value {
         Value::List(items) => items.iter().all(|item| is_empty(item)),
@@ -126,7 +130,8 @@ struct Reader<'r> {
 }
 
 impl Reader<'_> {
-    /// The name of a key, in lower case: etcd takes any.
+    /// Returns the key in lower case, because etcd ignores case. The name ends before any space or
+    /// `=`, so that a mistyped `key=value` does not put the value into a message.
     fn name(key: &Node) -> String {
         let first = scalar(key).unwrap_or("?").split([' ', '=']).next().unwrap_or_default();
         first.chars().take(KEY_MAX).collect::<String>().to_ascii_lowercase()
@@ -136,11 +141,11 @@ impl Reader<'_> {
         Written { name, place: Some(format!("{} line {}", self.file, key.line)) }
     }
 
-    fn top_level(&mut self, key: &Node, value: &Node) {
+    fn read_top_level_key(&mut self, key: &Node, value: &Node) {
         let name = Self::name(key);
         let written = self.written(name.clone(), key);
         let flag = match name.as_str() {
-            CLIENT_BLOCK | PEER_BLOCK => return self.block(&written, value),
+            CLIENT_BLOCK | PEER_BLOCK => return self.read_block(&written, value),
             "discovery-config" => {
                 let is_used = |(key, value): &(Rc<Node>, Rc<Node>)| {
                     Self::name(key) == "token" && !is_empty(value)
@@ -154,8 +159,9 @@ impl Reader<'_> {
             name => Flag::find(name),
         };
         // The key is misplaced if it is the name of a flag whose own key is in a block.
-        let in_block = flag.filter(|flag| flag.name == name).map(key_of).filter(|key| *key != name);
-        match in_block {
+        let proper_key =
+            flag.filter(|flag| flag.name == name).map(key_of).filter(|key| *key != name);
+        match proper_key {
             Some(_) if is_empty(value) => {}
             Some(key) => {
                 let reason = "it has no effect at the top level, as in etcd";
@@ -165,7 +171,7 @@ impl Reader<'_> {
         }
     }
 
-    fn block(&mut self, block: &Written, value: &Node) {
+    fn read_block(&mut self, block: &Written, value: &Node) {
         if !matches!(value.value, Value::Map(_) | Value::Null) {
             let remedy = "write keys such as cert-file below it, indented";
             self.findings.error(|| block.finding("it is not a map", remedy));
@@ -189,27 +195,28 @@ impl Reader<'_> {
     fn add(&mut self, flag: Option<Flag>, written: Written, value: &Node) {
         let Some(flag) = flag else {
             if !is_empty(value) {
-                self.findings.warning(unknown(&written));
+                self.findings.warning(unknown_key_warning(&written));
             }
             return;
         };
-        let text = text(flag, value).map_err(|it| written.finding(it.reason, it.remedy));
+        let text = flag_text(flag, value).map_err(|it| written.finding(it.reason, it.remedy));
         self.entries.retain(|other| other.flag != flag);
         self.entries.push(Entry { flag, text, source: ValueSource::ConfigFile, written });
     }
 }
 
-/// A warning, because etcd ignores the key: a file that it starts with must start core.
-fn unknown(written: &Written) -> Finding {
+/// Builds the warning for an unknown key. It is not an error, because etcd ignores unknown keys,
+/// and core must start with any file that etcd accepts.
+fn unknown_key_warning(written: &Written) -> Finding {
     let nearest = Flag::nearest(&written.name).map(key_of).filter(|key| *key != written.name);
     let remedy = nearest.map_or("remove it".to_owned(), |key| format!("did you mean {key}?"));
     written.finding("there is no such key, so it has no effect", remedy)
 }
 
-/// The value as the flag would have it.
-fn text(flag: Flag, node: &Node) -> Parsed<String> {
+/// Converts a YAML value to the text that the equivalent flag would be given.
+fn flag_text(flag: Flag, node: &Node) -> Parsed<String> {
     let Some(kind) = flag.variable().map(|row| row.kind) else {
-        // Nothing reads it: it matters only whether it is set.
+        // metastore does not support this setting, so it matters only whether the value is set.
         let other = if is_empty(node) { "" } else { "true" };
         return Ok(scalar(node).unwrap_or(other).to_owned());
     };
@@ -240,7 +247,7 @@ fn text(flag: Flag, node: &Node) -> Parsed<String> {
         // etcd reads YAML 1.1, in which these letters are booleans.
         Kind::Bool if text.eq_ignore_ascii_case("y") => "true".to_owned(),
         Kind::Bool if text.eq_ignore_ascii_case("n") => "false".to_owned(),
-        // Go's durations are numbers of nanoseconds in a file.
+        // etcd reads a duration without a unit in this file as nanoseconds.
         Kind::Duration if parse::is_whole_number(whole.trim_start_matches('-')) => {
             format!("{whole}ns")
         }

@@ -1,13 +1,17 @@
-//! Where older releases may have put the store. They take a value of the settings file
-//! literally, with its comment, and so create directories such as `/srv/store  # on the SSD`. Pure.
+//! Works out where older releases may have put the store, without any I/O.
+//!
+//! Those releases took a value in the settings file literally, including any comment, `~` or
+//! `$VARIABLE`. For the line `METASTORE_DATA_DIR=/srv/store  # on the SSD`, they created a
+//! directory whose name ends with the comment. Such a path is called *misread* here.
 
 use std::path::Path;
 
 use super::syntax;
 use crate::table::DATA_DIR;
 
-/// METASTORE_DATA_DIR as older releases read this file; empty if they find none. `None`: they
-/// refuse the file, and so create no store.
+/// Returns METASTORE_DATA_DIR as older releases read it from this file, or an empty string if they
+/// find no value. Returns `None` if they refuse the file, and therefore cannot have created a
+/// store.
 pub(crate) fn data_dir(content: &str) -> Option<String> {
     let mut found = "";
     for line in content.strip_prefix('\u{feff}').unwrap_or(content).lines().map(str::trim) {
@@ -28,43 +32,46 @@ pub(crate) fn data_dir(content: &str) -> Option<String> {
     Some(found.trim().to_owned())
 }
 
-/// Whether the name of a directory has what belongs to the syntax of a line.
+/// Whether a directory's name contains shell syntax, such as a comment, quotes or a variable.
 pub(crate) fn is_misread(name: &str) -> bool {
-    name.starts_with(['~', '%']) || is_placeholder(name) || as_meant(name) != name
+    name.starts_with(['~', '%']) || is_placeholder(name) || without_syntax(name) != name
 }
 
-/// Whether the text `misread`, which is absolute or begins in the working directory, may have been
-/// meant as the directory `meant`.
+/// Whether the operator may have meant the directory `meant` when writing the path `misread`. For
+/// example, `~/a` may mean `/home/me/a`. A relative `misread` starts in `working`.
 pub(crate) fn may_mean(misread: &str, working: &Path, meant: &Path) -> bool {
-    let text = as_meant(misread);
-    let names = |path: &Path| -> Vec<String> {
+    let text = without_syntax(misread);
+    let components = |path: &Path| -> Vec<String> {
         path.components().map(|it| it.as_os_str().to_string_lossy().into_owned()).collect()
     };
-    let mut given = names(Path::new(&text));
-    let meant = names(meant);
+    let mut given = components(Path::new(&text));
+    let meant = components(meant);
     if let Some(first) = given.first_mut().filter(|name| name.starts_with(['~', '%'])) {
-        // A home directory, or a specifier of systemd. Later in a path these are usual letters.
+        // At the start of a path, these stand for a home directory or a systemd specifier, so the
+        // component is treated as a placeholder. Elsewhere they are ordinary characters.
         *first = "$HOME".to_owned();
     }
-    let Some(last) = given.iter().rposition(|name| is_placeholder(name)) else {
-        return names(&working.join(&text)) == meant;
+    let Some(last_placeholder) = given.iter().rposition(|name| is_placeholder(name)) else {
+        return components(&working.join(&text)) == meant;
     };
-    // A placeholder stands for any number of names.
+    // A placeholder stands for any number of components, so only those before the first placeholder
+    // and after the last one must match.
     let before: Vec<_> = given.iter().take_while(|name| !is_placeholder(name)).collect();
     let start = if before.is_empty() {
         Vec::new()
     } else {
-        names(&before.iter().fold(working.to_owned(), |path, name| path.join(name)))
+        components(&before.iter().fold(working.to_owned(), |path, name| path.join(name)))
     };
-    meant.starts_with(&start) && meant.ends_with(given.get(last + 1..).unwrap_or_default())
+    meant.starts_with(&start)
+        && meant.ends_with(given.get(last_placeholder + 1..).unwrap_or_default())
 }
 
 fn is_placeholder(name: &str) -> bool {
     name.starts_with('<') || syntax::has_expansion(name)
 }
 
-/// The text without a comment, a second command or line, quotes and escapes.
-fn as_meant(text: &str) -> String {
+/// Removes quotes and backslashes, and cuts off a comment, a second command or a second line.
+fn without_syntax(text: &str) -> String {
     let text = text.split(['\r', ';']).next().unwrap_or(text);
     let text = text.split(" METASTORE_").next().unwrap_or(text);
     syntax::without_comment(text).replace(['"', '\'', '\\', '“', '”', '‘', '’'], "")

@@ -1,4 +1,5 @@
-//! What the lines of the settings file mean: variables, and errors that name their line.
+//! Turns the lines of the settings file (METASTORE_ENV_FILE) into variables, and reports errors
+//! with their line numbers. `syntax.rs` defines the grammar of a single line.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,16 +16,19 @@ use crate::value::parse::{Refusal, refusal};
 use crate::value::urls;
 use crate::variable::Variable;
 
-/// What a file says. It has no `Debug`, because a value may be a secret.
+/// The parsed settings file. It does not implement `Debug`, because a value may be a secret.
 #[derive(Default)]
 pub(crate) struct Lines {
-    /// The text of each variable with our prefix or etcd's, and the number of its last line.
+    /// For each `METASTORE_` or `ETCD_` variable, the number of the last line that sets it, and the
+    /// value.
     pub(crate) variables: BTreeMap<String, (usize, String)>,
     /// Variables of the table whose line is invalid.
     pub(crate) refused: Vec<&'static str>,
-    /// Why the value of a variable of etcd cannot be read. It is an error only if the value counts.
+    /// Syntax errors in the values of `ETCD_` variables. They are reported only if the value is
+    /// used.
     pub(crate) unreadable: BTreeMap<String, Finding>,
-    /// Why the file may have been meant to set METASTORE_DATA_DIR, and does not.
+    /// Set if the file does not set METASTORE_DATA_DIR and there is a sign that it was meant to:
+    /// the value is empty, a line has no effect, or the file sets nothing.
     pub(crate) lacks_data_dir: Option<Finding>,
     /// See [`legacy::data_dir`].
     pub(crate) legacy_data_dir: Option<String>,
@@ -35,15 +39,16 @@ struct Reader<'r> {
     findings: &'r mut Findings,
     lines: Lines,
     /// The first line with a variable of another program.
-    foreign: Option<usize>,
+    first_foreign_line: Option<usize>,
     has_error: bool,
-    /// Whether a list of the line before may go on.
+    /// Set if the previous line contains a list that the operator may have continued on this line.
     open_list: Option<OpenList>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum OpenList {
     EndsWithComma,
+    /// The initial cluster, whose items (`b=http://b:2380`) look like assignments.
     Members,
 }
 
@@ -53,7 +58,7 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
         path,
         findings,
         lines: Lines::default(),
-        foreign: None,
+        first_foreign_line: None,
         has_error: false,
         open_list: None,
     };
@@ -105,7 +110,7 @@ impl Reader<'_> {
         }
         if !name.starts_with(PREFIX) && !name.starts_with(ETCD_PREFIX) {
             if is_foreign(name) {
-                self.foreign = self.foreign.or(Some(number));
+                self.first_foreign_line = self.first_foreign_line.or(Some(number));
                 self.open_list = None;
                 return;
             }
@@ -151,29 +156,38 @@ impl Reader<'_> {
         }
     }
 
+    /// Reports an error for a line, and marks the variable that the line was meant to set as
+    /// invalid.
     fn refuse(&mut self, number: usize, name: &str, refusal: Refusal) {
         self.has_error = true;
         let exact = Variable::find(name).map(|row| row.name);
-        // Comparing names takes time, and a file may have half a million lines.
-        let meant = if exact.is_none() && self.findings.has_space() { meant(name) } else { exact };
-        if let Some(name) = meant
+        // Searching for a similar name is slow, and a file may have half a million lines, so the
+        // search stops once further errors are only counted.
+        let intended = if exact.is_none() && self.findings.has_space() {
+            intended_variable(name)
+        } else {
+            exact
+        };
+        if let Some(name) = intended
             && !self.lines.refused.contains(&name)
         {
             self.lines.refused.push(name);
         }
         let Refusal { reason, remedy } = refusal;
         let path = self.path;
-        self.findings.error(|| match (exact, meant) {
-            (Some(name), _) => of_file(path, format!("line {number} ({name}) {reason}"), remedy),
-            (None, Some(name)) => {
-                of_file(path, format!("line {number} {reason}"), format!("write {name}=VALUE"))
+        self.findings.error(|| match (exact, intended) {
+            (Some(name), _) => {
+                file_finding(path, format!("line {number} ({name}) {reason}"), remedy)
             }
-            (None, None) => of_file(path, format!("line {number} {reason}"), remedy),
+            (None, Some(name)) => {
+                file_finding(path, format!("line {number} {reason}"), format!("write {name}=VALUE"))
+            }
+            (None, None) => file_finding(path, format!("line {number} {reason}"), remedy),
         });
     }
 
     fn finish(mut self) -> Lines {
-        if let Some(line) = self.foreign {
+        if let Some(line) = self.first_foreign_line {
             let reason =
                 format!("line {line} has no effect: its name does not begin with {PREFIX}");
             let warning =
@@ -181,7 +195,7 @@ impl Reader<'_> {
             self.findings.warning(warning);
         }
 
-        let lack = match (self.lines.variables.get(DATA_DIR), self.foreign) {
+        let lack = match (self.lines.variables.get(DATA_DIR), self.first_foreign_line) {
             (Some((line, text)), _) => {
                 text.trim().is_empty().then(|| format!("line {line} is empty"))
             }
@@ -198,11 +212,12 @@ impl Reader<'_> {
     }
 
     fn finding(&self, reason: String, remedy: impl Into<String>) -> Finding {
-        of_file(self.path, reason, remedy)
+        file_finding(self.path, reason, remedy)
     }
 }
 
-fn of_file(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
+/// Builds a finding about the settings file at `path`.
+fn file_finding(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
     let value = Some(without_url_users(&path.to_string_lossy()));
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
@@ -210,7 +225,9 @@ fn of_file(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
 /// Whether a name without our prefix is that of another program's variable, and not a typo.
 fn is_foreign(name: &str) -> bool {
     is_proxy(name)
-        || (syntax::is_upper_name(name) && !name.contains("METASTORE") && meant(name).is_none())
+        || (syntax::is_upper_name(name)
+            && !name.contains("METASTORE")
+            && intended_variable(name).is_none())
 }
 
 /// `http_proxy` and its relatives are the only usual variables in lower case.
@@ -218,11 +235,11 @@ fn is_proxy(name: &str) -> bool {
     name.ends_with("_proxy") || name.ends_with("_PROXY")
 }
 
-/// The variable of which this is another spelling: `metastore_name`, `--data-dir /x`, `DATA_DIR`,
-/// `data-dir: /x`, `METASTOR_NAME`.
-fn meant(name: &str) -> Option<&'static str> {
+/// Returns the variable that `name` was probably meant to be. It recognizes forms such as
+/// `metastore_name`, `--data-dir /x`, `DATA_DIR`, `data-dir: /x` and `METASTOR_NAME`.
+fn intended_variable(name: &str) -> Option<&'static str> {
     let word = name.trim_start_matches('-').split([' ', '\t', ':']).next()?;
-    // No variable has a name of 3 letters, or of 64.
+    // Every variable's name has between 4 and 63 characters, with or without its prefix.
     if !(4..64).contains(&word.len()) {
         return None;
     }

@@ -1,4 +1,6 @@
-//! The settings file: its bytes, its grammar and the meaning of its lines.
+//! Reads the settings file that METASTORE_ENV_FILE names: `reader.rs` loads its text, `syntax.rs`
+//! parses each line, and `lines.rs` turns the lines into variables. `legacy.rs` reproduces how
+//! older releases read the file.
 
 pub(super) mod legacy;
 pub(super) mod lines;

@@ -11,18 +11,19 @@ use std::time::Duration;
 
 use super::syntax;
 
-/// The file may have 1 MiB, the size limit of a ConfigMap.
+/// A file may be at most 1 MiB, which is the size limit of a ConfigMap.
 const BYTES_MAX: u64 = 1 << 20;
 /// The time in which the writer of a pipe must finish.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The content of each pipe, or why it was refused. A pipe can be read only once, and a reload must
-/// not find it empty. The settings name at most two files.
+/// The content of each pipe that was read, or the reason why it was refused. A pipe can be read
+/// only once, so a reload uses this copy. The map stays small, because the settings name at most
+/// two files.
 static PIPES: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, String>>> = Mutex::new(BTreeMap::new());
 
-/// The content of a small regular file, or of a pipe as from the shell's `<(…)`. A device may have
-/// no end. The error has the kind `InvalidData` unless the file is UTF-8, or UTF-16 with a byte
-/// order mark.
+/// Reads a regular file or a pipe, such as the shell's `<(…)`, of at most 1 MiB. Devices are
+/// refused, because they may never end. If the content is neither UTF-8 nor UTF-16 with a byte
+/// order mark, the error has the kind `InvalidData`.
 pub fn read_file(path: &Path) -> io::Result<String> {
     let refuse = |reason: &str| io::Error::new(io::ErrorKind::InvalidInput, reason.to_owned());
     let kind = fs::metadata(path)?.file_type();
@@ -31,7 +32,8 @@ pub fn read_file(path: &Path) -> io::Result<String> {
         let content = pipes.entry(path.to_owned()).or_insert_with(|| read_pipe(path));
         content.clone().map_err(|reason| refuse(&reason))?
     } else if kind.is_file() {
-        // If a pipe replaces the file, a reload must not wait for it.
+        // If this file is later replaced by a pipe, a reload finds this entry and fails at once,
+        // instead of waiting for a writer.
         let refused = Err("not a regular file any more".to_owned());
         PIPES.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), refused);
         read_bytes(path)?
@@ -41,7 +43,7 @@ pub fn read_file(path: &Path) -> io::Result<String> {
     if content.len() as u64 > BYTES_MAX {
         return Err(refuse("larger than 1 MiB"));
     }
-    text(&from_utf16(&content).unwrap_or(content)).map_err(|line| {
+    decode_utf8(&from_utf16(&content).unwrap_or(content)).map_err(|line| {
         io::Error::new(io::ErrorKind::InvalidData, format!("line {line} is not text in UTF-8"))
     })
 }
@@ -52,7 +54,8 @@ fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// An empty pipe is refused: its writer has failed, and the defaults could name another store.
+/// Reads a pipe on another thread, so that the wait can time out. An empty pipe is refused, because
+/// its writer has probably failed, and the defaults could select the wrong store.
 fn read_pipe(path: &Path) -> Result<Vec<u8>, String> {
     let path = path.to_owned();
     let (sender, read) = channel();
@@ -79,9 +82,9 @@ fn from_utf16(content: &[u8]) -> Option<Vec<u8>> {
     text.ok().map(String::into_bytes)
 }
 
-/// The bytes as text, or the number of the first line that is none. UTF-16 without a byte order
-/// mark is valid UTF-8 with zeros.
-fn text(content: &[u8]) -> Result<String, usize> {
+/// Decodes UTF-8, or returns the number of the first invalid line. A zero byte is invalid, because
+/// UTF-16 without a byte order mark would otherwise pass as UTF-8.
+fn decode_utf8(content: &[u8]) -> Result<String, usize> {
     let valid = content.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let valid = valid.split('\0').next().unwrap_or(valid);
     if valid.len() == content.len() {

@@ -7,13 +7,13 @@ use std::iter::Peekable;
 
 use crate::value::parse::{Parsed, Refusal, refusal};
 
-/// A line that is not empty and no comment.
+/// A line that is neither empty nor a comment.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Line<'t> {
     Assignment {
         /// Letters, digits and underscores.
         name: &'t str,
-        /// All that is behind the `=`.
+        /// Everything after the `=`.
         raw: &'t str,
     },
     Refused {
@@ -31,9 +31,11 @@ pub(crate) fn lines(content: &str) -> impl Iterator<Item = (usize, Line<'_>)> {
     std::iter::from_fn(move || {
         loop {
             let (number, text) = rest.next()?;
-            let Some(line) = line(text) else { continue };
+            let Some(line) = parse_line(text) else { continue };
             let Line::Assignment { name, raw } = line else { return Some((number, line)) };
-            let Some(refusal) = continuation(raw, &mut rest) else { return Some((number, line)) };
+            let Some(refusal) = skip_continued_value(raw, &mut rest) else {
+                return Some((number, line));
+            };
             return Some((number, Line::Refused { name, refusal }));
         }
     })
@@ -44,11 +46,12 @@ pub(crate) fn split(content: &str) -> impl Iterator<Item = &str> {
     content.split('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
-fn line(text: &str) -> Option<Line<'_>> {
+/// Parses one line. Returns `None` if the line sets nothing, as a blank line or a comment does.
+fn parse_line(text: &str) -> Option<Line<'_>> {
     // Some editors begin a file with a byte order mark, and `cat` moves it into the middle.
     let text = text.trim_start_matches('\u{feff}').trim();
     let refused = |name, reason, remedy| Line::Refused { name, refusal: refusal(reason, remedy) };
-    // An editor shows the text behind these as a line of its own.
+    // An editor may show the text after one of these characters as a separate line.
     if text.contains(['\u{b}', '\u{c}', '\u{85}', '\u{2028}', '\u{2029}']) {
         return Some(refused(text, "has an unusual line break", "end each line with LF or CRLF"));
     }
@@ -80,49 +83,52 @@ pub(super) fn is_upper_name(text: &str) -> bool {
     is_name(text) && !text.bytes().any(|byte| byte.is_ascii_lowercase())
 }
 
-/// Refuses a value that goes on in the next lines, and skips these lines: they are the same error.
-fn continuation<'t>(
+/// Returns an error if the value `raw` continues on the next lines, after an open quote or a
+/// backslash. Those lines are consumed from `rest`, so that they cause no further errors.
+fn skip_continued_value<'t>(
     raw: &str,
     rest: &mut Peekable<impl Iterator<Item = (usize, &'t str)>>,
 ) -> Option<Refusal> {
-    let is_part = |(_, text): &(usize, &str)| !has_assignment(&format!(" {text}"));
+    let is_continuation = |(_, text): &(usize, &str)| !has_assignment(&format!(" {text}"));
     let text = raw.trim_start();
     let reason = match text.chars().next().filter(|first| ['"', '\''].contains(first)) {
         Some(quote) => {
-            if closing(text, quote).is_some() {
+            if split_at_closing_quote(text, quote).is_some() {
                 return None;
             }
-            while rest.next_if(is_part).is_some_and(|(_, text)| !text.contains(quote)) {}
+            while rest.next_if(is_continuation).is_some_and(|(_, text)| !text.contains(quote)) {}
             "has a quote that is not closed: a value must be on one line"
         }
         None => {
             if !without_comment(raw).ends_with('\\') {
                 return None;
             }
-            while rest.next_if(is_part).is_some_and(|(_, text)| text.trim_end().ends_with('\\')) {}
+            let has_backslash = |(_, text): (usize, &str)| text.trim_end().ends_with('\\');
+            while rest.next_if(is_continuation).is_some_and(has_backslash) {}
             "ends with a backslash: a value must be on one line"
         }
     };
     Some(refusal(reason, "write the whole value in this line"))
 }
 
-/// The value that the text behind the `=` means.
+/// Parses the text after the `=`: removes the quotes and any comment, and resolves escapes.
 pub(crate) fn value(raw: &str) -> Parsed<String> {
     let text = raw.trim_start();
     let Some(quote) = text.chars().next().filter(|first| ['"', '\''].contains(first)) else {
         return unquoted(without_comment(raw));
     };
     let not_closed = || refusal("has a quote that is not closed", "close it");
-    let (inside, behind) = closing(text, quote).ok_or_else(not_closed)?;
-    if !without_comment(behind).is_empty() {
+    let (inside, after) = split_at_closing_quote(text, quote).ok_or_else(not_closed)?;
+    if !without_comment(after).is_empty() {
         let remedy = "put the whole value in one pair of quotes, and a space before a comment";
         return Err(refusal("has text behind the closing quote", remedy));
     }
     if quote == '"' { unescaped(inside) } else { Ok(inside.to_owned()) }
 }
 
-/// The text between the quotes, and the text behind them. `text` begins with the quote.
-fn closing(text: &str, quote: char) -> Option<(&str, &str)> {
+/// Splits `text`, which begins with `quote`, into the part between the quotes and the part after
+/// them. Returns `None` if the quote is not closed.
+fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
     let opened = text.strip_prefix(quote)?;
     let mut is_escaped = false;
     let end = opened.find(|letter| {
@@ -133,12 +139,14 @@ fn closing(text: &str, quote: char) -> Option<(&str, &str)> {
     Some((opened.get(..end)?, opened.get(end + 1..)?))
 }
 
-/// A comment begins at a `#` behind a space.
+/// Removes the comment and surrounding whitespace. A comment begins at a `#` that follows
+/// whitespace.
 pub(crate) fn without_comment(text: &str) -> &str {
     let mut before = text.match_indices('#').filter_map(|(at, _)| text.get(..at));
     before.find(|it| it.ends_with(char::is_whitespace)).unwrap_or(text).trim()
 }
 
+/// Resolves the escapes in a value that was written in double quotes.
 fn unescaped(inside: &str) -> Parsed<String> {
     let mut value = String::with_capacity(inside.len());
     let mut letters = inside.chars();
@@ -148,21 +156,22 @@ fn unescaped(inside: &str) -> Parsed<String> {
             None => return Ok(value),
             Some('\\') => {
                 let known = letters.next().filter(|it| ['"', '\\', '$', '`'].contains(it));
-                value.push(known.ok_or_else(backslash)?);
+                value.push(known.ok_or_else(backslash_refusal)?);
             }
-            Some(_) if begins_expansion(rest) => return Err(expansion()),
+            Some(_) if begins_expansion(rest) => return Err(expansion_refusal()),
             Some(letter) => value.push(letter),
         }
     }
 }
 
+/// Accepts a value without quotes, unless some tool would interpret a part of it as syntax.
 fn unquoted(text: &str) -> Parsed<String> {
     let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     let in_quotes = "if it belongs to the value, put the value in quotes";
     let (reason, remedy) = if text.starts_with('~') || has_expansion(text) {
-        return Err(expansion());
+        return Err(expansion_refusal());
     } else if text.contains('\\') {
-        return Err(backslash());
+        return Err(backslash_refusal());
     } else if has_assignment(text) {
         ("has a second assignment", "write each variable in a line of its own".to_owned())
     } else if text.starts_with(['“', '”', '„', '‘', '’', '‚', '«', '»', '´']) {
@@ -179,7 +188,7 @@ fn unquoted(text: &str) -> Parsed<String> {
     Err(refusal(reason, remedy))
 }
 
-/// Whether one of our assignments, or of etcd's, follows a space.
+/// Whether the text contains `METASTORE_…=` or `ETCD_…=` after whitespace.
 fn has_assignment(text: &str) -> bool {
     text.split(char::is_whitespace).skip(1).any(|word| {
         word.split_once('=').is_some_and(|(name, _)| {
@@ -201,7 +210,7 @@ fn begins_expansion(text: &str) -> bool {
         || text.strip_prefix('$').is_some_and(|rest| rest.starts_with(is_variable))
 }
 
-/// The text in quotes, as both the file and a shell take it.
+/// Quotes the text so that both the settings file and a shell read it literally.
 pub(crate) fn word(text: &str) -> String {
     if !text.contains('\'') {
         return format!("'{text}'");
@@ -210,11 +219,11 @@ pub(crate) fn word(text: &str) -> String {
     format!("\"{}\"", ["\\", "\"", "$", "`"].into_iter().fold(text.to_owned(), escape))
 }
 
-fn expansion() -> Refusal {
+fn expansion_refusal() -> Refusal {
     refusal("has a ~, $, ` or {{, and nothing is expanded here", IN_SINGLE_QUOTES)
 }
 
-fn backslash() -> Refusal {
+fn backslash_refusal() -> Refusal {
     refusal("has a backslash, which shells and other tools read differently", IN_SINGLE_QUOTES)
 }
 

@@ -13,11 +13,11 @@ use crate::value::parse::{self, Parsed, refusal};
 
 /// What 0 means for METASTORE_AUTH_TOKEN_TTL, and the lifetime of a JWT without `ttl=`.
 const TOKEN_TTL: Duration = Duration::from_secs(300);
-/// Tokens count their time in whole seconds.
+/// The shortest lifetime, because tokens measure time in whole seconds.
 const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 const BCRYPT_COST: u32 = 10;
-/// bcrypt ignores all further bytes.
+/// The longest password. bcrypt would ignore any further bytes.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 const JWT_EXAMPLE: &str = "jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m";
 
@@ -29,7 +29,8 @@ pub struct AuthSettings {
     pub token_ttl: Duration,
     /// From 4 to 31.
     pub bcrypt_cost: u32,
-    /// For a cluster that has never had users.
+    /// The password with which core creates the user root and enables auth, in a cluster that has
+    /// never had users.
     pub root_password: Option<Password>,
 }
 
@@ -142,7 +143,7 @@ impl AuthSettings {
     }
 }
 
-/// As etcd does, core starts with the default cost if the number is none of bcrypt's.
+/// Warns if the bcrypt cost is out of range. As etcd does, core then uses the default cost.
 pub(crate) fn wrong_cost(fields: &Fields) -> Option<Warning> {
     (bcrypt_cost(fields.bcrypt_cost.text()) == Ok(None)).then(|| {
         let reason = format!("bcrypt has no such cost, so core uses {BCRYPT_COST}");
@@ -167,7 +168,8 @@ fn token_ttl(text: &str) -> Parsed<Duration> {
     }
 }
 
-/// A password that is given as a text or as a file.
+/// Parses a password that is given either directly in the variable `text`, or as a path in the
+/// variable `file`. Setting both is an error.
 pub(super) fn password_of(
     text: &Field,
     file: &Field,

@@ -15,22 +15,25 @@ const LOG_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub struct BackupSettings {
     /// `None`: no backups are made.
     pub url: Option<Location>,
-    /// At least 1 s.
+    /// The time between two backups; at least 1 s.
     pub interval: Duration,
-    /// Zero: the log is not stored.
+    /// The time between two uploads of the raft log, for point-in-time recovery. Zero disables the
+    /// uploads.
     pub log_interval: Duration,
     pub keep: Retention,
+    /// The `age` public keys to which backups are encrypted.
     pub recipients: Recipients,
+    /// The file of `age` private keys that decrypt backups.
     pub identity_file: Option<PathBuf>,
 }
 
 impl BackupSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let second = parse::duration_from(Duration::from_secs(1));
+        let at_least_a_second = parse::duration_from(Duration::from_secs(1));
         let periods = || parse::count(0..=10_000);
         let identity_file = fields.backup_identity_file.take_optional(errors, identity_file);
         let url = fields.backup_url.take_optional(errors, location);
-        let interval = fields.backup_interval.take(errors, second);
+        let interval = fields.backup_interval.take(errors, at_least_a_second);
         Self {
             url,
             interval,
@@ -47,7 +50,7 @@ impl BackupSettings {
         }
     }
 
-    /// Whether the sidecar stores the log.
+    /// Whether the sidecar uploads the raft log in addition to backups.
     pub fn stores_log(&self) -> bool {
         self.url.is_some() && !self.log_interval.is_zero()
     }

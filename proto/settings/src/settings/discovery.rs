@@ -1,18 +1,20 @@
-//! Where DNS lists the first members.
+//! The settings for finding the initial members in DNS SRV records, as with etcd's
+//! `--discovery-srv`.
 
 use crate::finding::ConfigError;
 use crate::table::Fields;
 use crate::value::parse::{Parsed, refusal};
 
-/// The limits of DNS. A label also has the 17 bytes of `_etcd-server-ssl-`.
+/// The limits of DNS for a whole name and for one label.
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
+/// The suffix shares its label with the 17 bytes of `_etcd-server-ssl-`.
 const SUFFIX_BYTES_MAX: usize = LABEL_BYTES_MAX - 17;
 
 #[derive(Clone, Debug)]
 pub struct DiscoverySettings {
     pub domain: String,
-    /// Empty, or with its leading hyphen.
+    /// METASTORE_DISCOVERY_SRV_NAME with a leading hyphen, or empty if that variable is not set.
     suffix: String,
 }
 

@@ -1,4 +1,6 @@
-//! The source of a standby, and how core identifies itself there.
+//! The settings of a standby: a cluster that continuously copies the data of another etcd or
+//! metastore cluster, called its source. They give the source's URLs and the credentials that core
+//! presents there.
 
 use std::time::Duration;
 
@@ -18,9 +20,11 @@ pub struct FollowSettings {
     pub login: Option<Login>,
     /// Whether writes are forwarded to the source.
     pub forward: bool,
-    /// Zero: the hashes are never compared.
+    /// How often the standby compares the hash of its data with the source's hash. Zero means
+    /// never.
     pub check_interval: Duration,
-    /// The id of the standby that pod 0 promotes.
+    /// If the standby has this cluster id, pod 0 promotes it to an independent cluster when the pod
+    /// starts.
     pub promote: Option<u64>,
 }
 
@@ -58,15 +62,15 @@ impl FollowSettings {
         Self {
             urls,
             tls,
-            login: login(fields, errors),
+            login: parse_login(fields, errors),
             forward: fields.follow_forward.take(errors, parse::boolean),
             check_interval: fields.follow_check_interval.take(errors, parse::duration),
-            promote: promote(fields, errors),
+            promote: parse_promote(fields, errors),
         }
     }
 }
 
-fn promote(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<u64> {
+fn parse_promote(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<u64> {
     let field = &fields.follow_promote;
     let id = field.take_optional(errors, |text| {
         let remedy = "write the standby's own cluster id, as `metastore-sidecar status` prints it";
@@ -86,7 +90,7 @@ fn promote(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<u64> {
     Some(id)
 }
 
-fn login(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Login> {
+fn parse_login(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Login> {
     let user = &fields.follow_user;
     let text = &fields.follow_password;
     let file = &fields.follow_password_file;

@@ -1,4 +1,5 @@
-//! What the client port serves besides gRPC, and to which web pages. Names are those of etcd.
+//! The settings for plain HTTP on the client port: the JSON gateway, and the allowed origins and
+//! hosts. The names are the same as in etcd.
 
 use url::Url;
 
@@ -11,7 +12,7 @@ pub struct HttpSettings {
     pub enable_grpc_gateway: bool,
     /// Origins as browsers write them: in lower case, and without the ports 80 and 443.
     pub cors: Allowed,
-    /// Names and addresses, without ports and brackets.
+    /// The names and addresses that the `Host` header may contain, without ports and brackets.
     pub host_whitelist: Allowed,
 }
 
@@ -22,7 +23,7 @@ pub enum Allowed {
 }
 
 impl Allowed {
-    /// Host names are the same in every case.
+    /// Whether `name` is allowed. The comparison ignores case.
     pub fn has(&self, name: &str) -> bool {
         match self {
             Self::Any => true,
@@ -30,13 +31,13 @@ impl Allowed {
         }
     }
 
-    /// An empty list allows all, as in etcd.
-    fn parse(text: &str, one: fn(&str) -> Parsed<String>) -> Parsed<Self> {
+    /// Parses a comma-separated list. As in etcd, an empty list or a `*` allows everything.
+    fn parse(text: &str, parse_item: fn(&str) -> Parsed<String>) -> Parsed<Self> {
         let listed = || text.split(',').map(str::trim).filter(|it| !it.is_empty());
         if listed().next().is_none() || listed().any(|it| it == "*") {
             return Ok(Self::Any);
         }
-        listed().map(one).collect::<Parsed<_>>().map(Self::Only)
+        listed().map(parse_item).collect::<Parsed<_>>().map(Self::Only)
     }
 }
 
@@ -60,7 +61,8 @@ fn origin(text: &str) -> Parsed<String> {
     })
 }
 
-/// etcd takes any text, and then it matches no request. So this refuses none.
+/// Removes the brackets of an IPv6 address. As in etcd, any text is accepted; an invalid host
+/// simply matches no request.
 fn host(text: &str) -> Parsed<String> {
     parse::text(text.trim_start_matches('[').trim_end_matches(']'))
 }

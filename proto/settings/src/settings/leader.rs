@@ -12,13 +12,18 @@ const PRIORITY_MAX: i32 = 999_999;
 #[derive(Clone, Debug)]
 pub struct LeaderSettings {
     pub priority: Priority,
+    /// Whether this member, while it leads, transfers the leadership to a voter that has a higher
+    /// priority or is far faster.
     pub auto_move: bool,
 }
 
+/// How much a member is preferred as the leader. A higher number wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Priority {
+    /// A single number, for this member.
     Own(i32),
-    /// All members can then have the same value. Each uses only its own entry.
+    /// A list such as `a=10,b=5`, which lets all members share one configuration. Each member uses
+    /// only its own entry, or 0 if it has none.
     ByName(BTreeMap<String, i32>),
 }
 
@@ -56,6 +61,7 @@ impl Priority {
         }
     }
 
+    /// Returns the member names in the list, or nothing if the priority is a single number.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let priorities = match self {
             Self::Own(_) => None,

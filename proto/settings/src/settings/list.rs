@@ -5,9 +5,11 @@ use crate::shown::without_users;
 use crate::table::Field;
 use crate::value::parse::Parsed;
 
-/// A list is checked up to 19 wrong items. With the count of the rest they are all reported.
+/// Checking stops after this many invalid items. One more error counts the unchecked items, which
+/// makes the 20 errors that are shown at most.
 const ERRORS_MAX: usize = 19;
-/// This bounds the names of clients and prefixes. No rate limit and no network is longer.
+/// The longest item, in bytes. In practice this limits only client names and key prefixes, because
+/// rate limits and networks are shorter.
 const ITEM_MAX: usize = 200;
 
 /// Calls `take` for each item of a list, and reports those that it refuses.
@@ -16,7 +18,8 @@ pub(super) fn each(
     errors: &mut Vec<ConfigError>,
     mut take: impl FnMut(&str) -> Parsed<()>,
 ) {
-    // An error quotes its item, and a password with a comma is in several items.
+    // Errors quote their item, and a password that contains a comma would be spread over several
+    // items. A list that may contain a password is therefore refused as a whole.
     if without_users(&field.variable, field.text()) != field.text() {
         let reason = "it has a URL, or a user with a password";
         return errors.push(field.finding(reason, "remove that item"));

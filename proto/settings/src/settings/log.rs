@@ -10,7 +10,7 @@ use crate::table::Fields;
 use crate::value::parse::{self, Parsed, refusal};
 use crate::value::{LogFormat, LogLevel};
 
-/// What 0 means for `maxsize`, as in etcd.
+/// The size at which the log file is rotated if `maxsize` is 0 or not set, as in etcd.
 const ROTATED_AT_MIB: u64 = 100;
 const DAY_SECONDS: u64 = 24 * 3600;
 
@@ -18,9 +18,10 @@ const DAY_SECONDS: u64 = 24 * 3600;
 pub struct LogSettings {
     pub level: LogLevel,
     pub format: LogFormat,
-    /// Of core; at least one, each once. The sidecar logs to standard error.
+    /// Where core logs: at least one output, without duplicates. The sidecar always logs to
+    /// standard error.
     pub outputs: Vec<LogOutput>,
-    /// With it, exactly one output is a file.
+    /// If this is set, exactly one of `outputs` is a file.
     pub rotation: Option<LogRotation>,
 }
 
@@ -32,7 +33,7 @@ pub enum LogOutput {
     File(PathBuf),
 }
 
-/// When the file of the log is renamed, and which of the renamed files stay.
+/// When the log file is rotated, and which rotated files are kept. `None` means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRotation {
     pub bytes_max: u64,
@@ -75,7 +76,8 @@ fn outputs(text: &str) -> Parsed<Vec<LogOutput>> {
     Ok(if outputs.is_empty() { vec![LogOutput::Stderr] } else { outputs })
 }
 
-/// As in etcd, the case of a key does not count, and unknown keys are ignored.
+/// Parses the JSON of etcd's `--log-rotation-config-json`. As in etcd, keys are case-insensitive,
+/// and unknown keys are ignored.
 fn rotation(text: &str) -> Parsed<LogRotation> {
     let remedy = r#"write for example {"maxsize": 100, "maxbackups": 5, "compress": true}"#;
     let object: Map<String, Value> =

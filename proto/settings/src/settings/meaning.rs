@@ -1,4 +1,5 @@
-//! What the text of a size or a duration means, for `validate --explain`.
+//! Spells out sizes and durations for `validate --explain`, so that an operator can see how a value
+//! was understood.
 
 use std::time::Duration;
 
@@ -10,8 +11,9 @@ use crate::value::{CompactionMode, Share, parse};
 use crate::variable::Kind;
 
 impl Settings {
-    /// Such as `8,000,000,000 bytes, 7.45 GiB` for `8G`. `None` for other kinds of values, for an
-    /// invalid value, and for 0 and less: the documentation of the variable says what these mean.
+    /// Describes a size or a duration: `8G` becomes `8,000,000,000 bytes, 7.45 GiB`. Returns `None`
+    /// for other kinds of values and for invalid values. It also returns `None` for 0 and negative
+    /// values, whose meaning depends on the variable.
     pub fn meaning(&self, effective: &Effective) -> Option<String> {
         let text = effective.text();
         match effective.variable.kind {
@@ -24,13 +26,13 @@ impl Settings {
             Kind::Seconds => duration(parse::seconds(text).ok()?),
             Kind::Milliseconds => duration(parse::milliseconds(text).ok()?),
             _ if effective.variable.name == "METASTORE_AUTO_COMPACTION_RETENTION" => {
-                self.retention(text)
+                self.describe_retention(text)
             }
             _ => None,
         }
     }
 
-    fn retention(&self, text: &str) -> Option<String> {
+    fn describe_retention(&self, text: &str) -> Option<String> {
         let is_mode = |it: &&Effective| it.variable.name == "METASTORE_AUTO_COMPACTION_MODE";
         match CompactionMode::parse(self.effective.iter().find(is_mode)?.text()).ok()? {
             CompactionMode::Periodic => duration(parse::retained_time(text).ok()?),

@@ -1,4 +1,4 @@
-//! The list of first members, and what makes it unusable.
+//! Parses and checks METASTORE_INITIAL_CLUSTER, the list of the members that bootstrap a cluster.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) fn listed(
     }
     let refuse = |reason: String, remedy: String| Box::new(field.finding(reason, remedy));
     let cluster = urls::cluster(field.text()).map_err(|it| refuse(it.reason, it.remedy))?;
-    if let Some(url) = duplicate(&cluster) {
+    if let Some(url) = find_shared_url(&cluster) {
         let remedy = "write for each member the URL at which it is reached";
         return Err(refuse(format!("two members have the URL {url}"), remedy.to_owned()));
     }
@@ -33,8 +33,9 @@ pub(crate) fn listed(
         return Err(refuse(format!("it does not have this member, {name}"), remedy));
     };
 
-    // Members with the same name look like one member with several URLs, and each would bootstrap
-    // its own cluster. So the advertised URLs must confirm that all belong to this one, as in etcd.
+    // Several members with the same name look like one member with several URLs, and each would
+    // bootstrap its own cluster. As in etcd, a member that is listed with several URLs must
+    // therefore advertise the same number of URLs.
     let count = own.peer_urls.len();
     if count > 1 && advertised.is_none_or(|urls| urls.len() != count) {
         let reason = format!(
@@ -51,7 +52,7 @@ pub(crate) fn listed(
 }
 
 /// A URL whose host and port belong to two members.
-fn duplicate(cluster: &[ListedMember]) -> Option<&String> {
+fn find_shared_url(cluster: &[ListedMember]) -> Option<&String> {
     let mut owners = BTreeMap::new();
     for member in cluster {
         for url in &member.peer_urls {

@@ -1,4 +1,5 @@
-//! The parsed settings that the programs get.
+//! The parsed settings, as core and the sidecar use them. `sections.rs` defines [`Settings`], and
+//! most other files define and parse one group of settings.
 
 pub(super) mod auth;
 pub(super) mod backup;

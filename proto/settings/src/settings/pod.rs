@@ -13,26 +13,28 @@ pub struct PodSettings {
     pub stateful_set: String,
     pub ordinal: u32,
     url: UrlPattern,
-    /// The chart's number of pods, which `kubectl scale` does not change.
+    /// The number of pods in the Helm chart's values. `kubectl scale` does not change it.
     pub replicas: u32,
+    /// Whether pods join and leave the cluster when the StatefulSet is scaled.
     pub manage_members: bool,
     pub kubernetes_url: Option<String>,
     pub service_account_dir: PathBuf,
     pub leave_timeout: Duration,
+    /// Whether a pod with damaged data sets that data aside and joins again.
     pub auto_rejoin: bool,
     pub recover_from: Option<RecoverFrom>,
     pub restore: Option<RestoreSettings>,
 }
 
-/// The pod that survives a lost majority.
+/// The pod that becomes the only member after a majority is lost (METASTORE_RECOVER_FROM).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoverFrom {
     pub ordinal: u32,
-    /// The recoveries from one pod are numbered from 1.
+    /// Counts the recoveries from this pod, from 1. Each number takes effect only once.
     pub number: u32,
 }
 
-/// What stands before and after a pod's name in its peer URL.
+/// The text before and after a pod's name in its peer URL. It is the same for all pods.
 #[derive(Clone, Debug, Default)]
 struct UrlPattern {
     before: String,
@@ -95,7 +97,7 @@ impl PodSettings {
             errors.push(fields.name.finding(no_pod, example));
             return None;
         };
-        let Some(url) = around(name, peer_urls) else {
+        let Some(url) = url_pattern(name, peer_urls) else {
             let reason = "the URLs of the other pods cannot be derived from it";
             let remedy = format!("write one URL such as http://{name}.SERVICE:2380");
             errors.push(fields.initial_advertise_peer_urls.finding(reason, remedy));
@@ -112,8 +114,8 @@ impl PodSettings {
         format!("{}{}{}", self.url.before, self.name_of(ordinal), self.url.after)
     }
 
-    /// The pod that has one of these peer URLs, with either scheme. `None`: a member outside the
-    /// StatefulSet.
+    /// Returns the ordinal of the pod that has one of these peer URLs, ignoring the scheme. Returns
+    /// `None` for a member outside the StatefulSet.
     pub fn ordinal_at(&self, peer_urls: &[String]) -> Option<u32> {
         let after = &self.url.after;
         let at = |url: &String| self.ordinal_of(urls::authority(url).strip_suffix(after)?);
@@ -128,14 +130,16 @@ impl PodSettings {
         members
     }
 
+    /// Returns the ordinal in a pod's name. The name must be canonical: `set-02` is not pod 2.
     pub fn ordinal_of(&self, name: &str) -> Option<u32> {
         let ordinal = name.strip_prefix(&self.stateful_set)?.strip_prefix('-')?.parse().ok()?;
         (self.name_of(ordinal) == name).then_some(ordinal)
     }
 }
 
-/// The parts of a pod's only peer URL before and after its name, which is the host's first label.
-fn around(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
+/// Derives the pattern from this pod's peer URL. Returns `None` unless there is exactly one URL,
+/// and the first label of its host is `name`.
+fn url_pattern(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
     let [url] = peer_urls else { return None };
     let after = urls::authority(url).strip_prefix(name)?;
     if !after.starts_with(['.', ':']) {
@@ -144,7 +148,8 @@ fn around(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
     Some(UrlPattern { before: format!("{}://", urls::scheme(url)), after: after.to_owned() })
 }
 
-/// `POD` for the first recovery from that pod, and `POD:2` for the second.
+/// Parses METASTORE_RECOVER_FROM into a pod's name and the number of the recovery: `POD` is the
+/// first recovery from that pod, and `POD:2` is the second.
 fn survivor(text: &str) -> parse::Parsed<(String, u32)> {
     let (name, number) = text.split_once(':').unwrap_or((text, "1"));
     let remedy = "write the name of a pod, or the value that its log gives for a further recovery";

@@ -7,15 +7,16 @@ use crate::table::{Field, Fields};
 use crate::value::key::unescaped_key;
 use crate::value::parse::{self, Parsed, refusal};
 
-/// Each quota has series of metrics, and a line on the status page.
+/// The number is limited because each quota adds metric series and a line on the status page.
 const QUOTAS_MAX: usize = 256;
 const EXAMPLE: &str = "write for example /jobs/=64MiB, /jobs/=1000keys or /jobs/=64MiB/1000keys";
 
-/// The prefixes of one list differ. A key counts toward each quota whose prefix it has.
+/// The quotas on key prefixes. A prefix occurs at most once in each list. Prefixes may be nested,
+/// and a key counts toward every quota that matches it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaSettings {
     pub enforced: Vec<PrefixQuota>,
-    /// These only count the writes that they would refuse.
+    /// Quotas that are not enforced. Core only counts the writes that they would refuse.
     pub trial: Vec<PrefixQuota>,
 }
 
@@ -60,6 +61,8 @@ fn list(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<PrefixQuota> {
     quotas
 }
 
+/// Parses one item: `PREFIX=LIMIT`, or `PREFIX=LIMIT/LIMIT` with one limit in bytes and one in
+/// keys.
 fn quota(text: &str) -> Parsed<PrefixQuota> {
     let (name, limits) =
         text.rsplit_once('=').ok_or_else(|| refusal("it has no limit", EXAMPLE))?;
@@ -85,8 +88,10 @@ fn check_prefix(name: &str) -> Parsed<()> {
         let remedy = "name a prefix; METASTORE_QUOTA_BACKEND_BYTES limits the whole store";
         return Err(refusal("its prefix is empty", remedy));
     }
-    let is_byte = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    if !name.split(r"\\").all(|part| part.split(r"\x").skip(1).all(is_byte)) {
+    let begins_with_hex_pair =
+        |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    // Outside escaped backslashes, every `\x` must be followed by two hexadecimal digits.
+    if !name.split(r"\\").all(|part| part.split(r"\x").skip(1).all(begins_with_hex_pair)) {
         return Err(refusal(r"its prefix has an incomplete \x", "write two hexadecimal digits"));
     }
     let is_special = |letter: char| letter.is_whitespace() || "=*\"'“”‘’".contains(letter);
@@ -118,7 +123,8 @@ fn bytes(text: &str) -> Parsed<u64> {
     let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.').trim_start();
     let amount =
         parse::bytes(text).map_err(|_| refusal(format!("{text:?} is no limit"), EXAMPLE))?;
-    // Kubernetes counts both objects and bytes in `k` and `M`, but only bytes in `Mi`.
+    // The unit must clearly mean bytes, as `MB` and `Mi` do. `k` and `M` are ambiguous, because
+    // Kubernetes uses them for numbers of objects too.
     if unit.ends_with(['b', 'B', 'i']) {
         return Ok(amount);
     }

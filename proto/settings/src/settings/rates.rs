@@ -12,8 +12,8 @@ use crate::finding::ConfigError;
 use crate::table::Field;
 use crate::value::parse::{self, Parsed, refusal};
 
-/// The highest rates. Beyond them the time between two calls, in nanoseconds, is too short to be
-/// exact.
+/// The highest rates. The limiter measures the interval between calls in nanoseconds, which would
+/// be too imprecise above these.
 const CALLS_MAX: u64 = 10_000_000;
 const BYTES_MAX: u64 = 10 << 30;
 /// The lowest byte rate is 1 KiB, because core's limiter counts bytes in units of 1 KiB.
@@ -32,14 +32,15 @@ pub struct RateRule {
     pub unit: Unit,
     /// Units in each second.
     pub rate: u64,
-    /// The burst, in units.
+    /// The number of units that may be used at once after an idle period.
     pub burst: u64,
 }
 
-/// The calls that a rule names.
+/// The calls to which a rule applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limited {
     Rpc(&'static Rpc),
+    /// A class of calls, such as `read` or `write`.
     Class(Class),
     All,
 }
@@ -55,9 +56,9 @@ pub enum Unit {
 /// Calls to which no rate limit applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exempt {
-    /// `user:NAME`: the calls of this user, whether a token or a CommonName names it.
+    /// `user:NAME`: the calls of this user, whether a token or a certificate identifies the user.
     User(String),
-    /// `cn:NAME`: the calls without a token under a certificate with this CommonName.
+    /// `cn:NAME`: calls that carry no token, and use a certificate with this CommonName.
     Certificate(String),
     /// All calls from these addresses, also those with a user or a certificate.
     Network(IpNet),
@@ -75,9 +76,10 @@ impl Limited {
 }
 
 impl RateRule {
-    /// Whether the rule holds for calls of this RPC and class. `class` differs from `rpc.class` for
-    /// a transaction that only reads. The rule `all` does not cover new watches: they may wait
-    /// without a time limit, and would delay all other calls.
+    /// Whether the rule applies to calls of this RPC and class. `class` differs from `rpc.class`
+    /// for a transaction that only reads. Calls of the class `Free` are never limited. The rule
+    /// `all` does not cover new watches: they may wait without a time limit, and would delay all
+    /// other calls.
     pub fn names(&self, rpc: &Rpc, class: Class) -> bool {
         class != Class::Free
             && match self.what {
@@ -88,13 +90,13 @@ impl RateRule {
     }
 
     /// Whether two rules limit the same calls in the same unit.
-    fn is_about_the_same(&self, other: &Self) -> bool {
+    fn limits_same_calls(&self, other: &Self) -> bool {
         let about = |it: &Self| (it.per_client, it.what, it.unit);
         about(self) == about(other)
     }
 }
 
-/// The shortest text that means the same rule. It names the rule in metrics, in logs and on the
+/// Prints the rule in its canonical form, which identifies it in metrics, in logs and on the status
 /// page.
 impl fmt::Display for RateRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,7 +122,7 @@ const ALL: &str = "all";
 pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRule> {
     let mut rules: Vec<RateRule> = Vec::new();
     each(field, errors, |text| match rule(text)? {
-        rule if rules.iter().any(|other| other.is_about_the_same(&rule)) => {
+        rule if rules.iter().any(|other| other.limits_same_calls(&rule)) => {
             let reason = "another rule limits the same calls in the same unit";
             Err(refusal(reason, "remove one of them"))
         }
@@ -183,8 +185,8 @@ fn missing_byte_suffix(text: &str) -> Option<char> {
     let factor = text
         .trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
         .trim_start();
-    let is_factor = !factor.is_empty() && !factor.ends_with(['b', 'B']);
-    if !is_factor || parse::bytes(text).is_err() {
+    let is_bare_multiplier = !factor.is_empty() && !factor.ends_with(['b', 'B']);
+    if !is_bare_multiplier || parse::bytes(text).is_err() {
         return None;
     }
     let is_lower_case = factor.starts_with(|letter: char| letter.is_ascii_lowercase());
@@ -226,12 +228,12 @@ fn limited(text: &str) -> Parsed<Limited> {
             Err(refusal(format!("{} is never limited", rpc.method), "remove the rule"))
         }
         Some(rpc) => Ok(Limited::Rpc(rpc)),
-        None => Err(refusal(format!("there is no call {text:?}"), nearest(text))),
+        None => Err(refusal(format!("there is no call {text:?}"), suggest_name(text))),
     }
 }
 
-/// What to write instead of a misspelt name.
-fn nearest(text: &str) -> String {
+/// Returns the remedy for an unknown call: the most similar name, or a list of examples.
+fn suggest_name(text: &str) -> String {
     let method = text.rsplit('/').next().unwrap_or(text).to_lowercase();
     let methods = RPCS.iter().filter(|rpc| rpc.class != Class::Free).map(|rpc| rpc.method);
     let names = methods.chain(Class::LIMITED.map(Class::name)).chain([ALL]);

@@ -6,21 +6,28 @@ use crate::finding::ConfigError;
 use crate::table::Fields;
 use crate::value::parse::{self, Parsed, refusal};
 
-/// Leaves room for any revision that a source can have.
+/// The largest bump. Adding it to any realistic revision cannot overflow.
 const BUMP_MAX: i64 = 1 << 60;
 
 #[derive(Clone, Debug)]
 pub struct RestoreSettings {
-    /// As it was written: a URL without credentials, or an absolute path.
+    /// The backups or the snapshot to restore, as the operator wrote it: a URL without credentials,
+    /// or an absolute path.
     pub from: String,
+    /// `from`, parsed.
     pub location: Location,
+    /// The time or the revision up to which the data is restored.
     pub to: Until,
+    /// A name for this restore. Each name works only once, so that a forgotten setting does not
+    /// restore old data again.
     pub token: String,
+    /// The amount that the restore adds to the revision.
     pub bump_revision: i64,
 }
 
 impl RestoreSettings {
-    /// `None` without a source. The other variables may stay set when that one is removed.
+    /// Returns `None` if METASTORE_RESTORE_FROM is not set. The other restore variables may stay
+    /// set in that case, and have no effect.
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Self> {
         let location = fields.restore_from.take_optional(errors, source);
         let to = fields.restore_to.take_optional(errors, until).unwrap_or_default();

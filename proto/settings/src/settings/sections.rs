@@ -32,8 +32,8 @@ use crate::value::{
 
 /// The default peer URL, as in etcd.
 const PEER_URL: &str = "http://localhost:2380";
-/// What 0 means for METASTORE_QUOTA_BACKEND_BYTES: this part of the volume, or of what the member
-/// may use of it.
+/// The quota if METASTORE_QUOTA_BACKEND_BYTES is 0: 80 % of the volume, or of the capacity that is
+/// configured for this member.
 pub const DEFAULT_QUOTA: Share = Share::Part(8000);
 /// A larger request, or transaction, would not fit in memory.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
@@ -46,7 +46,7 @@ const SLOW_REQUEST: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Everything that the environment says.
+/// All settings of core and the sidecar.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub member: MemberSettings,
@@ -84,23 +84,26 @@ pub struct Settings {
     pub(crate) way: Way,
 }
 
-/// What `check/stores.rs` compares with the disk before core starts.
+/// Signs that the settings may select the wrong data directory, or may not allow a first start.
+/// Whether they are errors depends on the disk, so `check/stores.rs` decides that before core
+/// starts.
 #[derive(Clone, Debug, Default)]
 pub struct Suspects {
-    /// From `check/suspects.rs`. They are among the warnings, too.
+    /// Suspicious settings. They are always reported as warnings, and are errors if the data
+    /// directory is empty.
     pub(crate) findings: Vec<Finding>,
     /// Errors for a member without data, and warnings for one with data.
     pub(crate) of_first_start: Vec<Finding>,
-    /// Those of them that also stop the first start of restored data.
+    /// The subset of `of_first_start` that also stops the first start after a restore.
     pub(crate) of_restored: Vec<Finding>,
-    /// A suspicious name, if it decides the data directory `NAME.etcd`.
+    /// The finding about a suspicious member name, if the data directory is `NAME.etcd`.
     pub(crate) of_name: Option<Finding>,
-    /// The data directory of older releases with the same settings file, if it differs.
+    /// The data directory that older releases read from the same settings file, if it differs.
     pub(crate) legacy_data_dir: Option<PathBuf>,
-    /// The line that was to set the data directory is invalid.
+    /// The setting for the data directory is invalid, so the intended directory is unknown.
     pub(crate) is_data_dir_unknown: bool,
-    /// The data directory without etcd's settings, or with etcd's defaults: a store there is the
-    /// one that is meant.
+    /// The directory that would be used if etcd's settings were removed, or added. If it contains a
+    /// store and the data directory is empty, the operator probably means that store.
     pub(crate) other_data_dir: Option<PathBuf>,
 }
 
@@ -113,19 +116,19 @@ pub struct MemberSettings {
     pub advertise_client_urls: Vec<String>,
     /// Normalised, sorted, at least one. Part of the member's and the cluster's id.
     pub advertise_peer_urls: Vec<String>,
-    /// The first members of the cluster, by name: this one, and those that
-    /// METASTORE_INITIAL_CLUSTER lists.
+    /// The initial members, sorted by name: those in METASTORE_INITIAL_CLUSTER, or only this
+    /// member.
     pub cluster: Vec<ListedMember>,
     /// METASTORE_INITIAL_CLUSTER is set and has no error. Otherwise it is ignored here, and
     /// `cluster` has only this member.
     pub(crate) is_listed: bool,
-    /// With it, `cluster` has only this member, and DNS lists the first members.
+    /// If this is set, DNS lists the initial members, and `cluster` contains only this member.
     pub discovery: Option<DiscoverySettings>,
     /// Gives clusters with the same URLs different ids.
     pub initial_cluster_token: String,
     pub initial_cluster_state: ClusterState,
-    /// Makes this member the only one of its cluster, after a majority was lost for good. The
-    /// number of that recovery: `true` is 1, and 0 asks for none.
+    /// If not 0, makes this member the only member of its cluster after a majority is permanently
+    /// lost. The value numbers the recovery (`true` is 1), and each number takes effect only once.
     pub force_new_cluster: u32,
 }
 
@@ -134,15 +137,16 @@ pub struct MemberSettings {
 pub struct ListenSettings {
     /// At least one.
     pub client_urls: Vec<ListenUrl>,
-    /// For HTTP only. If there is one, `client_urls` are for gRPC only.
+    /// URLs that serve only HTTP. If there are any, `client_urls` serve only gRPC.
     pub client_http_urls: Vec<ListenUrl>,
     /// For metrics and health only.
     pub metrics_urls: Vec<ListenUrl>,
     /// For other members. At least one.
     pub peer_urls: Vec<ListenUrl>,
-    /// The ports on which a setting names an IPv6 address. `0.0.0.0` leaves IPv6 to it.
+    /// The ports for which a setting names an IPv6 address. On these ports, `0.0.0.0` serves only
+    /// IPv4 instead of both families.
     pub ipv6_ports: Vec<u16>,
-    /// Threads; 0: choose from the cores.
+    /// The number of threads that serve clients. 0 derives it from the number of processors.
     pub serving_threads: usize,
     /// HTTP/2 streams on one connection; at least 1.
     pub max_concurrent_streams: u32,
@@ -173,7 +177,8 @@ pub struct StoreSettings {
     pub quota_backend_bytes: i64,
     /// `None`: core chooses. At least 1: RocksDB aborts with a cache of 0.
     pub block_cache_bytes: Option<u64>,
-    /// 0: no ballast.
+    /// The size of the files that core removes when the disk is full, so that deletes still work. 0
+    /// disables them.
     pub ballast_bytes: u64,
 }
 
@@ -202,7 +207,7 @@ pub struct RateSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WarningSettings {
     pub unary_request_duration: Duration,
-    /// For a group of writes.
+    /// The threshold for applying one group of writes.
     pub apply_duration: Duration,
 }
 
@@ -215,7 +220,8 @@ pub struct WatchSettings {
 /// The socket between core and the sidecar.
 #[derive(Clone, Debug)]
 pub struct AdminSettings {
-    /// It may be too long for a socket's address: use `socket_path`.
+    /// The path may be too long for a socket address, so bind and connect through
+    /// `metastore_messages::socket_path`.
     pub socket: PathBuf,
 }
 
@@ -225,8 +231,8 @@ impl Settings {
         self.leader.priority.of(&self.member.name)
     }
 
-    /// Whether the program was started as etcd is: with a flag, or, unless METASTORE_DATA_DIR is
-    /// set, with a YAML file or an `ETCD_` variable.
+    /// Whether etcd's defaults apply. They do if the program was started with any flag. If
+    /// METASTORE_DATA_DIR is not set, they also apply with a YAML file or an `ETCD_` variable.
     pub fn is_like_etcd(&self) -> bool {
         self.way != Way::Own
     }
@@ -347,7 +353,8 @@ impl Settings {
         of_urls.map(|url| url.port).chain(of_sidecar).filter(|port| *port != 0).collect()
     }
 
-    /// Shows the effective value of variables whose default depends on others.
+    /// Writes the defaults that depend on other settings into `effective`, so that reports show the
+    /// values in use.
     fn with_computed_defaults(mut self) -> Self {
         let compaction = &self.sidecar.compaction;
         let computed = [
@@ -389,7 +396,8 @@ impl MemberSettings {
         let name = fields.name.take(errors, parse::name);
         let advertised =
             fields.initial_advertise_peer_urls.take_optional(errors, urls::advertised_urls);
-        // The error stops only a first start: `check/first_start.rs`.
+        // An invalid list is treated as empty here. It stops only a first start, so
+        // `check/first_start.rs` reports the error.
         let listed = members::listed(fields, &name, advertised.as_deref()).unwrap_or_default();
         let mine = listed.iter().find(|member| member.name == name);
         let advertise_peer_urls = advertised
@@ -402,7 +410,8 @@ impl MemberSettings {
             .take_optional(errors, urls::advertised_client_urls)
             .unwrap_or_else(listened);
         Self {
-            // Clients of other members must reach this one, too.
+            // In a cluster, clients learn these URLs from other members too, so a wildcard address
+            // is replaced by the host of the peer URL.
             advertise_client_urls: match listed.len() {
                 0 | 1 => client_urls,
                 _ => urls::without_wildcards(client_urls, &advertise_peer_urls),

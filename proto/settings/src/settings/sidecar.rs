@@ -1,4 +1,5 @@
-//! The settings of the sidecar. A core without one uses those of compaction.
+//! The settings of the sidecar. A core that runs without a sidecar uses the compaction settings
+//! itself.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use crate::table::Fields;
 use crate::value::parse;
 use crate::value::{CompactionMode, ReadinessMode, Share};
 
-/// How often history is checked where etcd's retention counts revisions, as in etcd.
+/// The default check interval if the retention is a number of revisions, as in etcd.
 const REVISIONS_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
@@ -16,7 +17,7 @@ pub struct SidecarSettings {
     pub listen: SocketAddr,
     /// How long the sidecar keeps answering probes after SIGTERM while core still runs.
     pub shutdown_grace: Duration,
-    /// At least 10 ms.
+    /// How often the sidecar polls core; at least 10 ms.
     pub observe_interval: Duration,
     pub health: HealthSettings,
     pub disk: DiskSettings,
@@ -26,14 +27,15 @@ pub struct SidecarSettings {
 /// When a probe fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthSettings {
-    /// At least twice the observe interval.
+    /// Readiness fails if core's last response is older than this. It is at least twice the observe
+    /// interval.
     pub observation_max_age: Duration,
-    /// At least 1 s.
+    /// Liveness fails if core makes no progress for this long; at least 1 s.
     pub liveness_window: Duration,
     pub readiness_mode: ReadinessMode,
-    /// At least 1.
+    /// The number of consecutive unhealthy responses after which a probe fails; at least 1.
     pub probe_failures: u32,
-    /// At least 1.
+    /// The number of consecutive healthy responses after which it succeeds again; at least 1.
     pub probe_successes: u32,
 }
 
@@ -46,7 +48,8 @@ pub struct DiskSettings {
     pub warn_free: Share,
 }
 
-/// What stays readable after a compaction: a revision that either rule keeps.
+/// The compaction policy. A revision stays readable if `keep_revisions` or `keep_duration` covers
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionSettings {
     pub auto_compact: bool,
@@ -54,9 +57,9 @@ pub struct CompactionSettings {
     pub has_retention: bool,
     /// The number of the newest revisions; at least 1.
     pub keep_revisions: i64,
-    /// Revisions that are younger than this; zero: none.
+    /// Revisions that are younger than this are kept. Zero disables this rule.
     pub keep_duration: Duration,
-    /// At least 1 s.
+    /// How often to check whether to compact; at least 1 s.
     pub check_interval: Duration,
 }
 
@@ -81,10 +84,10 @@ impl SidecarSettings {
 
 impl HealthSettings {
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let second = parse::duration_from(Duration::from_secs(1));
+        let at_least_a_second = parse::duration_from(Duration::from_secs(1));
         Self {
             observation_max_age: fields.observation_max_age.take(errors, parse::duration),
-            liveness_window: fields.liveness_window.take(errors, second),
+            liveness_window: fields.liveness_window.take(errors, at_least_a_second),
             readiness_mode: fields.readiness_mode.take(errors, ReadinessMode::parse),
             probe_failures: fields.probe_failures.take(errors, parse::count(1..=1000)),
             probe_successes: fields.probe_successes.take(errors, parse::count(1..=1000)),
@@ -102,10 +105,10 @@ impl CompactionSettings {
     /// etcd's retention replaces the defaults of METASTORE_KEEP_REVISIONS and
     /// METASTORE_KEEP_DURATION. If one of these is set too, the setting that keeps more wins.
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let second = parse::duration_from(Duration::from_secs(1));
+        let at_least_a_second = parse::duration_from(Duration::from_secs(1));
         let mut keep_revisions = fields.keep_revisions.take(errors, parse::count(1..=i64::MAX));
         let mut keep_duration = fields.keep_duration.take(errors, parse::duration);
-        let mut check_interval = fields.check_interval.take(errors, second);
+        let mut check_interval = fields.check_interval.take(errors, at_least_a_second);
 
         let (revisions, time) = Self::retention(fields, errors);
         let has_retention = revisions > 0 || !time.is_zero();
@@ -118,8 +121,8 @@ impl CompactionSettings {
         if has_retention && !fields.check_interval.is_given() {
             // etcd checks every 5 minutes for a retention by revisions, and otherwise once in each
             // retention time.
-            let of_etcd = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
-            check_interval = of_etcd.clamp(Duration::from_secs(1), check_interval);
+            let etcd_interval = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
+            check_interval = etcd_interval.clamp(Duration::from_secs(1), check_interval);
         }
         Self {
             auto_compact: fields.auto_compact.take(errors, parse::boolean),

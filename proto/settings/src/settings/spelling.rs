@@ -1,5 +1,6 @@
-//! Messages are written with the names of the table. An operator reads them with the flags, the
-//! variables or the keys that started the program.
+//! Rewrites messages to use the operator's spelling of each setting. The code writes messages with
+//! `METASTORE_` names. If the program was started with etcd's flags, for example,
+//! `METASTORE_DATA_DIR` is shown as `--data-dir`.
 
 use super::sections::Settings;
 use crate::effective::{Effective, Way};
@@ -14,9 +15,9 @@ impl Settings {
             Some(written) => Some(written.to_string()),
             None => self.spelling(effective),
         };
-        let of_table = self.effective_of(&finding.variable).and_then(label);
+        let variable_label = self.effective_of(&finding.variable).and_then(label);
         Finding {
-            written_as: finding.written_as.or(of_table),
+            written_as: finding.written_as.or(variable_label),
             reason: self.reworded(&finding.reason),
             remedy: self.reworded(&finding.remedy),
             ..finding
@@ -42,7 +43,8 @@ impl Settings {
         self.effective.iter().find(|it| it.variable.name == name)
     }
 
-    /// `None`: the name in the table is the right one.
+    /// Returns the name under which the setting was given or, if it is not set, its name in the
+    /// style that configured the program. Returns `None` if the `METASTORE_` name is the right one.
     fn spelling(&self, effective: &Effective) -> Option<String> {
         if let Some(written) = &effective.written {
             return Some(written.name.clone());

@@ -12,9 +12,9 @@ use crate::value::parse;
 pub struct TlsSettings {
     pub client: PortTlsSettings,
     pub peer: PortTlsSettings,
-    /// Years; at least 1.
+    /// The lifetime of a generated certificate, in years; at least 1.
     pub self_signed_cert_validity: u32,
-    /// Empty: all that core has.
+    /// An empty list allows all suites that core supports.
     pub cipher_suites: Vec<CipherSuite>,
     pub min_version: TlsVersion,
     pub max_version: TlsVersion,
@@ -39,18 +39,18 @@ pub struct PortTlsSettings {
     /// For calls to other members, in place of `cert_file`.
     pub client_cert_file: Option<TlsFile>,
     pub client_key_file: Option<TlsFile>,
-    /// With it, each caller must show a certificate.
+    /// If this is set, each caller must present a certificate that one of these CAs has signed.
     pub trusted_ca_file: Option<TlsFile>,
     pub crl_file: Option<TlsFile>,
     /// The CommonName of a caller's certificate is its user.
     pub client_cert_auth: bool,
-    /// Empty: any.
+    /// A caller's certificate must have one of these CommonNames. An empty list allows any.
     pub allowed_cn: Vec<String>,
-    /// Empty: any.
+    /// A caller's certificate must be valid for one of these hosts. An empty list allows any.
     pub allowed_hostname: Vec<String>,
     /// A caller's certificate must name the address from which it calls.
     pub checks_address: bool,
-    /// Core makes its own certificate. Never together with `cert_file`.
+    /// Core generates a self-signed certificate. This is false if `cert_file` is set.
     pub auto_tls: bool,
 }
 
@@ -69,7 +69,8 @@ impl PortTlsSettings {
         self.client_cert_auth && self.trusted_ca_file.is_none() && !self.auto_tls
     }
 
-    /// With a self-signed certificate for members, etcd ignores what would verify theirs.
+    /// With auto TLS, clears the settings that verify other members' certificates, because etcd
+    /// ignores them in that case.
     pub(super) fn drop_checks_of_auto_tls(&mut self) {
         if self.auto_tls {
             self.trusted_ca_file = None;
@@ -104,7 +105,9 @@ impl TlsSettings {
             client_cert_auth: f.client_cert_auth.take(errors, parse::boolean),
             allowed_hostname: list(&f.client_cert_allowed_hostname),
             auto_tls: f.auto_tls.take(errors, parse::boolean) && !f.cert_file.is_given(),
-            // Metrics in plain text give no caller access to the data.
+            // An `https://` metrics URL uses the client certificate, so it counts here. A plain
+            // metrics URL does not count for `serves_plain`, because it gives no access to the
+            // data.
             serves_tls: client_urls.iter().chain(metrics_urls).any(ListenUrl::has_tls),
             ..PortTlsSettings::listening_on(client_urls)
         };

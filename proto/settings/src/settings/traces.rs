@@ -4,8 +4,9 @@ use crate::finding::{ConfigError, Warning};
 use crate::table::Fields;
 use crate::value::parse::{self, Parsed, refusal};
 
-/// Ports of a collector that do not speak OTLP over gRPC: OTLP over HTTP, and Jaeger's old one.
-const OTHER_PORTS: [&str; 2] = ["4318", "14268"];
+/// Collector ports that do not accept OTLP over gRPC: the port for OTLP over HTTP, and Jaeger's
+/// legacy port.
+const NON_GRPC_PORTS: [&str; 2] = ["4318", "14268"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceSettings {
@@ -15,7 +16,7 @@ pub struct TraceSettings {
     pub service_name: String,
     /// Empty: the member's name.
     pub instance_id: String,
-    /// How many of a million calls are traced if their clients do not say whether they trace them.
+    /// The calls per million that are traced if the client has made no sampling decision.
     pub sampling_rate: u32,
 }
 
@@ -53,7 +54,7 @@ fn address(text: &str) -> Parsed<String> {
 
 /// Warns of the ports 4318 and 14268: a collector listens there, but not for OTLP over gRPC.
 pub(crate) fn wrong_port(fields: &Fields, settings: &TraceSettings) -> Option<Warning> {
-    let port = settings.address.rsplit(':').next().filter(|port| OTHER_PORTS.contains(port))?;
+    let port = settings.address.rsplit(':').next().filter(|port| NON_GRPC_PORTS.contains(port))?;
     settings.enable_distributed_tracing.then(|| {
         let reason = format!("port {port} does not take OTLP over gRPC");
         let remedy = "write port 4317, which collectors and Jaeger have for that";

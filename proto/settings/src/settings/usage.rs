@@ -1,4 +1,5 @@
-//! How often core measures the usage by prefix, and which names it shows without a user.
+//! The settings of the usage scan, which finds the key prefixes that use the most space. Prefixes
+//! can reveal key names, so a depth limits how much of them is shown to unauthenticated viewers.
 
 use std::time::Duration;
 
@@ -7,14 +8,15 @@ use crate::finding::ConfigError;
 use crate::table::Fields;
 use crate::value::parse::{self, Parsed, refusal};
 
-/// The levels of prefixes that core measures.
+/// The number of prefix levels that core measures.
 pub const USAGE_DEPTH_MAX: u32 = 6;
 /// What `auto` means for a store that every client may read.
 const OPEN_DEPTH: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UsageSettings {
-    /// Zero: core scans only on request, and samples no writes.
+    /// The time between two scans. With zero, core scans only on request, and does not sample
+    /// writes.
     pub interval: Duration,
     /// `None` is `auto`.
     public_depth: Option<u32>,
@@ -28,7 +30,8 @@ impl UsageSettings {
         }
     }
 
-    /// The levels of prefixes that the metrics and the status page may name.
+    /// Returns how many prefix levels the metrics and the status page may show. `auto` shows none
+    /// if clients must log in (`requires_users`) or present a certificate on the client `port`.
     pub fn public_depth(&self, port: &PortTlsSettings, requires_users: bool) -> u32 {
         let requires_certificates =
             port.serves_tls && (port.trusted_ca_file.is_some() || port.client_cert_auth);

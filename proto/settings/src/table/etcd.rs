@@ -9,10 +9,11 @@ use Fate::{Discovery, Ignored, Missing, Moved};
 pub(crate) enum Fate {
     /// It has no effect, for this reason. That is harmless, so it is a warning.
     Ignored(&'static str),
-    /// A warning: the named metastore variable replaces the setting.
+    /// The setting causes a warning. The fields are the metastore variable that replaces it, and
+    /// the reason.
     Moved(&'static str, &'static str),
-    /// Ignoring the setting would be unsafe: the reason, and what to do instead. An error, unless
-    /// its value turns it off.
+    /// Ignoring the setting would be unsafe, so it is an error unless it is set to `false`. The
+    /// fields are the reason and the remedy.
     Missing(&'static str, &'static str),
     /// It asks a discovery service for the first members. An error only for a member that has
     /// neither data nor a list of members.

@@ -31,20 +31,21 @@ impl Field {
         self.text.is_some()
     }
 
-    /// Parses the value. If it is invalid, records the error and returns the default, so that the
-    /// remaining variables are checked too.
+    /// Parses the value. If it is invalid, this adds an error to `errors` and returns the default,
+    /// so that the remaining variables are checked too.
     pub(crate) fn take<T>(
         &self,
         errors: &mut Vec<ConfigError>,
         parse: impl Fn(&str) -> Parsed<T>,
     ) -> T {
         parse(self.text()).unwrap_or_else(|refusal| {
-            errors.push(self.refused(refusal));
+            errors.push(self.error_from(refusal));
             parse(self.variable.default).expect("the defaults of the table are valid (tested)")
         })
     }
 
-    /// The value, or `None` where the text is empty or invalid.
+    /// Parses the value, or returns `None` if it is empty. If it is invalid, this adds an error to
+    /// `errors` and returns `None`.
     pub(crate) fn take_optional<T>(
         &self,
         errors: &mut Vec<ConfigError>,
@@ -56,13 +57,13 @@ impl Field {
         match parse(self.text()) {
             Ok(value) => Some(value),
             Err(refusal) => {
-                errors.push(self.refused(refusal));
+                errors.push(self.error_from(refusal));
                 None
             }
         }
     }
 
-    fn refused(&self, refusal: Refusal) -> ConfigError {
+    fn error_from(&self, refusal: Refusal) -> ConfigError {
         self.finding(refusal.reason, refusal.remedy)
     }
 
@@ -79,8 +80,12 @@ impl Field {
     }
 }
 
-/// Makes `TABLE`, `Texts` and `Fields` from one row per variable. A field's name is the
-/// variable's name in lower case, without the prefix: `envy` matches them that way.
+/// Generates `TABLE`, `Texts` and `Fields` from one row per variable. A row contains the field
+/// name, the variable name, the process that uses it, the kind of value, `= default`, and the
+/// description.
+///
+/// The field name must be the variable name in lower case without the prefix, because the crate
+/// `envy` matches them that way.
 macro_rules! variables {
     ( $(
         $field:ident $name:literal $process:ident $kind:ident $(($about:expr))? = $default:literal

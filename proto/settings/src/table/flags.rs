@@ -1,6 +1,6 @@
-//! The flags of etcd 3.4 to 3.7. A flag whose name is in the table, after `METASTORE_`, sets that
-//! variable; `etcd.rs` says what becomes of the others. The keys of etcd's YAML file that are not
-//! the names of their flags are listed here, too.
+//! Lists the flags of etcd 3.4 to 3.7, and maps them to metastore's variables by name: `--data-dir`
+//! sets `METASTORE_DATA_DIR`. `etcd.rs` says how the flags without such a variable are treated.
+//! This file also lists the keys of etcd's YAML file that differ from their flags.
 
 use super::variables::PREFIX;
 use crate::variable::Variable;
@@ -48,9 +48,9 @@ const SWITCHES: &str = "\
     retry-interval snapshot socket-reuse-address socket-reuse-port stop-grpc-service-on-defrag \
     strict-reconfig-check txn-mode-write-with-shared-buffer unsafe-no-fsync v vv";
 
-/// Variables of Bitnami's image that are read. They are no flags: each user of a machine can read
-/// a command line.
-const OF_BITNAMI: [&str; 2] = ["root-password", "root-password-file"];
+/// Settings of Bitnami's etcd image that metastore reads as `ETCD_` variables. They are not
+/// accepted as flags, because every user of a machine can read a command line.
+const BITNAMI_SETTINGS: [&str; 2] = ["root-password", "root-password-file"];
 
 /// A setting of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Flag {
     pub(crate) fn of_etcd_variable(name: &str) -> Option<Self> {
         let name = name.strip_prefix(ETCD_PREFIX).filter(|it| !it.contains(char::is_lowercase))?;
         let name = name.to_ascii_lowercase().replace('_', "-");
-        let of_bitnami = OF_BITNAMI.into_iter().find(|it| *it == name);
+        let of_bitnami = BITNAMI_SETTINGS.into_iter().find(|it| *it == name);
         Self::find(&name).or(of_bitnami.map(|name| Self { name, is_switch: false }))
     }
 
@@ -91,15 +91,15 @@ impl Flag {
     pub(crate) fn nearest(name: &str) -> Option<Self> {
         let typed = name.to_ascii_lowercase().replace('_', "-");
         let typed = typed.strip_prefix(EXPERIMENTAL).unwrap_or(&typed);
-        let most = (typed.len() / 3).max(1);
+        let distance_max = (typed.len() / 3).max(1);
         let similar = Self::all()
-            .filter(|it| it.name.len() > 2 && it.name.len().abs_diff(typed.len()) <= most);
+            .filter(|it| it.name.len() > 2 && it.name.len().abs_diff(typed.len()) <= distance_max);
         let distances = similar.map(|it| (strsim::osa_distance(typed, it.name), it));
-        let close = distances.filter(|(distance, _)| *distance <= most);
+        let close = distances.filter(|(distance, _)| *distance <= distance_max);
         close.min_by_key(|(distance, _)| *distance).map(|(_, flag)| flag)
     }
 
-    /// `DATA_DIR` for `data-dir`, behind this prefix.
+    /// Returns the flag as a variable name: `data-dir` with the prefix `ETCD_` is `ETCD_DATA_DIR`.
     pub(crate) fn with_prefix(self, prefix: &str) -> String {
         format!("{prefix}{}", self.name.to_ascii_uppercase().replace('-', "_"))
     }
@@ -110,13 +110,14 @@ impl Flag {
     }
 
     pub(crate) fn is_of_bitnami(self) -> bool {
-        OF_BITNAMI.contains(&self.name)
+        BITNAMI_SETTINGS.contains(&self.name)
     }
 }
 
 pub(crate) const CLIENT_BLOCK: &str = "client-transport-security";
 pub(crate) const PEER_BLOCK: &str = "peer-transport-security";
-/// The keys of both blocks, with their flag for clients and for peers. Empty: there is none.
+/// The keys of the two TLS blocks, as (YAML key, flag in the client block, flag in the peer block).
+/// An empty flag means that the block does not support the key.
 pub(crate) const IN_BLOCKS: [(&str, &str, &str); 10] = [
     ("cert-file", "cert-file", "peer-cert-file"),
     ("key-file", "key-file", "peer-key-file"),
@@ -130,7 +131,7 @@ pub(crate) const IN_BLOCKS: [(&str, &str, &str); 10] = [
     ("skip-client-san-verification", "", "peer-skip-client-san-verification"),
 ];
 
-/// The key of a flag, as a message names it.
+/// Returns the YAML key of a flag, such as `data-dir` or `peer-transport-security.cert-file`.
 pub(crate) fn key_of(flag: Flag) -> String {
     let in_block = IN_BLOCKS.iter().find_map(|(key, client, peer)| match flag.name {
         name if name == *client => Some(format!("{CLIENT_BLOCK}.{key}")),

@@ -1,5 +1,5 @@
-//! Which variables exist, and what becomes of etcd's other settings and of retired or unknown
-//! names.
+//! Lists the `METASTORE_` variables, and decides how to treat etcd's other settings and retired or
+//! unknown names.
 
 pub(super) mod etcd;
 mod field;

@@ -25,7 +25,7 @@ pub(crate) const RETIRED: &[(&str, &str)] = &[
     ),
 ];
 
-/// What applies instead of this variable, if it is a retired one.
+/// If `name` is a retired variable, returns the description of what applies instead.
 pub(crate) fn instead(name: &str) -> Option<&'static str> {
     RETIRED.iter().find(|(retired, _)| *retired == name).map(|(_, instead)| *instead)
 }

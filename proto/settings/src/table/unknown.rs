@@ -1,4 +1,8 @@
-//! How to treat a variable with our prefix, or with etcd's, that is not in the table.
+//! Decides how to treat a `METASTORE_` or `ETCD_` variable that sets nothing in the table of
+//! variables.
+//!
+//! Pods of the Helm chart do not read `ETCD_` variables at all, so in those pods even supported
+//! settings of etcd arrive here. Ignoring some of them would be unsafe, and these are errors.
 
 use super::etcd::{self, Fate};
 use super::flags::{ETCD_PREFIX, Flag};
@@ -9,7 +13,8 @@ use crate::value::parse;
 use crate::value::urls;
 use crate::variable::Variable;
 
-/// Why a variable of etcd has no effect. The chart has values in their place.
+/// The reason why an `ETCD_` variable has no effect in a pod. The chart's values replace these
+/// variables.
 pub(crate) const UNREAD: &str = "variables of etcd are not read in a pod of the chart";
 /// The prefix of etcd's former experimental flags.
 const EXPERIMENTAL: &str = "EXPERIMENTAL_";
@@ -17,8 +22,8 @@ const EXPERIMENTAL: &str = "EXPERIMENTAL_";
 /// The longest name of a Service, and of one of its ports (DNS labels).
 const LABEL_MAX: usize = 63;
 const PORT_OF_SERVICE: &str = "_SERVICE_PORT_";
-/// The longest name that Kubernetes sets: `<Service>_SERVICE_PORT_<port>`. A longer name is not
-/// compared with the table. In characters.
+/// The length, in characters, of the longest name that Kubernetes sets:
+/// `<Service>_SERVICE_PORT_<port>`. A longer name is an error, and is truncated in the message.
 const NAME_MAX: usize = LABEL_MAX + PORT_OF_SERVICE.len() + LABEL_MAX;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -50,7 +55,7 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
         let reason = format!("it has no effect any more: {instead}");
         return Verdict::Warning(Finding::of_name(name, reason, "remove it"));
     }
-    // `cargo run` passes the developer's environment on.
+    // This variable configures the build, and reaches the program through `cargo run`.
     if name == "METASTORE_CACHE" {
         let remedy = "to size core's cache, set METASTORE_BLOCK_CACHE_BYTES";
         return Verdict::Warning(Finding::of_name(name, "only the build reads it", remedy));
@@ -64,8 +69,8 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
     if of_etcd.is_some()
         && let Some(ours) = Variable::find(&format!("{PREFIX}{setting}"))
     {
-        let is_of_etcd = Flag::of_etcd_variable(name).is_some();
-        let reason = if is_of_etcd { UNREAD } else { "etcd has no such variable" };
+        let is_known_to_etcd = Flag::of_etcd_variable(name).is_some();
+        let reason = if is_known_to_etcd { UNREAD } else { "etcd has no such variable" };
         return Verdict::Warning(Finding::of_name(name, reason, format!("set {}", ours.name)));
     }
 
@@ -96,30 +101,34 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
     Verdict::Warning(Finding::of_name(name, reason, remedy))
 }
 
-/// A variable of etcd which says that there is data elsewhere. Core would create an empty store
-/// beside that data, so this is an error until `is_set` holds for metastore's variable of the same
-/// meaning.
-pub(crate) fn other_store(
+/// Returns an error for an ignored `ETCD_` variable which says that the member belongs to a larger
+/// or an existing cluster. Core could otherwise create an empty store of its own. There is no error
+/// if the equivalent `METASTORE_` variable is set, which `is_set` tells.
+pub(crate) fn unread_cluster(
     name: &str,
     text: &str,
     is_set: impl Fn(&str) -> bool,
 ) -> Option<ConfigError> {
     let setting = name.strip_prefix(ETCD_PREFIX)?;
-    let is_elsewhere = match setting {
+    let implies_other_members = match setting {
         "INITIAL_CLUSTER_STATE" => text == "existing",
         "INITIAL_CLUSTER" => urls::cluster(text).is_ok_and(|members| members.len() > 1),
         _ => false,
     };
     let ours = format!("{PREFIX}{setting}");
-    if !is_elsewhere || is_set(&ours) {
+    if !implies_other_members || is_set(&ours) {
         return None;
     }
     let reason = format!("{UNREAD}, so core could create an empty store of its own");
     Some(Finding::of_name(name, reason, format!("set {ours}")))
 }
 
-/// A variable that was to set the password of root, and is not read. Core would serve every client
-/// without a password, so this is an error until `is_set` holds for one of metastore's variables.
+/// Returns an error for an ignored variable that was meant to set the root password, because core
+/// would serve every client without a password. There is no error if one of metastore's variables
+/// sets that password.
+///
+/// A name that only begins like a password variable is always an error, and is truncated in the
+/// message.
 pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Option<ConfigError> {
     const ROOT: &str = "ROOT_PASSWORD";
     let setting = name.strip_prefix(ETCD_PREFIX).or_else(|| name.strip_prefix(PREFIX))?;
@@ -139,22 +148,23 @@ pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Opti
     Some(Finding::of_name(name, reason, format!("set {}", ours(rest))))
 }
 
-/// A variable of etcd that was to protect a port, and is not read. This is an error until `is_set`
-/// holds for metastore's variable. Without `has_peers` the peer port is closed.
+/// Returns an error for an ignored `ETCD_` variable that was meant to protect a port with TLS,
+/// unless the equivalent `METASTORE_` variable is set. Peer settings count only if `has_peers`,
+/// because the peer port is closed otherwise.
 pub(crate) fn unread_tls(
     name: &str,
     text: &str,
     has_peers: bool,
     is_set: impl Fn(&str) -> bool,
 ) -> Option<ConfigError> {
-    const GUARDS: [&str; 6] =
+    const TLS_SUFFIXES: [&str; 6] =
         ["AUTO_TLS", "CERT_FILE", "KEY_FILE", "TRUSTED_CA_FILE", "CERT_AUTH", "CRL_FILE"];
     let setting = name.strip_prefix(ETCD_PREFIX)?;
     let ours = Variable::find(&format!("{PREFIX}{setting}"))?.name;
-    let guards =
-        GUARDS.iter().any(|end| setting.ends_with(end)) || setting.contains("CERT_ALLOWED");
+    let protects_port =
+        TLS_SUFFIXES.iter().any(|end| setting.ends_with(end)) || setting.contains("CERT_ALLOWED");
     let is_on = parse::boolean(text) != Ok(false) && (has_peers || !setting.starts_with("PEER_"));
-    if !guards || !is_on || is_set(ours) {
+    if !protects_port || !is_on || is_set(ours) {
         return None;
     }
     let reason = format!("{UNREAD}, so the port would lack this protection");
@@ -178,7 +188,7 @@ fn is_service_link(name: &str, text: &str) -> bool {
         })
 }
 
-/// `2379_TCP`, `2379_TCP_ADDR`, ….
+/// Whether `tail` has the form `2379_TCP`, optionally followed by `_PROTO`, `_PORT` or `_ADDR`.
 fn is_numbered_port(tail: &str) -> bool {
     let mut words = tail.split('_');
     let number = words.next().unwrap_or_default();
@@ -192,11 +202,12 @@ fn is_numbered_port(tail: &str) -> bool {
 /// The variable that differs least from a misspelt name, by at most a quarter of its letters.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     let typed = name.to_uppercase().replace(EXPERIMENTAL, "");
-    let most = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
+    let distance_max = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);
     // Comparing the lengths first keeps a file of many unknown names quick to check.
-    let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= most);
+    let similar = TABLE.iter().filter(|row| row.name.len().abs_diff(typed.len()) <= distance_max);
     let distances = similar.map(|row| (strsim::osa_distance(&typed, row.name), row.name));
-    let nearest = distances.filter(|(distance, _)| *distance <= most).min().map(|(_, name)| name);
+    let nearest =
+        distances.filter(|(distance, _)| *distance <= distance_max).min().map(|(_, name)| name);
     nearest.or_else(|| Some(Variable::find(&format!("{typed}_FILE"))?.name))
 }
 

@@ -129,8 +129,8 @@ fn the_cluster_of_etcd_is_an_error_until_ours_is_set() {
     for (setting, text) in [("INITIAL_CLUSTER", listed), ("INITIAL_CLUSTER_STATE", "existing")] {
         let name = format!("{ETCD_PREFIX}{setting}");
         let ours = format!("{PREFIX}{setting}");
-        assert_eq!(other_store(&name, text, |_| false).unwrap().remedy, format!("set {ours}"));
-        assert_eq!(other_store(&name, text, |name| name == ours), None);
+        assert_eq!(unread_cluster(&name, text, |_| false).unwrap().remedy, format!("set {ours}"));
+        assert_eq!(unread_cluster(&name, text, |name| name == ours), None);
     }
 }
 

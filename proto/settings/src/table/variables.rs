@@ -1,6 +1,9 @@
-//! Every variable, once: the table, and the struct that envy fills from it.
+//! The table of all `METASTORE_` variables. `--help`, the configuration reference and the parser
+//! are all generated from it.
 //!
-//! Names after the prefix are etcd's flag names where etcd has the same setting.
+//! Each row contains the field name, the variable name, the process that uses the variable, the
+//! kind of value, the default and the description. If etcd has the same setting, the name after the
+//! prefix is the name of etcd's flag.
 
 use serde::Deserialize;
 

@@ -22,9 +22,10 @@ impl TlsVersion {
 pub enum CipherSuite {
     /// A suite of TLS 1.2, with its number in IANA's registry.
     Tls12(u16),
-    /// As in Go, TLS 1.3 always has all its suites.
+    /// Any suite of TLS 1.3. As in Go, these are always enabled, so listing one has no effect.
     Tls13,
-    /// Go has it and core does not: it lacks forward secrecy or authenticated encryption.
+    /// A suite that Go supports and core does not, because it lacks forward secrecy or
+    /// authenticated encryption.
     Weak(&'static str),
 }
 

@@ -1,7 +1,7 @@
 //! Keys and prefixes as operators type them.
 
-/// `\xNN` is a byte, and `\\` a backslash, as in the names that core prints. A backslash that
-/// begins no escape stands for itself.
+/// Decodes the escapes that core uses when it prints keys: `\xNN` is a byte, and `\\` is a
+/// backslash. Any other backslash stands for itself.
 pub fn unescaped_key(mut text: &[u8]) -> Vec<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|it| u8::try_from(it).ok());
     let mut bytes = Vec::with_capacity(text.len());

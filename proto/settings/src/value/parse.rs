@@ -18,10 +18,11 @@ pub(crate) fn refusal(reason: impl Into<String>, remedy: impl Into<String>) -> R
     Refusal { reason: reason.into(), remedy: remedy.into() }
 }
 
-/// A hundred years. Beyond it, adding to a point in time might overflow.
+/// The longest duration, a hundred years. Adding a longer one to a point in time might overflow.
 const LONGEST: Duration = Duration::from_secs(876_000 * 3600);
 
-/// The units of durations in seconds: those of Go, days and weeks, and their names.
+/// The spellings of each unit, and its length in seconds. These are Go's units, plus days and
+/// weeks.
 const UNITS: [(&[&str], f64); 8] = [
     (&["w", "week", "weeks"], 604_800.0),
     (&["d", "day", "days"], 86_400.0),
@@ -93,7 +94,7 @@ pub(crate) fn milliseconds(text: &str) -> Parsed<Duration> {
     }
 }
 
-/// A duration; a number without a unit is seconds, and then at most a hundred years count.
+/// Parses a duration. A number without a unit means seconds, and is capped at a hundred years.
 pub(crate) fn seconds(text: &str) -> Parsed<Duration> {
     match whole_number(text) {
         Some(number) => Ok(Duration::from_secs(number).min(LONGEST)),
@@ -101,8 +102,8 @@ pub(crate) fn seconds(text: &str) -> Parsed<Duration> {
     }
 }
 
-/// Any duration that etcd takes. A negative one means 0, and more than a hundred years mean a
-/// hundred.
+/// Parses any duration that etcd accepts. A negative duration becomes 0, and a long one is capped
+/// at a hundred years.
 pub(crate) fn signed_duration(text: &str) -> Parsed<Duration> {
     match text.strip_prefix('-') {
         Some(negative) => sum_of_parts(negative).map(|_| Duration::ZERO),
@@ -127,7 +128,7 @@ pub(crate) fn is_whole_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// As an operator would write it: `500ms`, `10s`, `1h30m`. Parses to the same duration.
+/// Formats a duration as an operator would write it: `500ms`, `10s`, `1h30m`.
 pub(crate) fn shown(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let nanos = u64::from(duration.subsec_nanos());
@@ -144,7 +145,7 @@ pub(crate) fn shown(duration: Duration) -> String {
     if text.is_empty() { "0".to_owned() } else { text }
 }
 
-/// A duration of at least `least`.
+/// Returns a parser for durations of at least `least`.
 pub(crate) fn duration_from(least: Duration) -> impl Fn(&str) -> Parsed<Duration> {
     move |text| match duration(text)? {
         given if given < least => {
@@ -163,7 +164,8 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
     let refused = || refusal("not a number of bytes", "write for example 1048576, 64MiB or 2GB");
     let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
     let (number, unit) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
-    // Without a unit this is a number that `whole_number` has refused, such as 0900.
+    // An empty unit is refused here. It means that `whole_number` has rejected the number, as it
+    // does the invalid octal 0900.
     let factor = byte_unit(unit.trim_start()).ok_or_else(refused)?;
 
     let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
@@ -171,7 +173,7 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
     let places = u32::try_from(decimals.len()).ok().filter(|places| *places <= decimals_max);
     let scale = 10_u128.pow(places.ok_or_else(refused)?);
     let scaled: u64 = format!("{whole}{decimals}").parse().map_err(|_| refused())?;
-    // Rounded up, as in Kubernetes: only 0 means 0.
+    // The result is rounded up, as in Kubernetes, so that a small fraction does not become 0.
     let bytes = (u128::from(scaled) * u128::from(factor)).div_ceil(scale);
     u64::try_from(bytes).map_err(|_| too_many_bytes())
 }
@@ -280,7 +282,7 @@ pub(crate) fn signed_bytes(text: &str) -> Parsed<i64> {
     i64::try_from(sign * i128::from(bytes(digits)?)).map_err(|_| too_many_bytes())
 }
 
-/// A whole number in this range.
+/// Returns a parser for whole numbers in `range`.
 pub(crate) fn count<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Parsed<T>
 where
     T: TryFrom<u64> + PartialOrd + std::fmt::Display,
@@ -303,7 +305,8 @@ pub(crate) fn boolean(text: &str) -> Parsed<bool> {
     }
 }
 
-/// The number of a forced recovery. `true` is 1, and `false` is 0.
+/// Parses METASTORE_FORCE_NEW_CLUSTER into the number of the recovery: `false` is 0, `true` is 1,
+/// and later recoveries are written as 2, 3 and so on.
 pub(crate) fn recovery(text: &str) -> Parsed<u32> {
     let remedy = "write true or false, or the number that core's log gives for a further recovery";
     let number = boolean(text).map(u32::from).or_else(|_| count(2..=u32::MAX - 1)(text));

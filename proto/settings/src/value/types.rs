@@ -1,4 +1,5 @@
-//! Values that are more than a number or a text.
+//! The types of settings that are neither numbers nor plain text: listen URLs, members, shares of a
+//! volume, and choices from a fixed list.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -37,7 +38,8 @@ impl ListenUrl {
         (self.host == ListenHost::Unix).then(|| Path::new(path))
     }
 
-    /// The addresses to bind, IPv4 first. Of two, one may be missing on the machine.
+    /// Returns the addresses to bind, IPv4 first. `localhost` has two, and the machine may lack one
+    /// of them.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let hosts = match self.host {
             ListenHost::Localhost => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
@@ -63,7 +65,7 @@ pub struct ListedMember {
     pub peer_urls: Vec<String>,
 }
 
-/// Part of a volume.
+/// A part of a volume, as a percentage or as a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
     /// In hundredths of a percent: 10 % are 1000.
@@ -72,7 +74,8 @@ pub enum Share {
 }
 
 impl Share {
-    /// Units (bytes, inodes) of `total`. A share in bytes says nothing about inodes: `None`.
+    /// Applies the percentage to `total`, which may count bytes or inodes. Returns `None` if the
+    /// share is a size, because a size cannot be applied to inodes.
     pub fn of(self, total: u64) -> Option<u64> {
         match self {
             Self::Part(part) => {
@@ -91,8 +94,8 @@ impl Share {
         }
     }
 
-    /// A percentage with at most two decimals, or a size. `10` alone is refused: it would be 10
-    /// bytes.
+    /// Parses a percentage with at most two decimals, or a size. Sizes from 1 to 100 bytes are
+    /// refused, because they are almost certainly percentages that lack the `%`.
     pub(crate) fn parse(text: &str) -> Parsed<Self> {
         let refused =
             || refusal("neither a percentage nor a size", "write for example 10% or 2GiB");

@@ -8,7 +8,8 @@ use metastore_messages::socket_path;
 use super::parse::{Parsed, refusal};
 use super::types::{ListedMember, ListenHost, ListenUrl};
 
-/// URLs that core tells others, as etcd prints them: without a trailing slash, sorted, each once.
+/// Parses URLs that core advertises, and normalises them as etcd does: without a trailing slash,
+/// sorted, and without duplicates.
 pub(crate) fn advertised_urls(text: &str) -> Parsed<Vec<String>> {
     advertised(text, |item| Ok(url(item)?.text))
 }
@@ -25,7 +26,7 @@ pub(crate) fn advertised_client_urls(text: &str) -> Parsed<Vec<String>> {
 }
 
 fn advertised(text: &str, parse: impl Fn(&str) -> Parsed<String>) -> Parsed<Vec<String>> {
-    let mut urls = each(text, parse)?;
+    let mut urls = parse_list(text, parse)?;
     urls.sort();
     urls.dedup();
     Ok(urls)
@@ -33,13 +34,13 @@ fn advertised(text: &str, parse: impl Fn(&str) -> Parsed<String>) -> Parsed<Vec<
 
 /// URLs as they are given.
 pub(crate) fn urls(text: &str) -> Parsed<Vec<Url>> {
-    each(text, url)
+    parse_list(text, url)
 }
 
 /// URLs to listen on, each once.
 pub(crate) fn listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
     let mut urls: Vec<ListenUrl> = Vec::new();
-    for url in each(text, listen_url)? {
+    for url in parse_list(text, listen_url)? {
         if !urls.contains(&url) {
             urls.push(url);
         }
@@ -47,8 +48,10 @@ pub(crate) fn listen_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
     Ok(urls)
 }
 
-/// Like [`listen_urls`], with only those Unix sockets that members can call.
+/// Like [`listen_urls`], but a Unix socket must have the form `unix://NAME:NUMBER`, which is the
+/// only form that members can connect to.
 pub(crate) fn listen_peer_urls(text: &str) -> Parsed<Vec<ListenUrl>> {
+    // This parse only enforces the stricter form.
     let _callable = urls(text)?;
     listen_urls(text)
 }
@@ -101,7 +104,7 @@ fn listen_url(text: &str) -> Parsed<ListenUrl> {
 
 /// `name=url` pairs, in the order given.
 pub(crate) fn members(text: &str) -> Parsed<Vec<(String, String)>> {
-    each(text, |item| {
+    parse_list(text, |item| {
         let refused = || refusal("a member without a name", "write name=http://host:port");
         let (name, address) = item.split_once('=').ok_or_else(refused)?;
         Ok((name.to_owned(), url(address)?.text))
@@ -130,8 +133,11 @@ pub(crate) fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, authority)| authority)
 }
 
-/// The list with `https` for all, if this member advertises with `https` what the list has with
-/// `http`: the list is then older than the change to TLS, in which all listen with TLS first.
+/// Changes every URL in `listed` to `https` if the list has the member `name` with `http`, and that
+/// member advertises the same addresses with `https`.
+///
+/// The list then predates the cluster's move to TLS. During that move, all members listen with TLS
+/// before any of them advertises it, so the others can be reached with `https` too.
 pub(crate) fn moved_to_tls(
     listed: Vec<ListedMember>,
     name: &str,
@@ -183,8 +189,8 @@ pub(crate) fn is_local(text: &str) -> bool {
     is_unix(text) || url(text).is_ok_and(is_own)
 }
 
-/// Why others cannot connect to an advertised URL. `None` unless it has a wildcard address or port
-/// 0.
+/// Returns the reason why others cannot connect to an advertised URL, if it has a wildcard address
+/// or port 0.
 pub(crate) fn unreachable(text: &str) -> Option<String> {
     let url = url(text).ok()?;
     let is_any = url.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
@@ -212,7 +218,7 @@ pub(crate) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> 
 }
 
 /// The items of a comma-separated list, which must not be empty.
-fn each<T>(text: &str, parse: impl Fn(&str) -> Parsed<T>) -> Parsed<Vec<T>> {
+fn parse_list<T>(text: &str, parse: impl Fn(&str) -> Parsed<T>) -> Parsed<Vec<T>> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let parsed = items.map(parse).collect::<Parsed<Vec<T>>>()?;
     if parsed.is_empty() {
@@ -254,14 +260,15 @@ fn url(text: &str) -> Parsed<Url> {
     }
     let port: u16 = port.parse().map_err(|_| refused())?;
     let bare = match host.strip_prefix('[') {
-        Some(opened) => ipv6(opened).ok_or_else(refused)?,
+        Some(after_bracket) => ipv6(after_bracket).ok_or_else(refused)?,
         None if is_host(host) => host,
         None => return Err(refused()),
     };
     Ok(Url { host: bare.to_owned(), port, text: format!("{scheme}://{host}:{port}") })
 }
 
-/// As in etcd, members name a Unix socket like a host and a port.
+/// Parses a member's Unix socket. As in etcd, its name looks like a host and a port:
+/// `unix://member-a:2380`.
 fn unix_peer_url(text: &str) -> Parsed<Url> {
     let name = text.strip_prefix("unix://").or_else(|| text.strip_prefix("unix:"));
     if let Some(name) = name
@@ -275,8 +282,9 @@ fn unix_peer_url(text: &str) -> Parsed<Url> {
     Err(refusal(reason, "write for example unix://member-a:2380, or http://localhost:2380"))
 }
 
-fn ipv6(opened: &str) -> Option<&str> {
-    let address = opened.strip_suffix(']')?;
+/// Returns the IPv6 address in `after_bracket`, which is a host without its opening `[`.
+fn ipv6(after_bracket: &str) -> Option<&str> {
+    let address = after_bracket.strip_suffix(']')?;
     address.parse::<Ipv6Addr>().is_ok().then_some(address)
 }
 

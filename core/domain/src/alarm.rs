@@ -16,7 +16,7 @@ pub enum AlarmCause {
     Quota = 1,
     Disk = 2,
     Operator = 3,
-    /// Members have different data, and no majority agrees.
+    /// A comparison has shown that the members have different data, and no majority agrees.
     Comparison = 4,
 }
 
@@ -27,7 +27,7 @@ pub struct Alarm {
     pub cause: AlarmCause,
 }
 
-/// The alarms that are raised. They are replicated.
+/// The alarms that are currently raised, in sorted order. They are part of the replicated state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Alarms {
     raised: Vec<Alarm>,
@@ -60,7 +60,8 @@ impl Alarms {
         }
     }
 
-    /// Removes the matching alarms and returns them. The cause `Operator` matches every cause.
+    /// Removes the matching alarms and returns them. If `cause` is `Operator`, alarms of every
+    /// cause match.
     pub fn clear(&mut self, member: u64, kind: AlarmKind, cause: AlarmCause) -> Vec<Alarm> {
         let matches = |alarm: &Alarm| {
             alarm.member == member
@@ -79,13 +80,13 @@ impl Alarms {
         self.raised.len() < before
     }
 
-    /// Refuses a command that makes the store grow, while NOSPACE or CORRUPT is raised.
+    /// Checks a command that makes the store grow. Fails while NOSPACE or CORRUPT is raised.
     pub fn refuse_growth(&self) -> Result<(), Rejection> {
         self.refuse_everything()?;
         if self.is_raised(AlarmKind::NoSpace) { Err(Rejection::NoSpace) } else { Ok(()) }
     }
 
-    /// Refuses every change of keys and leases, while CORRUPT is raised.
+    /// Checks any change of keys or leases. Fails while CORRUPT is raised.
     pub fn refuse_everything(&self) -> Result<(), Rejection> {
         if self.is_raised(AlarmKind::Corrupt) { Err(Rejection::Corrupt) } else { Ok(()) }
     }

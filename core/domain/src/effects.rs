@@ -1,4 +1,7 @@
 //! What one command causes, as data: its outcome, the rows to write, and the events for watchers.
+//!
+//! The *event log* is the stored history of changes to keys, in revision order. A large value *lies
+//! apart*: it is stored separately from the row of its key (`kv/version.rs`).
 
 use bytes::Bytes;
 
@@ -21,19 +24,22 @@ pub struct Effects {
     pub revision: i64,
     pub mutations: Vec<Mutation>,
     pub events: Vec<Event>,
-    /// The change was too large for memory: a part of its rows is written already, and its events
-    /// are only in the event log.
+    /// Whether the change was too large for memory and was spilled: some of its rows are already
+    /// written, and its events are only in the event log, not in `events`.
     pub is_spilled: bool,
-    /// The keys of a spilled change. Otherwise it is empty.
+    /// The keys that a spilled change affects. It is empty for any other change.
     pub footprint: Footprint,
+    /// The counts of operations for etcd's metrics.
     pub tally: Tally,
 }
 
-/// Takes parts of a large change while it is decided, so that memory need not hold all of it.
+/// Writes parts of a large change while its command is still running, so that the whole change need
+/// not fit in memory.
 pub trait Spill {
-    /// Keys that a rule handles before it spills a part.
+    /// The number of keys that a command handles before it spills a part.
     fn keys_per_part(&self) -> usize;
 
+    /// Writes one part of the change.
     fn take(&self, part: Vec<Mutation>) -> Result<(), Fault>;
 }
 
@@ -58,7 +64,7 @@ pub enum Response {
     PublishMember,
     ChangeMember,
     Auth,
-    /// A token was issued, and its user has too many.
+    /// A token was issued, and other tokens of its user must end because a limit is exceeded.
     Evictions(Evictions),
     Follow,
 }
@@ -79,9 +85,9 @@ impl Response {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deleted {
     pub count: i64,
-    /// If the request asks for the deleted versions: where the first of them is in the event log.
-    /// The others follow it there. They are read for the response, because they may be too many for
-    /// memory.
+    /// If the request asks for the deleted versions, this is the position of the first one in the
+    /// event log, where the others follow it. They are read only when the response is built,
+    /// because they may not fit in memory.
     pub previous: Option<Revision>,
 }
 
@@ -98,7 +104,7 @@ impl Deleted {
     }
 }
 
-/// How many rows a response needs from the store.
+/// How many rows must still be read from the store to build the client's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredRows {
     None,
@@ -112,7 +118,8 @@ impl StoredRows {
         if are_few { Self::Few } else { Self::Many }
     }
 
-    /// The outcome of a put contains the previous version, but not a large value.
+    /// The rows that the response to a put needs. The outcome already contains the previous
+    /// version, so a read is needed only if its value lies apart.
     pub fn of_put(previous: Option<&KeyValue>) -> Self {
         if previous.is_none_or(|kv| kv.version.is_whole()) { Self::None } else { Self::Few }
     }
@@ -229,7 +236,7 @@ pub enum Mutation {
         last: Bytes,
     },
     LogEvent(LoggedEvent),
-    /// A key began (`born`) or ceased to exist.
+    /// Records that a key was created (`born`) or deleted.
     LogBirth {
         at: Revision,
         key: Bytes,
@@ -271,8 +278,8 @@ pub enum Mutation {
     RemoveMember {
         id: u64,
     },
-    /// `revision` was the newest at `unix_ms`, which is a steady time
-    /// (docs/design/replication.md#time).
+    /// A time mark: `revision` was the newest at `unix_ms`. The time is on the store's steady
+    /// clock, not the wall clock (docs/design/replication.md#time).
     Mark {
         unix_ms: i64,
         revision: i64,
@@ -287,13 +294,14 @@ pub enum Mutation {
     SetStandby(Option<Standby>),
     SetTakeOver(Option<TakeOver>),
     SetHandOver(Option<HandOver>),
+    /// Sets the feature level, the version of the rules by which all members apply commands.
     SetLevel(u32),
 }
 
 impl Mutation {
     /// Whether the row may be written before the rest of its change. Readers ignore events and
-    /// births until their revision is visible. Changes to the key list of a lease show a moment
-    /// early.
+    /// births until their revision is visible. An early `Attach` or `Detach` does show in the key
+    /// list of a lease a moment early, which is accepted.
     pub fn can_be_spilled(&self) -> bool {
         match self {
             Self::LogEvent(_)
@@ -376,7 +384,8 @@ pub struct LoggedEvent {
     pub at: Revision,
     pub key: Bytes,
     pub is_delete: bool,
-    /// All rows superseded so far, this one included, and their bytes.
+    /// A running total of the rows that were superseded or deleted up to and including this event.
+    /// `dead_bytes` is their total size.
     pub dead_rows: i64,
     pub dead_bytes: i64,
     /// The version that was live until then; `None` if there was none. Its value may lie apart.

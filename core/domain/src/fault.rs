@@ -33,7 +33,8 @@ pub enum FaultKind {
     Full,
     /// The system gives core too few threads, open files or memory.
     System,
-    /// Core cannot have a directory, a port or a socket, mostly because another process has it.
+    /// Core cannot acquire a directory, a port or a socket, usually because another process holds
+    /// it.
     InUse,
     /// A command cannot read a data directory, because its core is running.
     CoreIsRunning,
@@ -136,8 +137,8 @@ impl Fault {
         self.detail_with(|_remedy| true)
     }
 
-    /// The message without the remedies for this member's own data. Those do not fit bytes of
-    /// another member, or damage that core repairs by itself.
+    /// The message without the remedies that concern this member's own data. Use it if the fault is
+    /// in data from another member, or if core repairs the damage by itself.
     pub fn cause(&self) -> String {
         self.detail_with(|remedy| !matches!(remedy, Remedy::Restore | Remedy::RunNewerVersion))
     }
@@ -152,7 +153,8 @@ impl Fault {
         self.remedies.contains(&Remedy::Restore)
     }
 
-    /// The same fault, if it is damage that a snapshot from another member repairs.
+    /// Reclassifies a `Corrupt` fault as `DamagedRows`, which a snapshot from another member
+    /// repairs. Other faults are returned unchanged.
     #[must_use]
     pub fn of_rows(self) -> Self {
         match self.kind {

@@ -1,21 +1,22 @@
-//! The role of a cluster as replicated state: whether it is a standby, its newest attempt of a
-//! take-over, and its newest hand-over. `standby/` has the rules that lead to these changes.
+//! The role of a cluster as replicated state. `standby/` contains the rules that change it.
 //!
-//! A hand-over is how a primary gives its role to one of its standbys. It is the source's side of a
-//! take-over. One entry makes the primary a standby of its successor, and records that successor.
-//! The record names how often the successor has handed over itself, so it permits exactly one
-//! take-over: two clusters that are each other's standby can never both conclude that they may
-//! accept writes.
+//! A *standby* is a read-only copy that follows another cluster, its *source*. In a *take-over*,
+//! the standby fences the source, so that it accepts no more writes, and becomes the primary.
+//!
+//! If the source is metastore, its part in a take-over is the *hand-over*: one log entry makes it a
+//! standby of its successor, and records that successor. The record includes how often the
+//! successor has itself handed over, so it permits exactly one take-over. Two clusters that are
+//! each other's standby can therefore never both conclude that they may accept writes.
 
 use crate::Rejection;
 
-/// Replicated state. A cluster without it is a primary.
+/// The replicated state of a standby. A cluster without this state is a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
     pub source_cluster_id: u64,
     /// The revision to which a restore by `etcdutl` has raised the source. It is part of HashKV.
     pub source_bump: Option<i64>,
-    /// Once set, only a new copy can follow the source.
+    /// Why the standby has stopped following. It cannot resume, and must be copied again.
     pub stopped: Option<Stop>,
     pub comparison: Option<Comparison>,
 }
@@ -23,7 +24,7 @@ pub struct Standby {
 /// Why the source's next revision can never be applied. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// The source has compacted it.
+    /// The source has compacted that revision.
     Compacted = 1,
     /// The source's history is not the one that was copied.
     Diverged = 2,
@@ -48,7 +49,7 @@ impl Stop {
     }
 }
 
-/// The newest attempt. It stays after it has ended.
+/// The newest attempt to take over. The record is kept after the attempt has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TakeOver {
     /// Counts from 1, so that a late change of an earlier attempt is rejected.
@@ -56,7 +57,8 @@ pub struct TakeOver {
     pub phase: Phase,
     pub source_kind: SourceKind,
     pub source_cluster_id: u64,
-    /// The bump of [`Standby`]. It remains part of HashKV, which must not change for a revision.
+    /// A copy of [`Standby::source_bump`]. It remains an input of HashKV after the take-over,
+    /// because the hash of a revision must not change.
     pub source_bump: Option<i64>,
     /// The source's last revision; 0 until this cluster accepts writes.
     pub revision: i64,
@@ -64,17 +66,17 @@ pub struct TakeOver {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceKind {
-    /// It is fenced by taking its quorum.
+    /// The standby fences etcd by taking its quorum away.
     Etcd,
-    /// It is asked to hand over.
+    /// The standby asks metastore to hand over.
     Metastore,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// The cluster is still a standby, and holds writes while its leader fences the source.
+    /// The cluster is still a standby. Writes wait while its leader fences the source.
     Fencing,
-    /// The cluster follows again.
+    /// The attempt was abandoned, and the cluster is an ordinary standby again.
     Undone(Cause),
     /// The cluster accepts writes. The source may still renew leases, so none expires here, and its
     /// last changes of users are still to be copied.
@@ -85,7 +87,8 @@ pub enum Phase {
 /// Why an attempt is undone. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// The alarm was cleared, or the attempt was interrupted before it was raised.
+    /// The alarm CORRUPT, which stops etcd's writes, was cleared, or the attempt was interrupted
+    /// before the alarm was raised.
     NoAlarm = 1,
     /// The source has an alarm CORRUPT that this cluster has not raised.
     OtherAlarm = 2,
@@ -101,18 +104,19 @@ pub enum Cause {
     Stranded = 8,
 }
 
+/// A transition between the phases of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Begin(SourceKind),
     Undo(Cause),
-    /// This change is rejected unless the standby is at `revision`.
+    /// Makes the cluster accept writes. It is rejected unless the standby is at `revision`.
     Serve {
         revision: i64,
     },
     Finish {
-        /// Ids and times to live from the source's last snapshot. They can only extend a lease.
+        /// Pairs of lease id and TTL from the source's last snapshot. They can only extend a lease.
         leases: Vec<(i64, i64)>,
-        /// The source was not seen to step down.
+        /// The source was not seen to step down, so it may still renew leases.
         may_renew: bool,
     },
 }
@@ -134,7 +138,9 @@ impl Cause {
 }
 
 impl TakeOver {
-    /// The state after `change` of `attempt`, for a cluster at `revision`.
+    /// The record after `change` is applied to the attempt with the number `attempt`. `before` is
+    /// the previous record, and `revision` is the cluster's revision. A change that does not fit
+    /// the current attempt and phase is rejected.
     pub(crate) fn after(
         before: Option<Self>,
         standby: Option<Standby>,
@@ -143,7 +149,7 @@ impl TakeOver {
         change: &Change,
     ) -> Result<Self, Rejection> {
         let following = standby.filter(|standby| standby.stopped.is_none());
-        let current = |phase| before.filter(|old| old.attempt == attempt && old.phase == phase);
+        let attempt_in = |phase| before.filter(|old| old.attempt == attempt && old.phase == phase);
         let after = match *change {
             Change::Begin(source_kind) => {
                 let is_idle = before.is_none_or(|newest| newest.has_ended());
@@ -161,16 +167,20 @@ impl TakeOver {
                 })
             }
             Change::Undo(cause) => {
-                current(Phase::Fencing).map(|old| Self { phase: Phase::Undone(cause), ..old })
+                attempt_in(Phase::Fencing).map(|old| Self { phase: Phase::Undone(cause), ..old })
             }
             Change::Serve { revision: last } => {
                 if following.is_none() || last != revision {
                     return Err(Rejection::OutOfOrder);
                 }
-                current(Phase::Fencing).map(|old| Self { phase: Phase::Settling, revision, ..old })
+                attempt_in(Phase::Fencing).map(|old| Self {
+                    phase: Phase::Settling,
+                    revision,
+                    ..old
+                })
             }
             Change::Finish { .. } => {
-                current(Phase::Settling).map(|old| Self { phase: Phase::Finished, ..old })
+                attempt_in(Phase::Settling).map(|old| Self { phase: Phase::Finished, ..old })
             }
         };
         after.ok_or(Rejection::OutOfOrder)
@@ -190,7 +200,7 @@ impl TakeOver {
     }
 }
 
-/// The newest hand-over. It stays when the cluster becomes a primary again.
+/// The newest hand-over. The record is kept when the cluster becomes a primary again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HandOver {
     /// How often this cluster has handed over.
@@ -198,31 +208,40 @@ pub struct HandOver {
     pub successor: Successor,
 }
 
-/// A standby, until it has been a primary once more.
+/// Identifies the standby to which a source hands over. The identity expires when that cluster
+/// itself hands over, because its count `hand_overs` then rises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Successor {
     pub cluster_id: u64,
     pub hand_overs: u64,
 }
 
-/// A standby's request, with what it has copied.
+/// A standby's request for a hand-over. It states what the standby has copied so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Claim {
     pub successor: Successor,
     /// How often the source has handed over, so that a late copy of the request has no effect.
     pub source_hand_overs: u64,
     pub revision: i64,
-    /// Whether auth is on, and the auth revision.
-    pub users: (bool, u64),
+    pub users: AuthVersion,
 }
 
-/// What a cluster is to a standby that wants to take over from it.
+/// Identifies a state of the users and roles. If a standby cluster and the cluster that it copies
+/// have equal versions, they have the same users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct AuthVersion {
+    pub is_enabled: bool,
+    /// etcd's auth revision, which AuthEnable does not increment.
+    pub revision: u64,
+}
+
+/// The role of a source, as seen by a standby that wants to take over from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Standing {
     Primary,
-    /// It has handed over to that standby, which has not used this yet.
+    /// The source has handed over to this standby, and that permission is still valid.
     HandedOver,
-    /// It is a standby for another reason.
+    /// The source is a standby for another reason.
     Standby,
 }
 
@@ -232,7 +251,8 @@ impl Successor {
         Self { cluster_id, hand_overs: HandOver::count_of(own) }
     }
 
-    /// The standing of a source that follows `standby_of`, and has last handed over to `recorded`.
+    /// The standing of a source toward this successor. `standby_of` is the id of the cluster that
+    /// the source follows, and `recorded` is the successor in its newest hand-over.
     pub fn standing(self, standby_of: Option<u64>, recorded: Option<Self>) -> Standing {
         match standby_of {
             None => Standing::Primary,
@@ -256,9 +276,9 @@ impl HandOver {
 }
 
 impl Claim {
-    /// Whether the standby can still copy everything from a source that has stopped changing. Only
-    /// revisions can be copied then without a snapshot.
-    pub(crate) fn can_catch_up(&self, compacted: i64, revision: i64, users: (bool, u64)) -> bool {
+    /// Whether the standby can catch up with a source in the given state without a snapshot. The
+    /// source must still retain all missing revisions, and the users must already be equal.
+    pub(crate) fn can_catch_up(&self, compacted: i64, revision: i64, users: AuthVersion) -> bool {
         (compacted..=revision).contains(&self.revision) && self.users == users
     }
 }

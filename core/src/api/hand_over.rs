@@ -1,24 +1,29 @@
-//! The service with which a standby takes over from this cluster.
-//! `domain/src/role.rs` has the rules.
+//! Serves the RPCs with which a standby (a live copy of this cluster) takes over as the primary.
+//!
+//! The standby, called the successor, first calls `Describe` to learn of obstacles. With `HandOver`
+//! it then submits a claim, which states what it has copied. If the claim is accepted, one log
+//! entry makes this cluster a standby of the successor. `domain/src/role.rs` contains the rules.
 
 use metastore_domain::alarm::AlarmKind;
 use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
 use metastore_domain::machine::level::LEVEL_HAND_OVER;
-use metastore_domain::role::{Claim, HandOver, Phase, Standing, Successor};
+use metastore_domain::role::{AuthVersion, Claim, HandOver, Phase, Standing, Successor};
 use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source as pb;
 use tonic::Status;
 
 use super::error::RequestError;
-use super::leader::leases;
+use super::leader::leases::{self, Question};
 use super::status;
 use super::wire::response::EncodedResponse;
 use super::worker::call::Call;
 use super::worker::state::Worker;
 use crate::source::{Named, identify, standing};
 
+/// Reports this cluster's role. If `check_for` is the cluster id of a successor, also reports what
+/// would prevent a hand-over to it, and what would go wrong afterwards.
 pub(super) async fn describe(
     call: Call,
     request: pb::DescribeRequest,
@@ -31,6 +36,8 @@ pub(super) async fn describe(
     Ok(EncodedResponse::of(&pb::Description { warnings, ..description(&call.worker, obstacles) }))
 }
 
+/// Hands over to the successor unless there is an obstacle. If this cluster has handed over, now or
+/// in an earlier call, the response includes its final revision and its leases.
 pub(super) async fn hand_over(
     call: Call,
     request: pb::HandOverRequest,
@@ -63,7 +70,8 @@ fn claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, St
     if cluster_id == 0 || cluster_id == own_cluster_id {
         return Err(Status::invalid_argument("metastore: the successor must be another cluster"));
     }
-    let users = (request.is_auth_enabled, request.auth_revision);
+    let users =
+        AuthVersion { is_enabled: request.is_auth_enabled, revision: request.auth_revision };
     let &pb::HandOverRequest { source_hand_overs, revision, .. } = request;
     Ok(Claim {
         successor: Successor { cluster_id, hand_overs },
@@ -73,10 +81,11 @@ fn claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, St
     })
 }
 
-/// Returns when the claim is decided, either way.
+/// Proposes the hand-over and waits until it is applied. A claim that is rejected as out of order
+/// is not an error: the caller reads the result from the description.
 async fn propose(call: &Call, claim: Claim) -> Result<(), Status> {
-    let line = call.actor().changes(format!("successor {:x}", claim.successor.cluster_id));
-    match line.ended(call.propose(Command::Follow(Follow::HandOver(claim))).await) {
+    let audit_line = call.actor().changes(format!("successor {:x}", claim.successor.cluster_id));
+    match audit_line.ended(call.propose(Command::Follow(Follow::HandOver(claim))).await) {
         Ok(_) | Err(RequestError::Rejected(Rejection::OutOfOrder)) => Ok(()),
         Err(other) => Err(other.into()),
     }
@@ -84,9 +93,9 @@ async fn propose(call: &Call, claim: Claim) -> Result<(), Status> {
 
 /// Returns when the leader has applied the hand-over too, and so refuses calls about leases.
 async fn end_renewals(worker: &Worker) -> Result<(), Status> {
-    // Any question about a lease serves, so this one only reads a lease that cannot exist.
-    let renew = false;
-    match leases::ask(worker, &Caller::Member, 0, renew).await {
+    // Any lease call shows whether the leader refuses them, so read the lease 0, which cannot
+    // exist.
+    match leases::ask(worker, &Caller::Member, 0, Question::TimeToLive).await {
         Err(RequestError::Rejected(Rejection::Standby)) => Ok(()),
         Err(other) => Err(other.into()),
         Ok(_lease) => Err(status::unexpected()),
@@ -114,6 +123,7 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
     }
 }
 
+/// The reasons why this cluster cannot hand over now.
 async fn obstacles(worker: &Worker) -> Vec<String> {
     let status = &worker.context.replica.status;
     let mut obstacles = Vec::new();
@@ -130,7 +140,8 @@ async fn obstacles(worker: &Worker) -> Vec<String> {
     obstacles
 }
 
-/// Tries the settings with which this member would follow `successor`.
+/// Checks whether this member could follow `successor` and forward writes to it after a hand-over.
+/// Returns a warning for the operator if it could not.
 async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
     let context = &worker.context;
     let settings = worker.context.settings().clone();

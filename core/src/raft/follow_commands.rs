@@ -6,7 +6,9 @@ use metastore_domain::command::{
     Access, Follow, KeyChange, PasswordHash, Permission, SourcePut, SourceRevision, SourceUser,
     SourceUsers,
 };
-use metastore_domain::role::{Cause, Change, Claim, Comparison, SourceKind, Stop, Successor};
+use metastore_domain::role::{
+    AuthVersion, Cause, Change, Claim, Comparison, SourceKind, Stop, Successor,
+};
 use metastore_messages::replicated as wire;
 use wire::follow::Change as Wire;
 
@@ -61,8 +63,8 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
                 hand_overs: successor.hand_overs,
                 revision,
                 source_hand_overs,
-                is_auth_enabled: users.0,
-                auth_revision: users.1,
+                is_auth_enabled: users.is_enabled,
+                auth_revision: users.revision,
             })
         }
     };
@@ -104,7 +106,7 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
             successor: Successor { cluster_id: it.successor_id, hand_overs: it.hand_overs },
             revision: it.revision,
             source_hand_overs: it.source_hand_overs,
-            users: (it.is_auth_enabled, it.auth_revision),
+            users: AuthVersion { is_enabled: it.is_auth_enabled, revision: it.auth_revision },
         }),
     })
 }

@@ -5,7 +5,7 @@ use metastore_domain::command::{
     Put, Range, Relation, Sort, SortTarget, SourcePut, SourceRevision, SourceUser, SourceUsers,
     TXN_DEPTH_MAX, TokenChange, Txn,
 };
-use metastore_domain::role::{self, Comparison, Stop};
+use metastore_domain::role::{self, AuthVersion, Comparison, Stop};
 use proptest::prelude::*;
 
 use super::*;
@@ -183,7 +183,8 @@ fn follow() -> impl Strategy<Value = Follow> {
         (any::<u64>(), take_over())
             .prop_map(|(attempt, change)| Follow::TakeOver { attempt, change }),
         any::<(u64, u64, u64, i64, (bool, u64))>().prop_map(
-            |(cluster_id, hand_overs, source_hand_overs, revision, users)| {
+            |(cluster_id, hand_overs, source_hand_overs, revision, (is_enabled, auth_revision))| {
+                let users = AuthVersion { is_enabled, revision: auth_revision };
                 let successor = role::Successor { cluster_id, hand_overs };
                 Follow::HandOver(role::Claim { successor, source_hand_overs, revision, users })
             }

@@ -54,7 +54,7 @@ pub(super) fn renew(
         mutations.extend(machine.leases.iter().map(|(id, ttl)| Mutation::SetLease { id, ttl }));
     }
     // The old cluster may have ended a token since. Clients log in again by themselves.
-    let ended = machine.auth.tokens.end(|_token| true);
+    let ended = machine.auth.tokens.removals(|_token| true);
     mutations.extend(ended.into_iter().map(|row| Mutation::Auth(Box::new(row))));
 
     if bump != 0 {

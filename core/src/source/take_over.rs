@@ -1,5 +1,10 @@
-//! The calls of a take-over: those that examine and fence etcd, and those to a source that is
-//! metastore, which `api/hand_over.rs` serves.
+//! The calls of a take-over, in which a standby becomes writable in place of its source, the
+//! cluster that it has followed.
+//!
+//! A source that is etcd is *fenced*, so that it accepts no more writes. The standby raises the
+//! alarm CORRUPT, removes all members but one, and adds a voter that never starts, which costs etcd
+//! its quorum. A source that is metastore *hands over* on request; `api/hand_over.rs` serves those
+//! calls.
 
 use std::time::Duration;
 
@@ -17,18 +22,20 @@ use wire::source_client::SourceClient as Client;
 
 use super::client::{RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
 use super::connect::Access;
-use super::error::{SourceError, Unchanged};
+use super::error::{FailedChange, SourceError};
 use super::failure;
 
-/// The peer URL of a standby's voter has the standby's cluster id between these. etcd dials only
-/// its own loopback address, at a privileged port that no service uses.
+/// The peer URL of the voter that fences etcd is the standby's cluster id between this prefix and
+/// this suffix. With such a URL, etcd dials only its own loopback address, at a privileged port
+/// that no service uses.
 const VOTER_URL_PREFIX: &str = "http://metastore-";
 const VOTER_URL_SUFFIX: &str = "@127.0.0.1:1";
-/// etcd may drop a change of members that follows another one closely, and then never responds. The
-/// take-over repeats it after this time, if the members show that it is still missing.
+/// The timeout of a membership change. etcd may drop a change that closely follows another one, and
+/// then never responds. The take-over repeats the change after this time, if the member list shows
+/// that it is still missing.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What serves at a URL.
+/// The kind of server that responds at a URL.
 #[derive(Debug)]
 pub enum Described {
     Etcd,
@@ -37,7 +44,8 @@ pub enum Described {
     Metastore(wire::Description),
 }
 
-/// What the source is to `successor`.
+/// Derives from the source's description how it relates to the standby `successor`: for example,
+/// whether it is still the primary, or has already handed over to that standby.
 pub fn standing(description: &wire::Description, successor: Successor) -> Standing {
     let recorded =
         |wire::Successor { cluster_id, hand_overs }| Successor { cluster_id, hand_overs };
@@ -45,18 +53,19 @@ pub fn standing(description: &wire::Description, successor: Successor) -> Standi
     successor.standing(standby_of, description.successor.map(recorded))
 }
 
-/// What `METASTORE_FOLLOW` names, to a cluster that is not a standby.
+/// What a cluster that is not a standby finds at the URLs in its `METASTORE_FOLLOW`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Named {
-    /// The id of a standby of that cluster.
+    /// A standby of the asking cluster, with the standby's cluster id.
     Standby(u64),
-    /// The id of another cluster that accepts writes.
+    /// Another cluster that accepts writes, with its id.
     Primary(u64),
     /// Neither was found, for this reason.
     Nothing(String),
 }
 
-/// Asks all URLs of `METASTORE_FOLLOW` at once, on behalf of the cluster `own`.
+/// Asks all URLs of `METASTORE_FOLLOW` at once, and returns the first standby or primary that is
+/// found. `own` is the id of the asking cluster.
 pub async fn identify(settings: &Settings, own: u64) -> Named {
     const FIND_TIMEOUT: Duration = Duration::from_secs(3);
     let urls = &settings.follow.urls;
@@ -83,7 +92,8 @@ pub async fn identify(settings: &Settings, own: u64) -> Named {
     }
 }
 
-/// What one member reports. No member counts as responding yet.
+/// The state of the source as one of its members reports it. `responds` is false for every member
+/// in `source`, because the others have not been contacted.
 #[derive(Debug)]
 pub struct Report {
     pub source: SourceState,
@@ -97,11 +107,13 @@ pub fn voter_url(cluster_id: u64) -> String {
 }
 
 impl SourceClient {
+    /// Finds out whether the source is etcd or metastore, and returns the description of metastore.
     pub async fn describe(&self) -> Result<Described, SourceError> {
         self.check_for(0).await
     }
 
-    /// The description, with what stands in the way of a hand-over to the cluster `check_for`.
+    /// Like [`Self::describe`], but the description also lists the obstacles to a hand-over to the
+    /// cluster whose id is `check_for`. With 0, nothing is checked.
     pub async fn check_for(&self, check_for: u64) -> Result<Described, SourceError> {
         let send = async |channel, request| match Client::new(channel).describe(request).await {
             Ok(response) => Ok(response.map(Described::Metastore)),
@@ -114,14 +126,16 @@ impl SourceClient {
         self.call(TIMEOUT, wire::DescribeRequest { check_for }, send).await
     }
 
-    /// The source withdraws its proposal after `limit`.
+    /// Asks a source that is metastore to hand over. The source withdraws its proposal after
+    /// `limit`.
     pub async fn hand_over(
         &self,
         Claim { successor, source_hand_overs, revision, users }: Claim,
         limit: Duration,
-    ) -> Result<wire::HandOverResponse, Unchanged> {
+    ) -> Result<wire::HandOverResponse, FailedChange> {
         let Successor { cluster_id, hand_overs } = successor;
-        let (is_auth_enabled, auth_revision) = users;
+        let is_auth_enabled = users.is_enabled;
+        let auth_revision = users.revision;
         let request = wire::HandOverRequest {
             successor: Some(wire::Successor { cluster_id, hand_overs }),
             revision,
@@ -139,9 +153,10 @@ impl SourceClient {
         self.change(limit, request, send).await
     }
 
-    /// This call works without a quorum.
+    /// Reads the member list and the status of this member. Both calls work without a quorum.
     pub async fn report(&self) -> Result<Report, SourceError> {
-        // The members are read first: if they show the fence, the status must not be older.
+        // The member list is read first. If it shows the fencing voter, the status is then certain
+        // to be from after the fence.
         let send = async |channel, request| ClusterClient::new(channel).member_list(request).await;
         let request = pb::MemberListRequest { linearizable: false };
         let members = self.call(TIMEOUT, request, send).await?.members;
@@ -164,8 +179,11 @@ impl SourceClient {
         Ok(Report { source, term: status.raft_term, members })
     }
 
-    /// Fails unless the source accepts writes. If it is fenced, another cluster has newer data.
-    /// Returns the bump that is part of its hash, if its snapshot lacks that.
+    /// Fails unless the source accepts writes.
+    ///
+    /// If the source is metastore and its data comes from an etcd restored with `--bump-revision`,
+    /// this returns the bumped revision. That revision is part of HashKV, but metastore's snapshots
+    /// do not contain it.
     pub async fn check_primary(&self) -> Result<Option<i64>, SourceError> {
         let url = &self.url;
         let Report { source, .. } = self.report().await?;
@@ -197,8 +215,13 @@ impl SourceClient {
         Ok(bump)
     }
 
-    /// Raises or clears CORRUPT. etcd accepts any id, so the alarm names the standby.
-    pub async fn set_alarm(&self, cluster_id: u64, action: AlarmAction) -> Result<(), Unchanged> {
+    /// Raises or clears the alarm CORRUPT. etcd accepts any member id for an alarm, so the
+    /// standby's cluster id is used, to show who has raised it.
+    pub async fn set_alarm(
+        &self,
+        cluster_id: u64,
+        action: AlarmAction,
+    ) -> Result<(), FailedChange> {
         let action = action.into();
         let alarm = pb::AlarmType::Corrupt.into();
         let send = async |channel, request| MaintenanceClient::new(channel).alarm(request).await;
@@ -206,13 +229,14 @@ impl SourceClient {
         self.change(TIMEOUT, request, send).await.map(drop)
     }
 
-    pub async fn remove_member(&self, id: u64) -> Result<(), Unchanged> {
+    pub async fn remove_member(&self, id: u64) -> Result<(), FailedChange> {
         let send =
             async |channel, request| ClusterClient::new(channel).member_remove(request).await;
         self.change(MEMBERS_TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
     }
 
-    pub async fn add_voter(&self, cluster_id: u64) -> Result<(), Unchanged> {
+    /// Adds the voter that never starts. `cluster_id` is the standby's id.
+    pub async fn add_voter(&self, cluster_id: u64) -> Result<(), FailedChange> {
         let request =
             pb::MemberAddRequest { peer_ur_ls: vec![voter_url(cluster_id)], is_learner: false };
         let send = async |channel, request| ClusterClient::new(channel).member_add(request).await;
@@ -220,12 +244,14 @@ impl SourceClient {
     }
 }
 
+/// The cluster id of the standby that has added this member, if `peer_url` is a [`voter_url`].
 fn added_by(peer_url: &str) -> Option<u64> {
     let id = peer_url.strip_prefix(VOTER_URL_PREFIX)?.strip_suffix(VOTER_URL_SUFFIX)?;
     u64::from_str_radix(id, 16).ok()
 }
 
-/// The member of an alarm CORRUPT, which Status lists in protobuf's text format.
+/// The member id in `error`, if that is an alarm CORRUPT. Status lists alarms in protobuf's text
+/// format, such as `memberID:17 alarm:CORRUPT`.
 fn corrupt_member(error: &str) -> Option<u64> {
     if !error.contains("CORRUPT") {
         return None;

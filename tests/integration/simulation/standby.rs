@@ -13,7 +13,9 @@ use metastore_domain::auth::Auth;
 use metastore_domain::cluster::member::Member as ClusterMember;
 use metastore_domain::command::{Follow, KeyChange, Range, SourcePut, SourceRevision};
 use metastore_domain::machine::level::LEVEL_STANDBY;
-use metastore_domain::role::{self, Cause, Claim, Phase, SourceKind, Standby, Stop, Successor};
+use metastore_domain::role::{
+    self, AuthVersion, Cause, Claim, Phase, SourceKind, Standby, Stop, Successor,
+};
 use metastore_domain::standby::Condenser;
 use metastore_domain::{Command, Fault, KeyRange, Machine as State, Mutation};
 use metastore_tests::checkers::watches::everything;
@@ -315,19 +317,22 @@ impl Pair {
         let successor = Successor { cluster_id: 9, hand_overs: 0 };
         let revision = own.revision;
         let claim =
-            Claim { successor, source_hand_overs: 0, revision, users: own.auth.tables.brief() };
+            Claim { successor, source_hand_overs: 0, revision, users: own.auth.tables.version() };
         let hand_over = |claim| Command::Follow(Follow::HandOver(claim));
         for wrong in [
             Claim { revision: own.compacted - 1, ..claim },
             Claim { revision: revision + 1, ..claim },
-            Claim { users: (claim.users.0, claim.users.1 + 1), ..claim },
+            Claim {
+                users: AuthVersion { revision: claim.users.revision + 1, ..claim.users },
+                ..claim
+            },
         ] {
             same("the role", &self.settled(hand_over(wrong))?.standby, &None)?;
         }
         self.settled(hand_over(claim))?;
         let request = self.request();
         let fenced = self.settled(request)?;
-        let state = (fenced.standby, fenced.revision, fenced.auth.tables.brief());
+        let state = (fenced.standby, fenced.revision, fenced.auth.tables.version());
         same("the state", &state, &(Some(Standby::of(9)), revision, claim.users))?;
         let has_checkpoint = fenced.leases.iter().any(|it| fenced.leases.left(it.0) != 0);
         require(!has_checkpoint, || "a standby has a checkpoint of a lease".to_owned())?;

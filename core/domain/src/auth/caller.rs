@@ -7,18 +7,19 @@ pub enum Caller {
     /// The member itself, or its operator at the admin socket. No token and no certificate leads to
     /// this identity.
     Member,
-    /// A client without a token and without a CommonName.
+    /// A client that has neither a token nor a certificate with a CommonName.
     Anonymous,
     User {
         name: Arc<str>,
-        /// The auth revision at which the token was issued. `None` for a certificate, which a new
-        /// password does not end.
+        /// The auth revision at which the token was issued. It is `None` if a certificate
+        /// identifies the user, because a password change does not invalidate a certificate.
         issued_at: Option<u64>,
     },
 }
 
 impl Caller {
-    /// The caller of a request from another member, or in the raft log.
+    /// Decodes the caller of a forwarded request or a Raft log entry. An empty `name` means an
+    /// anonymous client, and an `issued_at` of 0 means a certificate.
     pub fn client(name: &str, issued_at: u64) -> Self {
         match name {
             "" => Self::Anonymous,
@@ -28,7 +29,8 @@ impl Caller {
         }
     }
 
-    /// The arguments of [`Self::client`]; `None` for the member itself.
+    /// The inverse of [`Self::client`]: returns the name and `issued_at`, or `None` for the member
+    /// itself.
     pub fn as_client(&self) -> Option<(&str, u64)> {
         match self {
             Self::Member => None,

@@ -1,4 +1,5 @@
-//! The rules of the commands that change users and roles. Refusals come in etcd's order.
+//! The rules of the commands that change users and roles. If a command is invalid for several
+//! reasons, it fails with the error that etcd would report.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use crate::rejection::AuthError;
 
 type Decided = Result<Vec<Row>, AuthError>;
 
-/// The rows that the change writes; none if it changes nothing.
+/// Returns the rows that `change` writes, or no rows if it changes nothing. The last row is always
+/// the [`Switch`], which contains the enabled flag and the auth revision.
 pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
     let before = tables.switch();
     let mut switch =
@@ -19,8 +21,9 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
     let mut rows = match change {
         AuthChange::Enable if before.is_enabled => return Ok(Vec::new()),
         AuthChange::Enable => {
-            rules.check_root()?;
+            rules.check_root_exists()?;
             switch.is_enabled = true;
+            // As in etcd, AuthEnable does not increment the auth revision.
             switch.revision = before.revision;
             Vec::new()
         }
@@ -40,9 +43,10 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
         AuthChange::DeleteUser { name } => rules.delete_user(&name)?,
         AuthChange::SetPassword { name, password } => rules.set_password(&name, password)?,
         AuthChange::GrantRole { user, role } => {
-            let mut changed = rules.user(&user)?;
+            let mut changed = rules.existing_user(&user)?;
+            // The role root can be granted even if it was never added.
             if role != ROOT {
-                rules.role(&role)?;
+                rules.existing_role(&role)?;
             }
             if !changed.roles.insert(role) {
                 return Ok(Vec::new());
@@ -59,6 +63,8 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
     Ok(rows)
 }
 
+/// Validates a change against the current tables and builds its rows. It does not modify the
+/// tables.
 struct Rules<'t> {
     tables: &'t Tables,
     /// The auth revision after the change.
@@ -74,20 +80,20 @@ fn role_row(name: &str, role: Role) -> Vec<Row> {
 }
 
 impl Rules<'_> {
-    fn user(&self, name: &str) -> Result<User, AuthError> {
+    fn existing_user(&self, name: &str) -> Result<User, AuthError> {
         self.tables.user(name).cloned().ok_or(AuthError::UserNotFound)
     }
 
-    fn role(&self, name: &str) -> Result<Role, AuthError> {
+    fn existing_role(&self, name: &str) -> Result<Role, AuthError> {
         self.tables.role(name).cloned().ok_or(AuthError::RoleNotFound)
     }
 
     /// Refuses a change that would leave no administrator while auth is on.
-    fn keep_root(&self, removes_root: bool) -> Result<(), AuthError> {
+    fn check_root_remains(&self, removes_root: bool) -> Result<(), AuthError> {
         if removes_root && self.tables.is_enabled() { Err(AuthError::Invalid) } else { Ok(()) }
     }
 
-    fn check_root(&self) -> Result<(), AuthError> {
+    fn check_root_exists(&self) -> Result<(), AuthError> {
         let root = self.tables.user(ROOT).ok_or(AuthError::NoRootUser)?;
         if root.roles.contains(ROOT) { Ok(()) } else { Err(AuthError::NoRootRole) }
     }
@@ -115,21 +121,22 @@ impl Rules<'_> {
     }
 
     fn delete_user(&self, name: &str) -> Decided {
-        self.keep_root(name == ROOT)?;
-        self.user(name)?;
+        self.check_root_remains(name == ROOT)?;
+        self.existing_user(name)?;
         Ok(vec![Row::User(name.into(), None)])
     }
 
-    /// As in etcd, a user without a password gets none.
+    /// Replaces the password and invalidates the user's tokens. As in etcd, a user that was added
+    /// without a password still has none afterwards.
     fn set_password(&self, name: &str, password: PasswordHash) -> Decided {
-        let user = self.user(name)?;
+        let user = self.existing_user(name)?;
         let password = user.password.is_some().then_some(password);
         Ok(user_row(name, User { password, since: self.revision, ..user }))
     }
 
     fn revoke_role(&self, name: &str, role: &str) -> Decided {
-        self.keep_root(name == ROOT && role == ROOT)?;
-        let mut user = self.user(name)?;
+        self.check_root_remains(name == ROOT && role == ROOT)?;
+        let mut user = self.existing_user(name)?;
         if user.roles.remove(role) {
             Ok(user_row(name, user))
         } else {
@@ -148,11 +155,11 @@ impl Rules<'_> {
     }
 
     fn delete_role(&self, role: &str) -> Decided {
-        self.keep_root(role == ROOT)?;
-        self.role(role)?;
+        self.check_root_remains(role == ROOT)?;
+        self.existing_role(role)?;
         let mut rows = vec![Row::Role(role.into(), None)];
         for name in self.tables.holders(role) {
-            let mut user = self.user(name)?;
+            let mut user = self.existing_user(name)?;
             user.roles.remove(role);
             rows.push(Row::User(Arc::clone(name), Some(user)));
         }
@@ -165,7 +172,7 @@ impl Rules<'_> {
         if range.start().is_empty() || range.is_empty() {
             return Err(AuthError::Invalid);
         }
-        let Role { mut permissions } = self.role(name)?;
+        let Role { mut permissions } = self.existing_role(name)?;
         if let Some(granted) = permissions.iter_mut().find(|it| it.range == *range) {
             granted.access = permission.access;
         } else {
@@ -176,7 +183,7 @@ impl Rules<'_> {
     }
 
     fn revoke(&self, name: &str, range: &KeyRange) -> Decided {
-        let Role { mut permissions } = self.role(name)?;
+        let Role { mut permissions } = self.existing_role(name)?;
         let at = permissions.iter().position(|it| it.range == *range);
         permissions.remove(at.ok_or(AuthError::PermissionNotGranted)?);
         Ok(role_row(name, Role { permissions }))

@@ -12,11 +12,13 @@ use crate::Fault;
 use crate::command::Access;
 use crate::rejection::AuthError;
 
-/// Finds the first key of a lease, from a key on.
+/// Takes a lease id and a start key, and reads from the store the first key of that lease that is
+/// not less than the start key.
 type FirstKey<'f> = &'f dyn Fn(i64, &[u8]) -> Result<Option<Bytes>, Fault>;
 
 impl Tables {
-    /// Decides whether `caller` may make `request`. Only a read of `first_key` can be a fault.
+    /// Decides whether `caller` may make `request`. The inner result is the decision. The outer
+    /// result is an error only if `first_key` fails to read the store.
     pub fn check(
         &self,
         caller: &Caller,
@@ -30,7 +32,7 @@ impl Tables {
             Caller::User { name, .. } => name,
         };
         let account = self.account(name);
-        if self.has_ended(caller, account) {
+        if self.is_token_outdated(caller, account) {
             return Ok(Err(AuthError::OldRevision));
         }
         if account.is_some_and(|account| account.is_root) {
@@ -39,7 +41,7 @@ impl Tables {
         let mut needs = Vec::new();
         request.needs(&mut needs);
         let Some(account) = account else {
-            // As in etcd, only the RPCs of root tell that the user does not exist.
+            // As in etcd, only administrative RPCs reveal that the user does not exist.
             let is_for_root = matches!(
                 needs.first(),
                 Some(Need::Root | Need::RootOrUser(_) | Need::RootOrRole(_))
@@ -50,39 +52,47 @@ impl Tables {
         Ok(if is_allowed { Ok(()) } else { Err(AuthError::Denied) })
     }
 
-    /// Whether the caller's token is older than its user's password, its user's removal, or the
-    /// last AuthDisable.
+    /// Whether the caller's token was issued before the user's last password change, the user's
+    /// removal, or the last AuthDisable.
     pub fn is_outdated(&self, caller: &Caller) -> bool {
-        caller.as_client().is_some_and(|(name, _)| self.has_ended(caller, self.account(name)))
+        caller
+            .as_client()
+            .is_some_and(|(name, _)| self.is_token_outdated(caller, self.account(name)))
     }
 
-    /// Whether every check for a range that passed for the user `name` with the `earlier` tables
-    /// still passes, because no change since then concerns the user.
+    /// Whether nothing that affects the user `name` has changed since the `earlier` tables. If so,
+    /// every range check that passed for that user still passes.
     pub fn is_same_for(&self, name: &str, earlier: &Self) -> bool {
         let facts = |tables: &Self| {
+            // A change that affects a user allocates a new `Account`, so comparing addresses
+            // suffices.
             let account = tables.account(name).map(std::ptr::from_ref);
             (tables.is_enabled(), tables.switch().disabled_at, account)
         };
         facts(self) == facts(earlier)
     }
 
-    fn has_ended(&self, caller: &Caller, account: Option<&Account>) -> bool {
+    fn is_token_outdated(&self, caller: &Caller, account: Option<&Account>) -> bool {
         let Caller::User { issued_at: Some(issued_at), .. } = caller else { return false };
+        // If the user does not exist, any change of users or roles may have been its removal.
         let since = account.map_or(self.switch().revision, |account| account.user.since);
         *issued_at < since.max(self.switch().disabled_at)
     }
 }
 
 impl Account {
+    /// Whether this account, which belongs to the user `name` and is not root, satisfies all
+    /// `needs`.
     fn has_all(
         &self,
         name: &str,
         needs: &[Need<'_>],
         first_key: FirstKey<'_>,
     ) -> Result<bool, Fault> {
-        // Leases come last and each only once, because their keys are read from the store.
+        // Leases are collected here and checked last, once each, because their keys must be read
+        // from the store.
         let mut leases = BTreeSet::<(Access, i64)>::new();
-        let has = |need: &Need<'_>| match *need {
+        let check_or_defer = |need: &Need<'_>| match *need {
             Need::User => true,
             Need::Key(access, key) => self.keys(access).all(|set| set.find(key).is_some()),
             Need::Range(access, range) => self.keys(access).all(|set| set.covers(range)),
@@ -94,12 +104,12 @@ impl Account {
             Need::RootOrUser(user) => user == name,
             Need::RootOrRole(role) => self.user.roles.contains(role),
         };
-        if !needs.iter().all(has) {
+        if !needs.iter().all(check_or_defer) {
             return Ok(false);
         }
         for (access, id) in leases {
             for set in self.keys(access) {
-                if !has_lease(set, id, first_key)? {
+                if !covers_lease_keys(set, id, first_key)? {
                     return Ok(false);
                 }
             }
@@ -108,10 +118,14 @@ impl Account {
     }
 }
 
-/// Whether each key of the lease is in `set`. It skips from a key to the end of its interval, so a
-/// lease with a million keys under one permission takes two reads.
-fn has_lease(set: &Intervals, lease: i64, first_key: FirstKey<'_>) -> Result<bool, Fault> {
-    let mut from = (!set.covers_all()).then_some(&[][..]);
+/// Whether every key of the lease is in `set`. After each key, the search skips to the end of the
+/// interval that contains the key, so a lease with a million keys under one permission takes two
+/// reads.
+fn covers_lease_keys(set: &Intervals, lease: i64, first_key: FirstKey<'_>) -> Result<bool, Fault> {
+    if set.covers_all() {
+        return Ok(true);
+    }
+    let mut from: Option<&[u8]> = Some(&[]);
     while let Some(start) = from
         && let Some(key) = first_key(lease, start)?
     {

@@ -1,5 +1,5 @@
-//! Makes a standby's users and roles those of its source. Only differences are written, so that the
-//! other users keep their tokens.
+//! Copies users and roles to a standby, which is a live copy of another cluster, its source. Only
+//! differences are written, so that unchanged users keep their tokens.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl Tables {
     }
 }
 
-/// The names whose old and new value differ, each once, with the new value.
+/// Returns each name whose old and new values differ, once, together with its new value.
 fn changed<'n, T: PartialEq>(
     names: impl Iterator<Item = &'n Arc<str>>,
     old_value: impl Fn(&str) -> Option<T>,
@@ -47,7 +47,9 @@ fn changed<'n, T: PartialEq>(
 }
 
 impl Auth {
-    /// Applies a difference, and ends the tokens that it makes invalid. Returns the rows to store.
+    /// Applies the result of [`Tables::difference`], and ends the tokens that it invalidates.
+    /// Returns the rows to store. The difference is rejected if the tables have changed since it
+    /// was computed, or if it would lower the auth revision.
     pub fn follow(&mut self, source: SourceUsers) -> Result<Vec<Row>, Rejection> {
         let SourceUsers { after_changes, is_enabled, revision, users, roles } = source;
         let before = self.tables.switch();
@@ -60,6 +62,7 @@ impl Auth {
         });
         let users = users.into_iter().map(|(name, user)| {
             let user = user.map(|SourceUser { password, roles }| {
+                // Tokens older than `since` are invalid, so it advances only for a new password.
                 let old = self.tables.user(&name).filter(|old| old.password == password);
                 let since = old.map_or(revision, |old| old.since);
                 User { password, roles: roles.into_iter().collect(), since }
@@ -75,7 +78,7 @@ impl Auth {
         if !tables.is_possible() {
             return Err(Rejection::OutOfOrder);
         }
-        rows.extend(self.tokens.end(|token| tables.is_outdated(&token.caller())));
+        rows.extend(self.tokens.removals(|token| tables.is_outdated(&token.caller())));
         self.tables = Arc::new(tables);
         self.tokens.put(&rows);
         Ok(rows)

@@ -11,11 +11,12 @@ pub(super) struct Intervals(Vec<Interval>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Interval {
     start: Bytes,
-    /// Exclusive; `None`: unbounded.
+    /// The exclusive end, or `None` if the interval is unbounded.
     pub end: Option<Bytes>,
 }
 
 impl Interval {
+    /// Whether this interval ends at `end` or later.
     fn reaches(&self, end: &[u8]) -> bool {
         self.end.as_ref().is_none_or(|own| end <= own.as_ref())
     }
@@ -33,9 +34,12 @@ impl Intervals {
         };
         let mut all: Vec<_> = ranges.map(interval).collect();
         all.sort_by(|a, b| a.start.cmp(&b.start));
+        // If `next` overlaps or touches the interval before it, extend that interval and drop
+        // `next`.
         all.dedup_by(|next, kept| {
             let touches = kept.reaches(&next.start);
-            if touches && !next.end.as_ref().is_some_and(|end| kept.reaches(end)) {
+            let is_contained = next.end.as_ref().is_some_and(|end| kept.reaches(end));
+            if touches && !is_contained {
                 kept.end = next.end.take();
             }
             touches
@@ -44,14 +48,15 @@ impl Intervals {
         Self(all)
     }
 
-    /// The interval that has `key`.
+    /// Returns the interval that contains `key`.
     pub(super) fn find(&self, key: &[u8]) -> Option<&Interval> {
         let after = self.0.partition_point(|it| it.start.as_ref() <= key);
         let found = self.0.get(after.checked_sub(1)?)?;
         found.end.as_ref().is_none_or(|end| key < end.as_ref()).then_some(found)
     }
 
-    /// Whether every key of `range` is in the set. An empty range needs its first key.
+    /// Whether every key of `range` is in the set. An empty range is covered only if its start key
+    /// is in the set.
     pub(super) fn covers(&self, range: &KeyRange) -> bool {
         self.find(range.start()).is_some_and(|found| match range.end() {
             Some(end) => found.reaches(end),
@@ -59,7 +64,7 @@ impl Intervals {
         })
     }
 
-    /// Whether every key is in the set. No key is empty.
+    /// Whether every possible key is in the set. Keys are never empty, so the smallest key is `\0`.
     pub(super) fn covers_all(&self) -> bool {
         self.find(b"\0").is_some_and(|found| found.end.is_none())
     }

@@ -1,9 +1,9 @@
 //! Users, roles and tokens, and the one place that decides whether a caller may make a request.
 //!
-//! `needs.rs` names the rights that a request needs, and [`Tables::check`] compares them with those
-//! of the caller. The same check runs before a read, before a proposal, and when the proposal is
-//! applied. `change.rs` and `tokens.rs` have the rules of the commands; they return the [`Row`]s to
-//! store. docs/design/security.md has the reasons.
+//! `needs.rs` names the rights that a request needs, and [`Tables::check`] compares them with the
+//! caller's rights. The same check runs before a read, before a proposal, and when the proposal is
+//! applied. `change.rs` and `tokens.rs` contain the rules of the commands, which return the
+//! [`Row`]s to store. docs/design/security.md explains the design.
 
 mod caller;
 mod change;

@@ -7,22 +7,23 @@ use crate::command::{Access, Command, DeleteRange, Operation, Put, Txn};
 /// One right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'r> {
-    /// Any user that exists.
+    /// The caller must be an existing user.
     User,
     Key(Access, &'r [u8]),
     Range(Access, &'r KeyRange),
-    /// Each key that is attached to this lease.
+    /// The caller needs this access to every key that is attached to this lease.
     Lease(Access, i64),
-    /// The role root.
+    /// The caller must have the role root.
     Root,
-    /// The role root, or being this user.
+    /// The caller must have the role root, or be this user.
     RootOrUser(&'r str),
-    /// The role root, or this role.
+    /// The caller must have the role root, or this role.
     RootOrRole(&'r str),
 }
 
-/// A request. Each needs a user, and the rights that it adds to `all`.
+/// A request that is subject to authorization. Every request needs an existing user.
 pub trait Needs {
+    /// Appends the rights that this request needs to `all`.
     fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>);
 }
 
@@ -53,16 +54,18 @@ impl Needs for Command {
     }
 }
 
-/// A write that returns what it replaces also reads.
-fn writing(prev_kv: bool) -> Access {
+/// The access that a write needs. A write that returns the previous value also needs read access.
+fn write_access(prev_kv: bool) -> Access {
     if prev_kv { Access::ReadWrite } else { Access::Write }
 }
 
 impl Needs for Put {
     fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
         let Self { key, value: _, lease, prev_kv, ignore_value: _, ignore_lease: _ } = self;
-        all.push(Need::Key(writing(*prev_kv), key));
-        // A foreign key on a lease would keep its owner from renewing or revoking the lease.
+        all.push(Need::Key(write_access(*prev_kv), key));
+        // Attaching a key requires write access to the lease's other keys. Otherwise any user could
+        // attach a key that the lease's owner may not write, and the owner could then neither renew
+        // nor revoke the lease.
         if *lease != 0 {
             all.push(Need::Lease(Access::Write, *lease));
         }
@@ -72,11 +75,12 @@ impl Needs for Put {
 impl Needs for DeleteRange {
     fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
         let Self { range, prev_kv } = self;
-        all.push(Need::Range(writing(*prev_kv), range));
+        all.push(Need::Range(write_access(*prev_kv), range));
     }
 }
 
-/// Both branches count, whichever runs: a refusal must not tell how a compare came out.
+/// A transaction needs the rights of both branches, so that a refusal does not reveal the result of
+/// a compare.
 impl Needs for Txn {
     fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
         let Self { compare, success, failure } = self;

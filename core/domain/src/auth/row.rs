@@ -1,11 +1,12 @@
-//! What is stored of users, roles and tokens. `store/auth.rs` has the bytes.
+//! The stored form of users, roles and tokens. `store/auth.rs` encodes these rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::command::{ENDED_USER, PasswordHash, Permission, TokenHash};
 
-/// A token with two renewals has a long-lived client. etcdctl uses each token for one command.
+/// Renewals of a token are counted up to this number. A token that reaches it is considered to have
+/// a long-lived client, unlike etcdctl, which uses each token for one command.
 pub(super) const RENEWALS_MAX: u8 = 2;
 
 /// A row to write. `None` removes it.
@@ -27,7 +28,8 @@ pub struct Switch {
     pub revision: u64,
     /// The revision at which auth was last turned off. Older tokens are invalid.
     pub disabled_at: u64,
-    /// All changes, AuthEnable too. 0: the cluster has never had a user or a role.
+    /// The number of all changes, including AuthEnable. It is 0 if the cluster has never had a user
+    /// or a role.
     pub changes: u64,
 }
 
@@ -42,8 +44,8 @@ pub struct User {
     /// `None`: only a certificate or a foreign JWT identifies the user.
     pub password: Option<PasswordHash>,
     pub roles: BTreeSet<String>,
-    /// The auth revision at which the user was added, or got its password. Older tokens are
-    /// invalid.
+    /// The auth revision at which the user was added or its password was last set. Tokens that were
+    /// issued earlier are invalid.
     pub since: u64,
 }
 
@@ -53,7 +55,7 @@ pub struct Role {
     pub permissions: Vec<Permission>,
 }
 
-/// A simple token. The token itself is never stored, only its hash.
+/// A simple token, which is a random string as opposed to a JWT. Only its hash is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     pub user: Arc<str>,
@@ -61,7 +63,7 @@ pub struct Token {
     pub issued_at: u64,
     /// When a member last reported its use, on the clock of [`Row::Clock`].
     pub used_ms: i64,
-    /// How often members have reported its use, up to 2.
+    /// How many times members have reported the use of the token, up to `RENEWALS_MAX`.
     pub renewals: u8,
 }
 
@@ -75,45 +77,46 @@ impl Token {
 impl Row {
     /// Passes all fields to `sink`, for the checksums that members compare.
     pub fn feed(&self, sink: &mut dyn FnMut(&[u8])) {
-        // Lengths keep the fields apart.
-        let mut take = |field: &[u8]| {
+        // Each field is prefixed with its length, so that the boundaries of fields affect the
+        // checksum.
+        let mut feed_field = |field: &[u8]| {
             sink(&(field.len() as u64).to_be_bytes());
             sink(field);
         };
         match self {
             Self::Switch(Switch { is_enabled, revision, disabled_at, changes }) => {
                 let numbers = [u64::from(*is_enabled), *revision, *disabled_at, *changes];
-                take(numbers.map(u64::to_be_bytes).as_flattened());
+                feed_field(numbers.map(u64::to_be_bytes).as_flattened());
             }
             Self::User(name, user) => {
-                take(name.as_bytes());
+                feed_field(name.as_bytes());
                 let Some(User { password, roles, since }) = user else { return };
-                take(&since.to_be_bytes());
+                feed_field(&since.to_be_bytes());
                 if let Some(hash) = password {
-                    take(&hash.0);
+                    feed_field(&hash.0);
                 }
                 for role in roles {
-                    take(role.as_bytes());
+                    feed_field(role.as_bytes());
                 }
             }
             Self::Role(name, role) => {
-                take(name.as_bytes());
+                feed_field(name.as_bytes());
                 let Some(Role { permissions }) = role else { return };
-                take(&(permissions.len() as u64).to_be_bytes());
+                feed_field(&(permissions.len() as u64).to_be_bytes());
                 for Permission { access, range } in permissions {
-                    take(&[*access as u8]);
-                    take(range.start());
-                    take(&range.wire_end());
+                    feed_field(&[*access as u8]);
+                    feed_field(range.start());
+                    feed_field(&range.wire_end());
                 }
             }
             Self::Token(hash, token) => {
-                take(hash);
+                feed_field(hash);
                 let Some(Token { user, issued_at, used_ms, renewals }) = token else { return };
-                take(user.as_bytes());
-                take([issued_at.to_be_bytes(), used_ms.to_be_bytes()].as_flattened());
-                take(&[*renewals]);
+                feed_field(user.as_bytes());
+                feed_field([issued_at.to_be_bytes(), used_ms.to_be_bytes()].as_flattened());
+                feed_field(&[*renewals]);
             }
-            Self::Clock(now_ms) => take(&now_ms.to_be_bytes()),
+            Self::Clock(now_ms) => feed_field(&now_ms.to_be_bytes()),
         }
     }
 

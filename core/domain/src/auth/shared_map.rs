@@ -1,5 +1,5 @@
-//! A sorted map whose copies share most of their memory. A change of one user makes new tables, and
-//! must not copy all users.
+//! A sorted, copy-on-write map whose clones share most of their memory. Every change of a user
+//! creates a new version of the auth tables, and must not copy all users to do so.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ impl<K, V> Default for SharedMap<K, V> {
     }
 }
 
-/// Equal maps may have other borders between their chunks.
+/// Compares entries rather than chunks, because equal maps may be split at different keys.
 impl<K: Ord + Clone, V: PartialEq + Clone> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
@@ -40,7 +40,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     /// The entries from `key` on.
     pub(super) fn iter_from(&self, key: &K) -> impl Iterator<Item = &(K, V)> + use<'_, K, V> {
-        let (chunk, Ok(at) | Err(at)) = self.find(key);
+        let (chunk, position) = self.find(key);
+        let (Ok(at) | Err(at)) = position;
         self.chunks.iter().skip(chunk).flat_map(|chunk| chunk.iter()).skip(at)
     }
 
@@ -55,6 +56,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub(super) fn insert(&mut self, key: K, value: V) {
         let (chunk, at) = self.find(&key);
         let Some(entries) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
+            // The map is empty.
             self.chunks.push(Arc::new(vec![(key, value)]));
             return;
         };
@@ -82,15 +84,16 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(value)
     }
 
-    /// The chunk for `key`, and the index in it at which the key is (`Ok`) or belongs (`Err`).
+    /// Returns the index of the chunk for `key`, and the position in that chunk at which the key is
+    /// (`Ok`) or would be inserted (`Err`).
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
     {
         let order = |(other, _): &(K, V)| other.borrow().cmp(key);
-        let behind =
+        let next_chunk =
             self.chunks.partition_point(|chunk| chunk.first().is_some_and(|it| order(it).is_le()));
-        let chunk = behind.saturating_sub(1);
+        let chunk = next_chunk.saturating_sub(1);
         (chunk, self.chunks.get(chunk).map_or(Err(0), |entries| entries.binary_search_by(order)))
     }
 }

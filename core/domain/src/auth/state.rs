@@ -1,4 +1,4 @@
-//! The part of the state machine that has users, roles and tokens.
+//! The part of the state machine that contains users, roles and tokens.
 
 use std::sync::Arc;
 
@@ -37,9 +37,11 @@ impl Auth {
         if may_end_tokens {
             let is_outdated = |token: &Token| self.tables.is_outdated(&token.caller());
             let ended = match rows.as_slice() {
-                // No token was outdated before, so only those of this user can be now.
-                [Row::User(user, _), Row::Switch(_)] => self.tokens.end_of(user, is_outdated),
-                _ => self.tokens.end(is_outdated),
+                // The change affects a single user, so only that user's tokens need to be checked.
+                [Row::User(user, _), Row::Switch(_)] => {
+                    self.tokens.removals_of_user(user, is_outdated)
+                }
+                _ => self.tokens.removals(is_outdated),
             };
             rows.extend(ended);
             self.tokens.put(&rows);
@@ -47,6 +49,7 @@ impl Auth {
         Ok(rows)
     }
 
+    /// Issues, renews or expires tokens. Returns the rows to store.
     pub fn change_tokens(&mut self, change: TokenChange) -> Result<Vec<Row>, AuthError> {
         let rows = match change {
             TokenChange::Issue { .. } if !self.tables.is_enabled() => {

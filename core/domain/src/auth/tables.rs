@@ -1,4 +1,8 @@
-//! All users and roles at one moment. A change makes new tables, so readers need no lock.
+//! An immutable version of all users and roles. A change creates new tables, so readers need no
+//! lock.
+//!
+//! For fast checks, the permissions of all roles of a user are *merged* into one set of readable
+//! keys and one set of writable keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,13 +12,15 @@ use super::row::{Role, Row, Switch, User};
 use super::shared_map::SharedMap;
 use crate::command::{Access, Permission};
 use crate::rejection::AuthError;
+use crate::role::AuthVersion;
 
 /// The name of the first user, and of the role that has every right.
 pub const ROOT: &str = "root";
-/// The most memory for users, roles and merged permissions: about 500,000 permissions, counted
-/// once for their role and once for each user that has it.
+/// A change is refused if it grows users, roles and merged permissions beyond this size. The size
+/// allows about 500,000 permissions, each counted once for its role and once for every user with
+/// that role.
 pub(super) const BYTES_MAX: usize = 64 << 20;
-/// The memory of a user, a role, a permission or an interval, without its texts.
+/// The memory of a user, a role, a permission or an interval, excluding its names and keys.
 const ENTRY_BYTES: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,9 +28,10 @@ pub struct Tables {
     switch: Switch,
     accounts: SharedMap<Arc<str>, Arc<Account>>,
     roles: SharedMap<Arc<str>, Arc<Role>>,
-    /// Each role with each user that has it.
+    /// A set of (role, user) pairs, to find the users that hold a role.
     holders: SharedMap<(Arc<str>, Arc<str>), ()>,
-    /// An upper bound of the memory. It does not depend on the merge, so it is known before.
+    /// An upper bound on the memory of these tables. It is known before permissions are merged, so
+    /// an oversized change is refused early.
     bytes: usize,
 }
 
@@ -44,7 +51,8 @@ struct Rights {
 }
 
 impl Account {
-    /// The sets of keys that `access` needs.
+    /// The sets that must contain a key for `access` to be allowed: the readable keys, the writable
+    /// keys, or both.
     pub(super) fn keys(&self, access: Access) -> impl Iterator<Item = &Intervals> {
         let Rights { readable, writable } = &*self.rights;
         let sets = [(access.reads(), readable), (access.writes(), writable)];
@@ -73,9 +81,8 @@ impl Tables {
         self.switch.is_enabled
     }
 
-    /// Whether auth is on, and the auth revision. A standby with the source's pair has its users.
-    pub fn brief(&self) -> (bool, u64) {
-        (self.switch.is_enabled, self.switch.revision)
+    pub fn version(&self) -> AuthVersion {
+        AuthVersion { is_enabled: self.switch.is_enabled, revision: self.switch.revision }
     }
 
     /// Whether the cluster has ever had a user or a role.
@@ -101,31 +108,31 @@ impl Tables {
         self.roles.iter().map(|(name, role)| (name, role.as_ref()))
     }
 
-    /// The names of the users that have `role`, in their order.
+    /// The names of the users that hold `role`, in ascending order.
     pub(super) fn holders(&self, role: &str) -> impl Iterator<Item = &Arc<str>> {
-        let from = self.holders.iter_from(&(role.into(), "".into()));
-        from.map_while(move |((held, user), ())| (**held == *role).then_some(user))
+        let pairs = self.holders.iter_from(&(role.into(), "".into()));
+        pairs.map_while(move |((held_role, user), ())| (**held_role == *role).then_some(user))
     }
 
-    /// Whether commands can have led to these tables.
+    /// Whether the tables satisfy the invariants that every command preserves.
     pub fn is_possible(&self) -> bool {
         let Switch { is_enabled, revision, disabled_at, .. } = self.switch;
         let exists = |role: &String| role == ROOT || self.role(role).is_some();
-        let is_whole = |user: &User| user.since <= revision && user.roles.iter().all(exists);
+        let is_consistent = |user: &User| user.since <= revision && user.roles.iter().all(exists);
         let is_empty = self.accounts.is_empty() && self.roles.is_empty();
         let has_root = self.account(ROOT).is_some_and(|root| root.is_root);
         (self.is_used() || is_empty)
             && (!is_enabled || has_root)
             && disabled_at <= revision
-            && self.users().all(|(_, user)| is_whole(user))
+            && self.users().all(|(_, user)| is_consistent(user))
     }
 
     pub(super) fn account(&self, name: &str) -> Option<&Account> {
         self.accounts.get(name).map(Arc::as_ref)
     }
 
-    /// The tables after a change. Only the permissions of the users that it concerns are merged
-    /// again.
+    /// Returns new tables with `rows` applied. Permissions are merged again only for the affected
+    /// users.
     pub(super) fn with(&self, rows: &[Row]) -> Result<Self, AuthError> {
         let mut next = self.clone();
         let stale = next.put(rows);
@@ -136,7 +143,8 @@ impl Tables {
         Ok(next)
     }
 
-    /// Takes the rows. Returns the users whose permissions may have changed.
+    /// Applies the rows without merging permissions. Returns the users whose permissions may have
+    /// changed.
     fn put(&mut self, rows: &[Row]) -> BTreeSet<Arc<str>> {
         let mut stale = BTreeSet::new();
         for row in rows {
@@ -156,7 +164,7 @@ impl Tables {
         stale
     }
 
-    /// The user has no rights until the merge.
+    /// Adds, replaces or removes a user. The user has no rights until [`Self::merge`] has run.
     fn put_user(&mut self, name: &Arc<str>, user: Option<&User>) {
         let holding = |role: &String| (role.as_str().into(), Arc::clone(name));
         if let Some(old) = self.accounts.remove(name) {
@@ -177,6 +185,7 @@ impl Tables {
     fn put_role(&mut self, name: &Arc<str>, role: Option<&Role>) {
         let holders = self.holders(name).count();
         let bytes = |tables: &Self| {
+            // An existing role counts once for itself, in addition to once for each holder.
             let copies = if tables.role(name).is_some() { holders + 1 } else { holders };
             copies * tables.role_bytes(name)
         };
@@ -188,6 +197,7 @@ impl Tables {
         self.bytes += bytes(self);
     }
 
+    /// Recomputes the readable and writable keys of `users` from their roles.
     fn merge(&mut self, users: BTreeSet<Arc<str>>) {
         let mut by_roles = BTreeMap::new();
         for name in users {
@@ -210,9 +220,11 @@ impl Tables {
         user.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.permissions)
     }
 
-    /// What a role counts, once for itself and once for each holder. A user may have the role
-    /// `root` although that does not exist. All releases must count alike: the sum can refuse
-    /// an entry.
+    /// The size that is charged for one copy of a role. The role need not exist, because `root` can
+    /// be granted without being added.
+    ///
+    /// This formula must never change: the total decides whether a log entry is refused, and all
+    /// releases must apply an entry in the same way.
     fn role_bytes(&self, name: &str) -> usize {
         let of_permission = |Permission { range, .. }: &Permission| {
             ENTRY_BYTES + range.start().len() + range.end().map_or(0, |end| end.len())

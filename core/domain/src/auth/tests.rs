@@ -88,7 +88,7 @@ fn a_new_password_looks_only_at_the_tokens_of_its_user_and_ends_them_by_hash() {
     let [first, second] = [1, 2].map(|number| log_in(&mut auth, number));
     auth.change_tokens(TokenChange::Tick { elapsed_ms: 1, keep_ms: 100 }).unwrap();
     auth.change_tokens(TokenChange::Renew(vec![first])).unwrap();
-    assert!(auth.tokens.end_of(ROOT, |_| panic!("a token of another user")).is_empty());
+    assert!(auth.tokens.removals_of_user(ROOT, |_| panic!("a token of another user")).is_empty());
     let rows = auth.change(AuthChange::SetPassword { name: "u".into(), password: password() });
     assert_eq!(rows.unwrap()[2..], [Row::Token(first, None), Row::Token(second, None)]);
 }
@@ -153,7 +153,7 @@ fn a_flood_of_logins_is_bounded_and_spares_a_client_that_stays() {
 fn log_in_and_evict(auth: &mut Auth, hash: [u8; 32]) -> Vec<[u8; 32]> {
     let issued_at = auth.tables.switch().revision;
     let rows = auth.change_tokens(TokenChange::Issue { hash, user: "u".into(), issued_at });
-    let due = auth.tokens.evictions(&rows.unwrap()).map(|it| it.due).unwrap_or_default();
+    let due = auth.tokens.choose_evictions(&rows.unwrap()).map(|it| it.due).unwrap_or_default();
     for hash in &due {
         auth.change_tokens(TokenChange::end(*hash)).unwrap();
     }

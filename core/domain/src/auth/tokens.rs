@@ -1,10 +1,12 @@
-//! The simple tokens of the cluster, by their hashes.
+//! The cluster's simple (non-JWT) tokens, indexed by their hashes.
 //!
-//! Tokens expire by a replicated clock that the leader advances. So all members agree, and time in
-//! which the cluster is down or has no leader does not count.
+//! Tokens expire by a replicated clock that the leader advances. All members therefore agree on
+//! expiry, and the clock stands still while the cluster is down or has no leader.
 //!
-//! The limits in this file are part of the result of a log entry, so they must never change.
+//! The hard limits in this file affect the result of a log entry, so they must never change.
 //! `eviction.rs` chooses tokens to end before these limits are reached.
+//!
+//! Methods that return rows do not change the tokens. The caller applies the rows with `put`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,16 +15,18 @@ use super::eviction::{Candidates, Evictions, TokenCounts};
 use super::row::{RENEWALS_MAX, Row, Token};
 use crate::command::{ENDED_USER, TokenHash};
 
-/// A user's login beyond 10,000 tokens ends another token of that user.
+/// If a user already has this many tokens, a login removes one of them.
 pub(super) const OF_USER_MAX: usize = 10_000;
-/// While the cluster has 100,000 tokens (about 25 MB), the limit of each user is 16.
+/// While the cluster has this many tokens (about 25 MB), the limit per user drops to
+/// [`OF_USER_WHEN_FULL`].
 const ALL_MAX: usize = 100_000;
 const OF_USER_WHEN_FULL: usize = 16;
 
-/// The order in which a user's tokens give way: those of short-lived clients first, then the least
-/// recently used. The fields are compared in this order.
+/// The order in which a user's tokens are evicted: tokens of short-lived clients first, and then
+/// the least recently used. The fields are compared in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    /// Whether the token has been renewed at least [`RENEWALS_MAX`] times.
     is_long_lived: bool,
     used_ms: i64,
     hash: TokenHash,
@@ -60,14 +64,15 @@ impl Tokens {
         tokens
     }
 
-    /// The number of valid tokens.
+    /// The number of valid tokens. An evicted token belongs to [`ENDED_USER`] until its row
+    /// expires, and is not counted.
     pub fn count(&self) -> usize {
         self.all.len() - self.of_user.get(ENDED_USER).map_or(0, BTreeSet::len)
     }
 
-    /// Chooses the tokens to end after the login that has written `rows`. `None`: no limit is
-    /// reached.
-    pub fn evictions(&mut self, rows: &[Row]) -> Option<Evictions> {
+    /// Chooses the tokens to end after the login that wrote `rows`, and remembers the choice.
+    /// Returns `None` if no limit is reached.
+    pub fn choose_evictions(&mut self, rows: &[Row]) -> Option<Evictions> {
         let Some(Row::Token(_, Some(token))) = rows.last() else { return None };
         if token.is_ended() {
             return None;
@@ -81,6 +86,7 @@ impl Tokens {
         let idle_ms =
             |hash: &TokenHash| all.get(hash).map_or(0, |it| now_ms.saturating_sub(it.used_ms));
         let due = self.candidates.choose(&token.user, counts, long_lived, idle_ms);
+        // `issue` writes a second row only if it removes a token at a hard limit.
         let has_forced_one = rows.len() > 1;
         (has_forced_one || !due.is_empty()).then_some(Evictions { due, has_forced_one })
     }
@@ -114,15 +120,21 @@ impl Tokens {
         }
     }
 
+    /// Returns the row of a new token. If the user is at its limit, a row that removes the user's
+    /// lowest-ranked token comes first.
     pub(super) fn issue(&self, hash: TokenHash, user: Arc<str>, issued_at: u64) -> Vec<Row> {
-        let most = if self.all.len() < ALL_MAX { OF_USER_MAX } else { OF_USER_WHEN_FULL };
-        let full = self.of_user.get(&user).filter(|ranks| ranks.len() >= most);
-        let ended = full.and_then(BTreeSet::first).map(|rank| Row::Token(rank.hash, None));
+        let limit = if self.all.len() < ALL_MAX { OF_USER_MAX } else { OF_USER_WHEN_FULL };
+        let ended = match self.of_user.get(&user) {
+            Some(ranks) if ranks.len() >= limit => {
+                ranks.first().map(|rank| Row::Token(rank.hash, None))
+            }
+            Some(_) | None => None,
+        };
         let token = Token { user, issued_at, used_ms: self.now_ms, renewals: 0 };
         ended.into_iter().chain([Row::Token(hash, Some(token))]).collect()
     }
 
-    /// Records the use of these tokens. Those that have ended stay ended.
+    /// Returns the rows that record the use of these tokens. A token that has ended is not revived.
     pub(super) fn renew(&self, hashes: &[TokenHash]) -> Vec<Row> {
         let renewed = |hash: &TokenHash| {
             let old = self.all.get(hash)?;
@@ -132,19 +144,25 @@ impl Tokens {
         hashes.iter().filter_map(renewed).collect()
     }
 
-    /// Advances the clock, and ends the tokens that were not used for more than `keep_ms`.
+    /// Returns the rows that advance the clock and remove the tokens that were not used for more
+    /// than `keep_ms`.
     pub(super) fn tick(&self, elapsed_ms: i64, keep_ms: i64) -> Vec<Row> {
         if self.all.is_empty() {
             return Vec::new();
         }
         let now_ms = self.now_ms.saturating_add(elapsed_ms.max(0));
-        let mut rows = self.end(|token| now_ms.saturating_sub(token.used_ms) > keep_ms);
+        let mut rows = self.removals(|token| now_ms.saturating_sub(token.used_ms) > keep_ms);
         rows.push(Row::Clock(now_ms));
         rows
     }
 
-    /// As [`Self::end`] and in the same order, but looks only at the tokens of `user`.
-    pub(super) fn end_of(&self, user: &str, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
+    /// Like [`Self::removals`], with the same order of rows, but examines only the tokens of
+    /// `user`.
+    pub(super) fn removals_of_user(
+        &self,
+        user: &str,
+        has_ended: impl Fn(&Token) -> bool,
+    ) -> Vec<Row> {
         let Some(ranks) = self.of_user.get(user) else { return Vec::new() };
         let hashes = ranks.iter().map(|rank| &rank.hash);
         let ended: BTreeSet<_> =
@@ -152,7 +170,8 @@ impl Tokens {
         ended.into_iter().map(|hash| Row::Token(*hash, None)).collect()
     }
 
-    pub fn end(&self, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
+    /// Returns a row that removes each token for which `has_ended` is true, ordered by hash.
+    pub fn removals(&self, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
         let ended = self.all.iter().filter(|(_, token)| has_ended(token));
         ended.map(|(hash, _)| Row::Token(*hash, None)).collect()
     }

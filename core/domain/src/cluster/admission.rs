@@ -1,36 +1,41 @@
-//! What the leader checks before it proposes a change of the members, and which id a new data
-//! directory gets.
+//! The checks that the leader makes before it proposes a membership change, and the choice of the
+//! member id for a new data directory.
 //!
 //! These rules use what only the leader knows: which members are connected, and how much of the log
-//! they have. What follows from the list alone is decided when the change is applied
-//! (`membership.rs`). `domain/src/vacancy.rs` has the one case in which a directory gets an id
-//! without a committed change.
+//! they have. Rules that depend only on the member list are checked when the change is applied
+//! (`membership.rs`). `domain/src/vacancy.rs` describes the one case in which a directory gets an
+//! id without a committed change.
+//!
+//! An *incarnation* is a random number that identifies a data directory. A member is *announced* if
+//! it was added to the member list but has not started yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::member::Member;
 use super::membership::{MemberChange, VOTERS_MAX};
 
-/// What a leader knows that has applied the entries of all earlier terms.
+/// The leader's knowledge of the members. It is valid only once the leader has applied the entries
+/// of all earlier terms.
 #[derive(Debug, Clone, Default)]
 pub struct Roster {
     pub leader: u64,
     pub members: Vec<Member>,
-    /// The other members that it can reach.
+    /// The other members that the leader can reach.
     pub connected: BTreeSet<u64>,
     /// The newest entry that each other member has.
     pub matched: BTreeMap<u64, u64>,
     pub commit: u64,
 }
 
-/// A data directory without data that asks to become the member at its URLs.
+/// A process with an empty data directory that asks to become the member at its peer URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applicant {
-    /// The id that it gets if it replaces a member.
+    /// The id to use if the applicant is added as a new member.
     pub id: u64,
     pub peer_urls: Vec<String>,
     pub incarnation: u64,
-    /// It is a pod that the StatefulSet wants: if no member has its URLs, the cluster grows.
+    /// Whether the applicant is a pod within its StatefulSet's replica count. If so, and no member
+    /// has its URLs, the cluster grows.
     pub is_wanted: bool,
 }
 
@@ -48,10 +53,12 @@ pub enum Request {
 pub struct Admitted {
     /// The member that the request is about.
     pub id: u64,
-    /// To be proposed one after the other. The request is answered when the last one is applied.
+    /// The changes to propose, one after the other. The request is answered when the last one is
+    /// applied.
     pub changes: Vec<MemberChange>,
-    /// The applicant replaces a member, so it must first answer at its URLs. Otherwise any program
-    /// could have a member removed that is restarting.
+    /// Whether the applicant is added with a new id, which replaces any member at its URLs. It must
+    /// then first respond at those URLs. Otherwise any program could cause the removal of a member
+    /// that is only restarting.
     pub replaces: bool,
 }
 
@@ -133,12 +140,13 @@ impl Roster {
         if id == self.leader { Err(Refusal::RemovesLeader) } else { Ok(()) }
     }
 
-    /// If the member at the URLs was announced and has not started, the applicant gets its id. If
-    /// that member had another directory, the applicant gets a new id, because the old one may have
-    /// acknowledged entries. The leader removes the old member later (`replica/step/ticks.rs`).
+    /// Admits an applicant. If the member at its URLs is only announced, the applicant gets that
+    /// member's id. If that member had another directory, the applicant gets a new id, because the
+    /// old id may have acknowledged entries. The leader removes the old member later
+    /// (`replica/step/ticks.rs`).
     fn join(&self, applicant: &Applicant) -> Result<Admitted, Refusal> {
-        // A member that has filled a vacancy acknowledges entries before it is known to have
-        // started.
+        // A member that got its id without a committed change (`vacancy.rs`) acknowledges entries
+        // before it is known to have started. Its id must not be given out again.
         let is_unused = |it: &&Member| self.matched.get(&it.id).is_none_or(|matched| *matched == 0);
         let mut admitted = match applicant.announced(&self.members).filter(is_unused) {
             Some(Member { id, incarnation: 0, .. }) => {
@@ -146,23 +154,25 @@ impl Roster {
                 let take = MemberChange::Take { id: *id, incarnation: applicant.incarnation };
                 Admitted { id: *id, changes: vec![take], replaces: false }
             }
+            // An earlier request has already bound the id to this directory.
             Some(Member { id, .. }) => Admitted { id: *id, changes: Vec::new(), replaces: false },
             None => {
                 let add = MemberChange::Add(self.successor(applicant)?);
                 Admitted { id: applicant.id, changes: vec![add], replaces: true }
             }
         };
-        // Old learners go last: if the request ends early, their URL is still listed, and the
-        // applicant asks again.
-        let is_left =
+        // Other learners at the applicant's URLs are removed last. If the request ends early, their
+        // URL is then still listed, and the applicant asks again.
+        let is_replaced_learner =
             |it: &&Member| it.id != admitted.id && it.is_learner && it.is_at(&applicant.peer_urls);
-        let left: Vec<_> = self.members.iter().filter(is_left).map(|it| it.id).collect();
-        admitted.changes.extend(left.into_iter().map(|id| MemberChange::Remove { id }));
+        let replaced: Vec<_> =
+            self.members.iter().filter(is_replaced_learner).map(|it| it.id).collect();
+        admitted.changes.extend(replaced.into_iter().map(|id| MemberChange::Remove { id }));
         Ok(admitted)
     }
 
-    /// The learner that grows the cluster, or that replaces the unreachable member at the URLs of
-    /// the applicant.
+    /// Builds the learner to add for the applicant. The learner either grows the cluster, or
+    /// replaces the unreachable member at the applicant's URLs.
     fn successor(&self, applicant: &Applicant) -> Result<Member, Refusal> {
         let Applicant { id, peer_urls, incarnation, is_wanted } = applicant.clone();
         let listed: Vec<_> = self.members.iter().filter(|it| it.is_at(&peer_urls)).collect();
@@ -173,13 +183,15 @@ impl Roster {
             return Err(Refusal::Alive(alive.name.clone()));
         }
         self.check_connected(0, |it| !it.is_learner)?;
-        // The successor of a learner from `etcdctl member add --learner` stays a learner.
+        // The new learner is promoted automatically, unless it replaces only learners that were
+        // added with `etcdctl member add --learner`.
         let is_joining =
             listed.is_empty() || listed.iter().any(|it| !it.is_learner || it.is_joining);
         Ok(Member { id, peer_urls, is_learner: true, is_joining, incarnation, ..Member::default() })
     }
 
-    /// New members join one at a time: each costs the leader a snapshot.
+    /// Checks that the cluster may grow by one member. New members join one at a time, because the
+    /// leader must send each a snapshot.
     fn check_growth(&self, is_wanted: bool) -> Result<(), Refusal> {
         if !is_wanted {
             return Err(Refusal::NotAnnounced);
@@ -191,21 +203,22 @@ impl Roster {
         }
     }
 
-    /// A majority of the voters that there are after a change must be connected. `votes` selects
-    /// the present members that vote after the change. `absent` is the number of new voters, which
-    /// count as not connected.
+    /// Checks that a majority of the voters would be connected after a change. `votes` selects the
+    /// current members that vote after the change. `added` is the number of new voters, which count
+    /// as not connected.
     fn check_connected(
         &self,
-        absent: usize,
+        added: usize,
         votes: impl Fn(&Member) -> bool,
     ) -> Result<(), Refusal> {
         let voters: Vec<_> = self.members.iter().filter(|it| votes(it)).collect();
         let connected = voters.iter().filter(|it| self.is_connected(it)).count();
-        if connected > (voters.len() + absent) / 2 { Ok(()) } else { Err(Refusal::Unhealthy) }
+        if connected > (voters.len() + added) / 2 { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
-    /// As in etcd, a quorum of the voters must have started. Counts `added` voters as not started,
-    /// and `removed` started ones as gone. A second voter may always join the first one.
+    /// Checks, as etcd does, that a majority of the voters would have started after a change. The
+    /// change adds `added` voters that have not started, and removes `removed` voters that have. A
+    /// second voter may always join the first one.
     fn check_started(&self, added: usize, removed: usize) -> Result<(), Refusal> {
         let started = self.voters().filter(|it| it.has_started()).count() - removed;
         let voters = self.voters().count() + added - removed;
@@ -227,8 +240,8 @@ impl Roster {
 }
 
 impl Applicant {
-    /// The member at the applicant's URLs that has not started, and is not bound to another
-    /// directory.
+    /// Finds the member at the applicant's URLs that has not started, and is bound either to the
+    /// applicant's directory or to no directory (incarnation 0).
     pub fn announced<'m>(&self, members: &'m [Member]) -> Option<&'m Member> {
         let bound_to = |incarnation| {
             members.iter().find(|member| {
@@ -249,7 +262,7 @@ mod tests {
         vec![format!("http://{id}")]
     }
 
-    /// Member 1 leads the voters 1 to 3, and reaches these.
+    /// Member 1 leads the voters 1 to 3, and reaches the members in `connected`.
     fn three(connected: &[u64]) -> Roster {
         let member =
             |id| Member { id, name: format!("m{id}"), peer_urls: url(id), ..Member::default() };

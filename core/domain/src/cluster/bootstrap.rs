@@ -1,22 +1,28 @@
-//! Bootstrap of a cluster of several members: when a member without data may create it, and with
-//! which others.
+//! Bootstrap of a cluster of several members: when a member without data may create the cluster,
+//! and with which other members.
 //!
-//! Each data directory has an *incarnation*: a random number, drawn once. A *list* names the
-//! incarnation of every listed member.
+//! The *listed members* are those in the initial cluster setting. Each data directory has an
+//! *incarnation*: a random number that is drawn once. Before the cluster is created, the members
+//! agree to a *list*, which contains the incarnation of every listed member. A member's
+//! *environment* is its initial cluster setting together with the cluster token.
 //!
 //! | state | condition | next |
 //! |---|---|---|
 //! | new | a listed member has data | join its cluster |
-//! | new | another one has agreed to a list with this incarnation | agree to the same list |
+//! | new | another member has agreed to a list that contains this member's incarnation | agree to the same list |
 //! | new | every listed member answers, is new, has an incarnation of its own, and the same environment | agree to the list of their incarnations |
 //! | agreed | every incarnation of the list has agreed to it, or one of them has data already | begin with that list |
 //!
-//! **Two clusters cannot begin.** (a) An incarnation agrees to one list in its life. (b) A member
-//! has data only after all incarnations of its list have agreed. (c) Two lists of equal
-//! environments name the same addresses, and by (a) and (b) they have no incarnation in common: so
-//! every address would have had two incarnations. While one incarnation that has agreed answers at
-//! its address, no other list can be completed. Late, lost and repeated responses do no harm: each
-//! rule rests on facts that are durable before they are reported, and never change.
+//! Two clusters cannot begin, for these reasons:
+//!
+//! 1. An incarnation agrees to only one list in its life.
+//! 2. A member creates data only after all incarnations in its list have agreed to that list.
+//! 3. Two lists with equal environments cover the same addresses. By 1 and 2, two completed lists
+//!    have no incarnation in common, so the directory at every address would have been replaced.
+//!
+//! Hence no second list can be completed while any incarnation that has agreed still responds at
+//! its address. Late, lost and repeated responses do no harm, because each rule relies on facts
+//! that are durable before they are reported, and that never change.
 
 use std::collections::BTreeMap;
 
@@ -25,20 +31,21 @@ use super::membership::VOTERS_MAX;
 /// The state that a member reports to the other members. It reports only what is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Candidate {
+    /// A hash of the member's environment.
     pub environment: String,
     pub name: String,
     pub incarnation: u64,
-    /// The list that it has agreed to: incarnations in the order of the members' names. Empty: none
-    /// yet.
+    /// The list to which the member has agreed, in the order of the members' names. It is empty if
+    /// the member has not agreed yet.
     pub agreed: Vec<u64>,
-    /// 0: it has no data.
+    /// The id of the member's cluster, or 0 if the member has no data.
     pub cluster_id: u64,
 }
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootstrapStep {
-    /// Remember this list for ever, and tell the others.
+    /// Store this list durably, and report it to the other members.
     Agree(Vec<u64>),
     /// Create this member's data for the cluster of these incarnations.
     Begin(Vec<u64>),
@@ -75,8 +82,8 @@ pub enum Reason {
     Lost(String),
 }
 
-/// The next step of the member at index `index`. `members` has every listed member, including this
-/// member, sorted by name and with its newest response.
+/// Returns the next step of the member `members[index]`. `members` contains every listed member,
+/// sorted by name, with its newest response or `None` if it has not responded.
 pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapStep {
     let Some((_, Some(me))) = members.get(index) else {
         return BootstrapStep::Wait(Reason::Silent("this member".to_owned()));
@@ -84,11 +91,16 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
     let responses = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
     let has_same_environment = |other: &Candidate| other.environment == me.environment;
 
+    // If a member has data, the cluster exists. This member may be one of its first members.
     let mut begun = responses().filter(|it| it.cluster_id != 0).peekable();
     if begun.peek().is_some() {
-        let is_mine = !me.agreed.is_empty()
+        let began_with_own_list = !me.agreed.is_empty()
             && begun.any(|it| it.agreed == me.agreed && has_same_environment(it));
-        return if is_mine { BootstrapStep::Begin(me.agreed.clone()) } else { BootstrapStep::Join };
+        return if began_with_own_list {
+            BootstrapStep::Begin(me.agreed.clone())
+        } else {
+            BootstrapStep::Join
+        };
     }
 
     // A member that answers at two listed URLs must not count as two members.
@@ -101,7 +113,8 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
     }
 
     let lists = || responses().map(|it| &it.agreed).filter(|list| !list.is_empty());
-    // Agree even if the settings differ now: they were equal when the list was made.
+    // Adopt a list that contains this incarnation, even if the environments differ now: they were
+    // equal when the list was made.
     if me.agreed.is_empty()
         && let Some(list) = lists().find(|list| list.contains(&me.incarnation))
     {
@@ -111,7 +124,9 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
         return BootstrapStep::Wait(Reason::Differs(other.name.clone()));
     }
 
-    // A member that is silent may have data.
+    // If another member has agreed to a list without this incarnation, this member has lost its
+    // directory. That is reported only once all members respond, because a silent member may have
+    // data, which this member could join.
     let all_respond = members.iter().all(|(_, candidate)| candidate.is_some());
     if me.agreed.is_empty() && all_respond && lists().next().is_some() {
         return BootstrapStep::Wait(Reason::Lost(me.name.clone()));
@@ -132,6 +147,8 @@ pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapS
         return BootstrapStep::Agree(responses().map(|it| it.incarnation).collect());
     }
 
+    // This member has agreed. A member whose incarnation differs from the list has lost its
+    // directory since.
     let lost =
         responses().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
     if let Some((lost, _)) = lost {

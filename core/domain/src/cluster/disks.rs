@@ -1,21 +1,22 @@
-//! What a member does while disks hang. The members tell each other about their disks without
-//! their consensus threads, so these rules also work while all of those are blocked.
+//! Decides how a member treats its clients and leases while disks hang. The members exchange
+//! reports about their disks outside their consensus threads, so these rules also work while all
+//! consensus threads are blocked.
 
-/// What a voter has recently reported. This member reports to itself.
+/// The state that a voter has recently reported. This member also has a report of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Report {
-    /// A call to its disk has taken about an election timeout so far.
+    /// A call to the voter's disk has been pending for about an election timeout.
     pub waits_for_disk: bool,
     pub is_leader: bool,
-    /// It has just applied entries. A member does not report this to itself.
+    /// The voter has just applied entries. This is always false in a member's own report.
     pub applies_entries: bool,
-    /// It sends its clients away, or at least those that require a leader.
+    /// The voter refuses its clients, or at least the clients that require a leader.
     pub refuses_keep_alives: bool,
-    /// It has no acknowledged entry of a later term. 0: not known.
+    /// The voter has acknowledged no entry of a later term than this. It is 0 if that is not known.
     pub synced_term: u64,
 }
 
-/// One element for each voter. `None`: it has not responded recently.
+/// The report of each voter, or `None` for a voter that has not responded recently.
 #[derive(Debug, Clone, Copy)]
 pub struct Voters<'v>(pub &'v [Option<Report>]);
 
@@ -35,8 +36,9 @@ impl Voters<'_> {
             && self.count(|it| !it.waits_for_disk && it.is_leader) > 0
     }
 
-    /// Whether a majority responds, but cannot serve because disks hang, and no other member gets
-    /// new events. None would serve a watch or a keep-alive better then, so each keeps its own.
+    /// Whether the whole cluster is stalled: a majority responds but cannot serve because disks
+    /// hang, and no other member applies entries. No member would then serve a watch or a
+    /// keep-alive stream better than another, so each member keeps its streams open.
     pub fn are_stalled(self) -> bool {
         self.count(|_| true) >= self.majority()
             && self.count(|it| it.waits_for_disk) > 0
@@ -44,14 +46,15 @@ impl Voters<'_> {
             && self.count(|it| it.applies_entries) == 0
     }
 
-    /// Whether no voter would renew a lease, so that none may run down.
+    /// Whether every responding voter refuses keep-alives. Clients then cannot renew their leases,
+    /// so the leases must not count down.
     pub fn refuse_keep_alives(self) -> bool {
         self.count(|it| !it.refuses_keep_alives) == 0
     }
 
-    /// Whether no leader after that of `term` had committed an entry when the voters were asked.
-    /// That member may then renew leases, even if it has stepped down: a successor restarts all of
-    /// them after its first commit.
+    /// Whether the reports prove that no leader of a term after `term` had committed an entry when
+    /// the voters were asked. The leader of `term` may then renew leases even if it has stepped
+    /// down, because a successor restarts every lease's countdown after its first commit.
     pub fn confirm(self, term: u64) -> bool {
         self.count(|it| (1..=term).contains(&it.synced_term)) >= self.majority()
     }
@@ -61,7 +64,8 @@ impl Voters<'_> {
 mod tests {
     use super::*;
 
-    /// `l` leads, `f` does not, a capital letter waits for its disk, and `-` does not respond.
+    /// Builds one report per letter: `l` is a leader, `f` is a follower, a capital letter waits for
+    /// its disk, and `-` does not respond.
     fn reports(letters: &str) -> Vec<Option<Report>> {
         let report = |letter: char| Report {
             waits_for_disk: letter.is_uppercase(),

@@ -11,25 +11,26 @@ pub struct Member {
     pub is_learner: bool,
     /// The member is a learner that is promoted automatically when it has caught up.
     pub is_joining: bool,
-    /// The incarnation of its data directory (`bootstrap.rs`). 0: it was announced, and has not
-    /// started.
+    /// The random number that identifies the member's data directory (`bootstrap.rs`). It is 0 if
+    /// the member was added but has not started.
     pub incarnation: u64,
 }
 
 impl Member {
-    /// Whether a process has had this id, as far as the cluster knows. The first members count as
-    /// started.
+    /// Whether a process has ever run with this id, as far as the cluster knows. The members that
+    /// bootstrapped the cluster always count as started.
     pub fn has_started(&self) -> bool {
         !self.name.is_empty()
     }
 
-    /// Whether other members reach it at one of these URLs.
+    /// Whether one of the member's peer URLs has the same host and port as one of `peer_urls`.
     pub fn is_at(&self, peer_urls: &[String]) -> bool {
         shares_place(&self.peer_urls, peer_urls)
     }
 }
 
-/// Whether two URLs have the same host and port. A member keeps them when it changes to TLS.
+/// Whether two URLs have the same host and port. The scheme is ignored, so that a member is still
+/// recognized after it changes to TLS.
 pub fn is_same_place<'u>(one: &'u str, other: &'u str) -> bool {
     let place = |url: &'u str| url.split_once("://").map_or(url, |(_scheme, place)| place);
     place(one) == place(other)

@@ -2,6 +2,9 @@
 //!
 //! What only the leader knows, such as which members are connected, is checked before the command
 //! is proposed (`admission.rs`). The raft library is told of a change when it is applied.
+//!
+//! An *incarnation* is a random number that identifies a data directory. It is 0 for a member that
+//! was added but is not bound to a directory yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +28,8 @@ pub enum MemberChange {
     Remove { id: u64 },
     /// Changes the peer URLs of a member.
     Update { id: u64, peer_urls: Vec<String> },
-    /// Binds an announced member to a data directory. No other directory can get this id
-    /// afterwards: that directory would lack the entries that the member has acknowledged.
+    /// Binds a member that has not started to a data directory. No other directory can get this id
+    /// afterwards, because it would lack the entries that the member has acknowledged.
     Take { id: u64, incarnation: u64 },
 }
 
@@ -37,25 +40,35 @@ pub struct Membership {
     pub removed: BTreeSet<u64>,
 }
 
+/// The ids of the members, by their role in Raft.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Roles {
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
+}
+
 impl Membership {
-    /// The ids of the members that vote, and of the learners.
-    pub fn roles(&self) -> (Vec<u64>, Vec<u64>) {
+    pub fn roles(&self) -> Roles {
         let voters = self.members.values().filter(|member| !member.is_learner);
         let learners = self.members.values().filter(|member| member.is_learner);
-        (voters.map(|member| member.id).collect(), learners.map(|member| member.id).collect())
+        Roles {
+            voters: voters.map(|member| member.id).collect(),
+            learners: learners.map(|member| member.id).collect(),
+        }
     }
 
-    /// Makes the change, or says why not. Returns the member as it is now; `None`: it is gone.
+    /// Applies the change, or rejects it. Returns the changed member, or `None` if it was removed.
     pub fn change(&mut self, change: MemberChange) -> Result<Option<Member>, Rejection> {
-        let (voters, learners) = self.roles();
+        let Roles { voters, learners } = self.roles();
         let id = match change {
             MemberChange::Add(member) => {
                 let id = member.id;
-                // A member that asks to join with a new incarnation replaces the members at its
-                // URL, which are removed next. A repeated request must not give the incarnation a
-                // second id.
+                // A member that is added with an incarnation is a directory that has asked to join.
+                // It replaces any members at its URL, which are removed next, so it may share their
+                // URL.
                 let is_successor = member.incarnation != 0;
-                let is_again = is_successor
+                // A repeated request must not give the same directory a second id.
+                let is_repeated = is_successor
                     && self
                         .members
                         .values()
@@ -63,7 +76,7 @@ impl Membership {
                 // The id 0 stands for "none" everywhere, so no member can have it.
                 let is_taken =
                     id == 0 || self.members.contains_key(&id) || self.removed.contains(&id);
-                if is_again || is_taken {
+                if is_repeated || is_taken {
                     return Err(Rejection::MemberExists);
                 }
                 if !is_successor {
@@ -79,7 +92,7 @@ impl Membership {
                 id
             }
             MemberChange::Promote { id } => {
-                let member = self.known(id)?;
+                let member = self.existing_mut(id)?;
                 if !member.is_learner {
                     return Err(Rejection::NotLearner);
                 }
@@ -91,7 +104,7 @@ impl Membership {
                 id
             }
             MemberChange::Remove { id } => {
-                self.known(id)?;
+                self.existing_mut(id)?;
                 if voters == [id] {
                     return Err(Rejection::LastVoter);
                 }
@@ -100,13 +113,14 @@ impl Membership {
                 id
             }
             MemberChange::Update { id, peer_urls } => {
-                self.known(id)?;
+                // An unknown id is reported before a conflict of URLs.
+                self.existing_mut(id)?;
                 self.check_urls(id, &peer_urls)?;
-                self.known(id)?.peer_urls = peer_urls;
+                self.existing_mut(id)?.peer_urls = peer_urls;
                 id
             }
             MemberChange::Take { id, incarnation } => {
-                let member = self.known(id)?;
+                let member = self.existing_mut(id)?;
                 let is_bound_to_other =
                     member.incarnation != 0 && member.incarnation != incarnation;
                 if member.has_started() || is_bound_to_other {
@@ -119,7 +133,7 @@ impl Membership {
         Ok(self.members.get(&id).cloned())
     }
 
-    fn known(&mut self, id: u64) -> Result<&mut Member, Rejection> {
+    fn existing_mut(&mut self, id: u64) -> Result<&mut Member, Rejection> {
         self.members.get_mut(&id).ok_or(Rejection::MemberNotFound)
     }
 
@@ -146,9 +160,9 @@ mod tests {
     fn a_member_is_added_promoted_and_removed_for_good() {
         let mut cluster = with(&[1]);
         assert!(cluster.change(MemberChange::Add(member(2, true))).is_ok());
-        assert_eq!(cluster.roles(), (vec![1], vec![2]));
+        assert_eq!(cluster.roles(), Roles { voters: vec![1], learners: vec![2] });
         assert!(cluster.change(MemberChange::Promote { id: 2 }).is_ok());
-        assert_eq!(cluster.roles(), (vec![1, 2], vec![]));
+        assert_eq!(cluster.roles(), Roles { voters: vec![1, 2], learners: vec![] });
         assert_eq!(cluster.change(MemberChange::Remove { id: 1 }), Ok(None));
         let again = MemberChange::Add(member(1, false));
         assert_eq!(cluster.change(again), Err(Rejection::MemberExists));

@@ -1,4 +1,5 @@
-//! The members of a cluster: their start, the bootstrap, and the allowed changes of membership.
+//! The rules of running a cluster: how members start, bootstrap, join and stop, which processes
+//! they accept as peers, and which member should lead.
 
 pub mod admission;
 pub mod bootstrap;

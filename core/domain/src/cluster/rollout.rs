@@ -2,21 +2,25 @@
 //!
 //! The StatefulSet controller deletes a pod whatever the state of the others. So the pod's preStop
 //! hook waits, and the member keeps voting, until the other voters are a quorum.
+//!
+//! Only an *outdated* pod waits: a pod whose revision differs from that of its StatefulSet.
 
 use std::time::Duration;
 
 use super::stopping::{Availability, FRESH, LEADERLESS_MAX, Voter, absent, are_quorum};
 
-/// The time that the sidecar has to read the StatefulSet.
+/// If the sidecar has not read the StatefulSet within this time, the pod stops without waiting.
 const UNKNOWN_MAX: Duration = Duration::from_secs(10);
 
 /// What a stopping member knows.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
-    /// Since the hook began.
+    /// The time since the preStop hook began.
     pub elapsed: Duration,
+    /// The longest time that the hook may wait.
     pub limit: Duration,
-    /// Whether the pod has been outdated since then; `None`: the StatefulSet is not read yet.
+    /// Whether the pod has been outdated at any time since the hook began. It is `None` until the
+    /// StatefulSet has been read.
     pub is_outdated: Option<bool>,
     /// The pod is scaled away, or the StatefulSet is deleted.
     pub is_scaled_away: bool,
@@ -32,7 +36,7 @@ pub enum Decision {
     TimedOut,
     WaitForStatefulSet,
     WaitForLeader,
-    /// The names of the voters that do not count.
+    /// The names of the voters that do not count towards the quorum.
     WaitForVoters(Vec<String>),
 }
 
@@ -48,17 +52,19 @@ pub fn decide(facts: &Facts) -> Decision {
         Some(true) => {}
     }
 
-    // An upgrade must not wait for a test that the older release did not have to pass.
-    let tested = |voter: &Voter| {
+    // Voters of an older release are exempt from the tests for stalls and broken links. An upgrade
+    // must not wait for a test that the older release did not have to pass.
+    let exempt_if_older = |voter: &Voter| {
         if voter.is_older {
             Voter { is_stalled: false, unlinked: Vec::new(), ..voter.clone() }
         } else {
             voter.clone()
         }
     };
-    let others: Vec<_> = others.iter().map(tested).collect();
+    let others: Vec<_> = others.iter().map(exempt_if_older).collect();
     let absent = absent(&others, |voter| is_available(voter, elapsed));
-    // Two voters can never spare one, so it is enough that the other one is there.
+    // In a cluster of two voters, the other voter is never a quorum, so it only has to be
+    // available.
     let can_spare = are_quorum(others.len(), absent.len()) || absent.is_empty();
     let has_leader = leaderless_for.is_zero();
     if can_spare && has_leader {
@@ -72,16 +78,18 @@ pub fn decide(facts: &Facts) -> Decision {
     }
 }
 
-/// A member whose node died just before the rollout has said nothing since the hook began.
+/// Whether `voter` counts towards the quorum. Its report must be fresh, and must have been made
+/// after the hook began, because its node may have died just before the rollout.
 fn is_available(voter: &Voter, elapsed: Duration) -> bool {
     if voter.age >= FRESH {
         return false;
     }
-    let Some(said_at) = elapsed.checked_sub(voter.age) else { return false };
+    let Some(reported_at) = elapsed.checked_sub(voter.age) else { return false };
     match voter.availability {
         Availability::Available => true,
-        // By then it no longer counts on this member.
-        Availability::Waiting => voter.has_lower_ordinal && said_at >= FRESH,
+        // If two pods wait, the lower ordinal stays. A report made at least `FRESH` after this hook
+        // began shows that the other pod no longer relies on an old report from this member.
+        Availability::Waiting => voter.has_lower_ordinal && reported_at >= FRESH,
         Availability::Unavailable => false,
     }
 }

@@ -1,8 +1,10 @@
-//! What a pod without data concludes from the other pods of its StatefulSet.
+//! Decides what a pod without data does, based on its *siblings*: the other pods of its
+//! StatefulSet.
 //!
-//! The number of pods can change without any pod's settings, so a pod has no list to believe. It
-//! asks every ordinal that a member could have, and bootstraps only if each wanted pod has
-//! responded that it has no data. `bootstrap.rs` then makes these pods agree.
+//! The number of pods can change without a change to any pod's settings, so a pod cannot rely on a
+//! configured member list. It asks every ordinal that a member could have, and bootstraps only if
+//! each expected pod has responded that it has no data. In `bootstrap.rs`, these pods then *agree*
+//! to a list of their incarnations, the random numbers that identify their data directories.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +21,12 @@ pub enum Sibling {
     Unreachable(String),
     /// It runs, and has not said yet whether it has data.
     Starting,
+    /// The pod runs, and has no data.
     Empty,
     Member {
         cluster_id: u64,
         is_leader: bool,
-        /// The incarnations that bootstrapped the cluster, if it is one of them.
+        /// The incarnations that bootstrapped the cluster, if this pod was among them.
         agreed: Vec<u64>,
     },
 }
@@ -50,11 +53,11 @@ pub enum DiscoveryStep {
     Bootstrap(u32),
     /// Go on with the bootstrap to which this pod has agreed.
     Resume,
-    /// These pods may have data.
+    /// Wait for these pods, because they may have data.
     WaitFor(Vec<u32>),
     /// The number of pods is not known.
     WaitForReplicas(String),
-    /// Only pods with lower ordinals bootstrap.
+    /// Wait until pods with lower ordinals have bootstrapped the cluster.
     WaitForCluster,
     /// No pod has data, and this one restores it.
     Restore,
@@ -62,7 +65,8 @@ pub enum DiscoveryStep {
     WaitForRestore,
 }
 
-/// The next step of the pod `own`, which has agreed to the list `agreed` if that is not empty.
+/// Returns the next step of the pod with the ordinal `own`. `agreed` is the list to which that pod
+/// has agreed, or empty if it has not agreed to one.
 pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> DiscoveryStep {
     let ordinals_where = |test: &dyn Fn(u32, &Sibling) -> bool| -> Vec<u32> {
         let matching = siblings.iter().filter(|(ordinal, sibling)| test(**ordinal, sibling));
@@ -73,7 +77,9 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
         Sibling::Member { agreed: theirs, .. } => theirs == agreed,
         _ => false,
     });
-    if !agreed.is_empty() && (members.is_empty() || !partners.is_empty()) {
+    // An agreement is abandoned only if a cluster exists and no member of it shares the agreement.
+    let has_other_cluster = !members.is_empty() && partners.is_empty();
+    if !agreed.is_empty() && !has_other_cluster {
         return DiscoveryStep::Resume;
     }
     if !members.is_empty() {
@@ -85,21 +91,27 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
         Replicas::Configured(count) => (*count, false),
         Replicas::Unknown(why) => return DiscoveryStep::WaitForReplicas(why.clone()),
     };
-    let first = first_pods(count);
-    let silent = ordinals_where(&|ordinal, sibling| match sibling {
+    let bootstrap_count = first_pods(count);
+    let to_wait_for = ordinals_where(&|ordinal, sibling| match sibling {
         Sibling::Empty | Sibling::Member { .. } => false,
         Sibling::Starting | Sibling::Unreachable(_) => true,
+        // A DNS failure is ignored only for a pod that is certainly beyond the replica count.
         Sibling::Unresolved(_) => ordinal < count || !is_certain,
-        Sibling::Absent => ordinal < first,
+        // A pod that must take part in the bootstrap has not been created yet.
+        Sibling::Absent => ordinal < bootstrap_count,
     });
-    if !silent.is_empty() {
-        return DiscoveryStep::WaitFor(silent);
+    if !to_wait_for.is_empty() {
+        return DiscoveryStep::WaitFor(to_wait_for);
     }
-    if own < first { DiscoveryStep::Bootstrap(first) } else { DiscoveryStep::WaitForCluster }
+    if own < bootstrap_count {
+        DiscoveryStep::Bootstrap(bootstrap_count)
+    } else {
+        DiscoveryStep::WaitForCluster
+    }
 }
 
-/// As [`next`], for a pod whose settings name data to restore. It never begins an empty cluster,
-/// not even one to which it has agreed before it had these settings.
+/// Like [`next`], for a pod whose settings name data to restore. Such a pod never begins an empty
+/// cluster, even if it agreed to a bootstrap before it had these settings.
 pub fn next_to_restore(
     own: u32,
     agreed: &[u64],
@@ -119,7 +131,7 @@ pub fn first_pods(replicas: u32) -> u32 {
     replicas.min(u32::try_from(VOTERS_MAX).unwrap_or(u32::MAX))
 }
 
-/// The pod that leads a cluster, and the id of that cluster.
+/// Returns the ordinal of a pod that leads a cluster, and the id of that cluster.
 pub fn leader(siblings: &Siblings) -> Option<(u32, u64)> {
     siblings.iter().find_map(|(at, sibling)| match sibling {
         Sibling::Member { cluster_id, is_leader: true, .. } => Some((*at, *cluster_id)),

@@ -1,5 +1,6 @@
-//! Whether a member receives the entries that the others have applied. A member may respond to
-//! every ping and still receive none, for example if the network drops large packets.
+//! Detects a stalled member: one that lacks entries that other members have applied, and whose log
+//! does not grow. A member may respond to every ping and still receive no entries, for example if
+//! the network drops large packets.
 
 /// A stall is forgotten if the member has not reported its log for this time.
 const REPORT_AGE_MAX_MS: i64 = 30_000;
@@ -7,8 +8,9 @@ const REPORT_AGE_MAX_MS: i64 = 30_000;
 /// The end of the log of one process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogEnd {
+    /// A random number that changes at each start of the process, so that a restart resets a stall.
     pub boot: u64,
-    /// 0: the member has not reported it.
+    /// The index of the last entry, or 0 if the member has not reported it.
     pub index: u64,
 }
 
@@ -16,14 +18,15 @@ pub struct LogEnd {
 #[derive(Debug, Default)]
 pub struct Stall {
     log_end: LogEnd,
+    /// The time of the first report of the current stall, or `None` if the member is not stalled.
     since_ms: Option<i64>,
     reported_ms: i64,
 }
 
 impl Stall {
-    /// `applied` is the newest entry that any member has applied.
+    /// Records a report of the member. `applied` is the newest entry that any member has applied.
     pub fn record(&mut self, log_end: LogEnd, applied: u64, now_ms: i64) {
-        let lacks_entries = (1..applied).contains(&log_end.index);
+        let lacks_entries = log_end.index != 0 && log_end.index < applied;
         let unchanged_since = if log_end == self.log_end { self.since_ms } else { None };
         *self = Self {
             log_end,

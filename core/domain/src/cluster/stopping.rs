@@ -1,17 +1,22 @@
-//! Whether the other voters are a quorum without this member. Operators ask that before a stop, and
-//! a rollout decides by the same voters (`rollout.rs`).
+//! Decides whether the other voters are a quorum without this member. Operators ask that before
+//! they stop a member, and a rollout uses the same tests of the voters (`rollout.rs`).
+//!
+//! A voter *counts* towards that quorum if it is available, receives entries, and has a working
+//! link (peer connection) with every other voter that counts.
 
 use std::time::Duration;
 
-/// Members ask each other for their state every 2 s.
+/// A voter's report is trusted only while it is younger than this. Members ask each other for their
+/// state every 2 s.
 pub const FRESH: Duration = Duration::from_secs(5);
-/// Longer than a usual election. After it there is no quorum to protect, and a restart may be the
-/// repair.
+/// A member that has had no leader for this time, which is longer than a usual election, is not
+/// part of a working quorum. Its stop then does no harm, and a restart may fix the problem.
 pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(10);
-/// Longer than two rounds of an election on slow disks. Each takes up to two election timeouts, and
-/// five more for each of two syncs.
+/// [`check`] allows an election this many election timeouts, if that exceeds [`LEADERLESS_MAX`].
+/// This covers two rounds on slow disks: each round takes up to two timeouts, and five more for
+/// each of its two syncs.
 const ELECTION_TIMEOUTS_MAX: u32 = 25;
-/// A voter that lacks entries and receives none for this time does not advance.
+/// A voter is stalled if it lacks entries and receives none for this time.
 pub const STALLED: Duration = Duration::from_secs(5);
 
 /// What a member tells the others about its vote.
@@ -21,7 +26,7 @@ pub enum Availability {
     /// It starts, stops, lags or has no leader.
     #[default]
     Unavailable,
-    /// It is deleted, and votes until the quorum can spare it.
+    /// The member's pod is deleted, but the member keeps voting until the quorum can spare it.
     Waiting,
 }
 
@@ -32,22 +37,25 @@ pub struct Voter {
     pub id: u64,
     pub name: String,
     pub availability: Availability,
-    /// The age of that statement; at least [`FRESH`] without a connection to the voter.
+    /// The age of the report of `availability`. It is at least [`FRESH`] if there is no connection
+    /// to the voter.
     pub age: Duration,
     /// It receives no entries, or its disk hangs.
     pub is_stalled: bool,
     /// The members to which its connection does not work.
     pub unlinked: Vec<u64>,
-    /// The age of the oldest response that shows that one of its other links works.
+    /// The age of the evidence that the voter's links to other members work. The oldest such
+    /// response decides.
     pub links_age: Duration,
-    /// The members that it knows to be available, to advance, and to be linked with it.
+    /// The members that this voter knows to be available, not stalled, and linked with it.
     pub sound: Vec<u64>,
     pub is_unready: bool,
-    /// It is of a release that reports no facts.
+    /// The voter runs an older release, which does not send these detailed reports.
     pub is_older: bool,
     /// Zero if it has not been reported.
     pub election_timeout: Duration,
-    /// Of two pods that wait, the one with the lower ordinal stays.
+    /// Whether the voter's pod has a lower ordinal than this pod. If two pods wait to stop, the one
+    /// with the lower ordinal stays.
     pub has_lower_ordinal: bool,
 }
 
@@ -56,15 +64,16 @@ pub struct Voter {
 pub enum Absence {
     /// It advances and is linked, but it starts, stops, lags or is not ready.
     Unavailable,
-    /// It has not responded to a recent ping. Pings also fail behind entries that do not arrive.
+    /// The voter has not responded to a recent ping. A ping also fails if it is queued behind
+    /// entries that do not arrive.
     Unreachable,
     Stalled,
     /// A connection between it and a voter that counts does not work.
     Unlinked,
 }
 
-/// The voters that do not count. Those that do are available, advance, and all reach each other, so
-/// any of them can lead the rest.
+/// Returns the name of each voter that does not count, with the reason. The remaining voters all
+/// reach each other, so any of them can lead the rest.
 pub(super) fn absent(
     others: &[Voter],
     is_available: impl Fn(&Voter) -> bool,
@@ -82,7 +91,8 @@ pub(super) fn absent(
         counted.retain(|other| other.id != voter.id);
         absent.push(voter);
     }
-    // The pod of an unavailable voter may be ready, so a rollout also needs the other reasons.
+    // `Unavailable` is the reason only if no other applies. The pod of an unavailable voter may be
+    // ready, so a rollout needs to know the more specific reason.
     let absence = |voter: &Voter| {
         if voter.is_stalled {
             Absence::Stalled
@@ -107,7 +117,8 @@ fn least_linked<'v>(voters: &[&'v Voter]) -> Option<&'v Voter> {
     voters.iter().copied().filter(|voter| broken(voter) > 0).max_by_key(|voter| broken(voter))
 }
 
-/// Whether the voters that count are a majority, if `absent` of `others` do not.
+/// Whether the other voters that count are a majority of all voters, including this member. There
+/// are `others` other voters, and `absent` of them do not count.
 pub(super) fn are_quorum(others: usize, absent: usize) -> bool {
     2 * (others - absent) > others + 1
 }
@@ -118,9 +129,9 @@ pub struct Facts {
     pub is_voter: bool,
     pub election_timeout: Duration,
     pub leaderless_for: Duration,
-    /// For how long it has lacked entries that the others have committed without it.
+    /// How long this member has lacked entries that the others have committed without it.
     pub stalled_for: Duration,
-    /// The time since it last learnt that a member has applied a new entry.
+    /// The time since this member last learned that any member has applied a new entry.
     pub progress_age: Duration,
     pub others: Vec<Voter>,
 }
@@ -129,13 +140,15 @@ pub struct Facts {
 pub enum Outcome {
     /// The other voters are a quorum.
     Spare,
+    /// This member is not a voter.
     NoVoter,
-    /// One or two voters can never spare one. All of them are present.
+    /// All voters are present, but a cluster of one or two voters can never spare one.
     TooFewVoters,
     /// The member has had no leader for longer than an election, or the others commit without it.
     OutsideQuorum,
     /// The member may be needed: an election is under way.
     Electing,
+    /// The other voters are not a quorum without this member.
     Needed,
 }
 
@@ -143,7 +156,7 @@ pub enum Outcome {
 pub struct Check {
     pub outcome: Outcome,
     pub absent: Vec<(String, Absence)>,
-    /// The age of the oldest statement on which the outcome relies.
+    /// The age of the oldest report on which the outcome relies.
     pub age: Duration,
 }
 
@@ -151,10 +164,11 @@ fn is_available(voter: &Voter) -> bool {
     voter.availability == Availability::Available && voter.age < FRESH && !voter.is_unready
 }
 
-/// A voter as this member sees it or, if it is out of reach, as the others do. The link to this
-/// member does not matter after the stop.
+/// Returns `voter` as this member sees it. If its report is stale but another available voter (a
+/// witness) knows it to be sound, it counts as available, and as linked only with its witnesses.
+/// Its link to this member does not matter after this member has stopped.
 fn witnessed(voter: &Voter, others: &[Voter]) -> Voter {
-    let (witnesses, rest): (Vec<_>, Vec<_>) =
+    let (witnesses, non_witnesses): (Vec<_>, Vec<_>) =
         others.iter().partition(|other| is_available(other) && other.sound.contains(&voter.id));
     match witnesses.first() {
         Some(witness) if voter.age >= FRESH => Voter {
@@ -162,7 +176,11 @@ fn witnessed(voter: &Voter, others: &[Voter]) -> Voter {
             name: voter.name.clone(),
             availability: Availability::Available,
             age: witness.age,
-            unlinked: rest.iter().map(|other| other.id).filter(|id| *id != voter.id).collect(),
+            unlinked: non_witnesses
+                .iter()
+                .map(|other| other.id)
+                .filter(|id| *id != voter.id)
+                .collect(),
             ..Voter::default()
         },
         Some(_) | None => voter.clone(),
@@ -178,7 +196,8 @@ pub fn check(facts: &Facts) -> Check {
     let others: Vec<_> = others.iter().map(|voter| witnessed(voter, others)).collect();
     let absent = absent(&others, is_available);
 
-    // A member also receives no entries during an election, which may need its vote.
+    // A stall shows that this member is not needed only if the others make progress. A member also
+    // receives no entries during an election, which may need its vote.
     let is_bypassed = stalled_for >= LEADERLESS_MAX && progress_age < FRESH;
     let outcome = if !is_voter {
         Outcome::NoVoter
@@ -203,7 +222,7 @@ pub fn check(facts: &Facts) -> Check {
         }
     }
     if is_voter && is_bypassed {
-        // The entry was applied before the statement that reported it.
+        // The entry may have been applied up to `FRESH` before this member learned of it.
         age = age.max(progress_age + FRESH);
     }
     Check { outcome, absent, age }

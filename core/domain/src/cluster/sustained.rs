@@ -1,8 +1,9 @@
-//! The level that a measurement has sustained during the last minute.
+//! Smooths a measurement by finding the level that it has sustained during the last minute.
 //!
-//! The minute has six periods, and each period has the mean of its samples. A level is sustained if
-//! four periods have reached it, including one of the last two. So a level counts only 30 s after
-//! it began, a gap does not interrupt it, and it ends within 20 s.
+//! The minute is divided into six periods, and the samples of each period are averaged. A level is
+//! sustained if the means of four periods have reached it, including one of the last two periods. A
+//! level therefore counts only 30 s after it began, survives a short gap, and stops counting within
+//! 20 s after it ended.
 
 use std::collections::VecDeque;
 
@@ -31,14 +32,17 @@ impl Sustained {
         self.0.push_back(Sample { at_ms: now_ms, sum, count });
     }
 
-    /// `None` until the samples span enough periods for a level to count.
+    /// Like [`Self::level`], but returns `None` until the samples span enough periods for a level
+    /// to count.
     pub fn known_level(&self, now_ms: i64) -> Option<u64> {
         let span_ms = now_ms - self.0.front()?.at_ms;
         (span_ms >= PERIOD_MS * PERIODS_REQUIRED as i64).then(|| self.level(now_ms))
     }
 
-    /// A period without measurements has the mean 0.
+    /// The highest level that is sustained at `now_ms`. A period without measurements has the mean
+    /// 0.
     pub fn level(&self, now_ms: i64) -> u64 {
+        // Period 0 is the most recent.
         let mean = |period: usize| {
             let is_within = |sample: &&Sample| (now_ms - sample.at_ms) / PERIOD_MS == period as i64;
             let samples = self.0.iter().filter(is_within);
@@ -48,6 +52,8 @@ impl Sustained {
         let mut means: [u64; PERIODS] = std::array::from_fn(mean);
         let recent = means.iter().take(PERIODS_RECENT).copied().max().unwrap_or(0);
         means.sort_unstable();
+        // The result is the fourth-highest mean, but no more than the higher of the two recent
+        // means.
         means.iter().rev().take(PERIODS_REQUIRED).copied().fold(recent, u64::min)
     }
 }

@@ -13,7 +13,7 @@ pub enum AuthChange {
     AddRoot {
         password: PasswordHash,
     },
-    /// Gives root a password, also if it has had none.
+    /// Sets the password of root, even if root had no password before.
     ResetRoot {
         password: PasswordHash,
     },
@@ -52,10 +52,10 @@ pub enum AuthChange {
     },
 }
 
-/// A change of the simple tokens. Only members propose it.
+/// A change of the simple (non-JWT) tokens. Only members propose it, never clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenChange {
-    /// The password of `user` was right at the auth revision `issued_at`.
+    /// Adds a token. The password of `user` was verified at the auth revision `issued_at`.
     Issue { hash: TokenHash, user: String, issued_at: u64 },
     /// These tokens are in use.
     Renew(Vec<TokenHash>),
@@ -67,10 +67,11 @@ pub enum TokenChange {
 pub const ENDED_USER: &str = "\0ended";
 
 impl TokenChange {
-    /// Ends a token by transferring it to [`ENDED_USER`]. Unlike a command of its own, this has the
-    /// same result in every release that has tokens. The row expires like that of any token.
+    /// Builds the command that ends a token, by issuing it again to [`ENDED_USER`]. A dedicated
+    /// command would be unknown to older releases, whereas this one has the same result in every
+    /// release that supports tokens. The row later expires like any other token.
     pub fn end(hash: TokenHash) -> Self {
-        // No auth revision makes the command outdated.
+        // With the highest auth revision, the command is never rejected as outdated.
         Self::Issue { hash, user: ENDED_USER.to_owned(), issued_at: u64::MAX }
     }
 }

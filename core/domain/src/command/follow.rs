@@ -1,12 +1,13 @@
-//! The commands with which a standby copies its source. They contain results, not requests: the
-//! source has checked the rights and the leases.
+//! The commands with which a standby cluster copies another cluster, its source. They contain
+//! results rather than requests, because the source has already checked rights and leases.
 
 use bytes::Bytes;
 
 use super::auth::{PasswordHash, Permission};
 use crate::role::{Change, Claim, Comparison, Stop};
 
-/// Only a standby proposes these, except the last. Each is harmless if it is repeated or late.
+/// A standby proposes all of these except `HandOver`, which its source proposes. Each command is
+/// harmless if it is repeated or late.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Follow {
     Revision(SourceRevision),
@@ -16,21 +17,25 @@ pub enum Follow {
     Leases {
         /// Ids, each with its time to live in seconds.
         granted: Vec<(i64, i64)>,
-        /// A lease that still has keys stays: the revision that deletes them has not arrived.
+        /// The leases that have ended at the source. A lease that still has keys is kept, because
+        /// the revision that deletes its keys has not arrived yet.
         ended: Vec<i64>,
     },
     Users(Box<SourceUsers>),
+    /// Records the result of comparing HashKV with the source.
     Compared(Comparison),
-    /// Rejected unless the standby is at `revision`, for which the proposer has found the reason.
+    /// Stops following permanently. It is rejected unless the standby is still at `revision`, at
+    /// which the proposer found `reason`.
     Stop {
         revision: i64,
         reason: Stop,
     },
+    /// One step of an attempt to make the standby writable in place of its source.
     TakeOver {
         attempt: u64,
         change: Change,
     },
-    /// Makes a primary the standby of its successor.
+    /// Turns a primary into a standby of the cluster that is taking over from it.
     HandOver(Claim),
 }
 
@@ -39,7 +44,7 @@ pub enum Follow {
 pub struct SourceRevision {
     pub number: i64,
     pub changes: Vec<KeyChange>,
-    /// The times to live of the leases that the puts name, as far as the standby may lack them.
+    /// The id and the TTL in seconds of each lease that the puts use and that the standby may lack.
     pub leases: Vec<(i64, i64)>,
 }
 
@@ -67,7 +72,8 @@ pub struct SourcePut {
     /// `None`: the key keeps its value.
     pub value: Option<Bytes>,
     pub lease: i64,
-    /// These two only verify that the standby has the previous version.
+    /// The key's create revision at the source. This field and `version` serve only to verify that
+    /// the standby has the key's previous version.
     pub create: i64,
     pub version: i64,
 }
@@ -75,7 +81,8 @@ pub struct SourcePut {
 /// How the source's users and roles differ from the standby's. `None` removes one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceUsers {
-    /// The standby's number of changes when they were compared.
+    /// The standby's count of auth changes when this difference was computed. The command is
+    /// rejected if the count has changed since.
     pub after_changes: u64,
     pub is_enabled: bool,
     pub revision: u64,
@@ -90,7 +97,7 @@ pub struct SourceUser {
 }
 
 impl KeyChange {
-    /// About the bytes that it takes in memory.
+    /// The approximate size of the change in memory, in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -135,7 +142,7 @@ impl Follow {
         }
     }
 
-    /// About the bytes of those items in memory.
+    /// The approximate size in memory of the command's keys, leases, users and roles, in bytes.
     pub fn bytes(&self) -> usize {
         const ITEM_BYTES: usize = 128;
         match self {

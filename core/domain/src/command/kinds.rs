@@ -1,4 +1,4 @@
-//! A command, the operations on keys, and what they cost.
+//! The replicated commands and the operations on keys, with their properties and estimated sizes.
 
 use bytes::Bytes;
 
@@ -22,14 +22,14 @@ pub enum Command {
         id: i64,
         ttl: i64,
     },
-    /// Ends a lease and deletes its keys: at most `limit` of them, or all if `limit` is 0. A lease
-    /// that has keys left stays, and takes no new ones.
+    /// Ends a lease and deletes its keys: at most `limit` of them, or all if `limit` is 0. If keys
+    /// remain, so does the lease, but no new keys can be attached to it.
     LeaseRevoke {
         id: i64,
         limit: i64,
     },
-    /// How much time each of these leases has left, in seconds; 0: its full time, because it was
-    /// renewed.
+    /// Pairs of a lease id and its remaining seconds. The value 0 means that the lease was renewed
+    /// and has its full TTL.
     LeaseCheckpoint(Vec<(i64, i64)>),
     RaiseAlarm {
         member: u64,
@@ -49,6 +49,7 @@ pub enum Command {
     ChangeMember(MemberChange),
     Auth(AuthChange),
     Tokens(TokenChange),
+    /// A change that a standby cluster copies from its source, or a change between those two roles.
     Follow(Follow),
 }
 
@@ -95,7 +96,7 @@ pub struct Range {
     pub sort: Option<Sort>,
     pub keys_only: bool,
     pub count_only: bool,
-    /// 0: not filtered. Inclusive bounds.
+    /// This field and the next three are inclusive bounds on revisions. The value 0 means no bound.
     pub min_modified: i64,
     pub max_modified: i64,
     pub min_create: i64,
@@ -235,7 +236,8 @@ impl Command {
         }
     }
 
-    /// Visits the puts of a client: in all branches, but not those that a standby copies.
+    /// Visits the puts that a client has requested, in all branches of a transaction. Puts that a
+    /// standby copies from its source are not visited.
     pub fn visit_puts(&self, visit: &mut impl FnMut(&Put)) {
         if let Self::Put(put) = self {
             visit(put);
@@ -307,14 +309,14 @@ impl Command {
         }
     }
 
-    /// Bytes that count for the quota, by etcd's estimate: 256 and the key and the value for each
-    /// put, 64 for a lease. Of a transaction the larger branch counts.
+    /// The bytes that count towards the quota, by etcd's estimate: 256 plus the key and the value
+    /// for each put, and 64 for a lease. For a transaction, the larger branch counts.
     pub fn charged_bytes(&self) -> u64 {
-        self.sum(charged_bytes)
+        self.sum_over_puts(charged_bytes)
     }
 
-    /// About the bytes that the command takes in memory and in the raft log: all its keys and
-    /// values, also those of compares and of both branches.
+    /// The approximate size of the command in memory and in the Raft log. It includes all keys and
+    /// values, also in compares and in both branches.
     pub fn entry_bytes(&self) -> u64 {
         match self {
             Self::Put(put) => charged_bytes(&put.key, &put.value),
@@ -331,24 +333,26 @@ impl Command {
 
     /// Bytes that the entry and its puts may take on the disk until history is compacted.
     pub fn disk_bytes(&self) -> u64 {
-        self.entry_bytes() + self.sum(row_bytes)
+        self.entry_bytes() + self.sum_over_puts(row_bytes)
     }
 
-    fn sum(&self, put_bytes: PutBytes) -> u64 {
+    /// Adds up `put_bytes` for the command's puts. A lease grant counts as 64 bytes.
+    fn sum_over_puts(&self, put_bytes: PutBytes) -> u64 {
         match self {
             Self::Put(put) => put_bytes(&put.key, &put.value),
             Self::Follow(follow) => follow
                 .puts()
                 .map(|put| put_bytes(&put.key, put.value.as_deref().unwrap_or_default()))
                 .sum(),
-            Self::Txn(txn) => txn.sum(put_bytes),
+            Self::Txn(txn) => txn.sum_over_puts(put_bytes),
             Self::LeaseGrant { .. } => 64,
             _ => 0,
         }
     }
 }
 
-/// What an operation or a compare counts besides its keys and its value, as a put does in etcd.
+/// The fixed size that is counted for each operation or compare, in addition to its keys and value.
+/// etcd uses the same number for a put.
 const OPERATION_BYTES: u64 = 256;
 
 fn range_bytes(range: &KeyRange) -> u64 {
@@ -363,8 +367,9 @@ pub const TXN_DEPTH_MAX: usize = 40;
 const FEW_COMPARES: usize = 8;
 
 impl Compare {
-    /// Whether the condition holds for all live keys or for none, so that one key decides. That is
-    /// so when a revision or a version is compared with a number below 1: live keys have 1 or more.
+    /// Whether the condition has the same result for every live key, so that reading one key
+    /// decides it. For example, that is so if a revision or a version is compared with a number
+    /// below 1, because those fields are at least 1 in a live key.
     pub fn is_alike_for_all(&self) -> bool {
         let is_known = match self.operand {
             Operand::Version(number) | Operand::Create(number) | Operand::Modified(number) => {
@@ -383,7 +388,7 @@ impl Compare {
     }
 }
 
-/// What a put of a key and a value counts.
+/// A function that estimates the size of a put from its key and value.
 type PutBytes = fn(&[u8], &[u8]) -> u64;
 
 fn charged_bytes(key: &[u8], value: &[u8]) -> u64 {
@@ -460,13 +465,13 @@ impl Txn {
     }
 
     /// The sum over the puts of the larger branch.
-    fn sum(&self, put_bytes: PutBytes) -> u64 {
+    fn sum_over_puts(&self, put_bytes: PutBytes) -> u64 {
         let branch = |operations: &[Operation]| {
             operations
                 .iter()
                 .map(|operation| match operation {
                     Operation::Put(put) => put_bytes(&put.key, &put.value),
-                    Operation::Txn(nested) => nested.sum(put_bytes),
+                    Operation::Txn(nested) => nested.sum_over_puts(put_bytes),
                     Operation::Range(_) | Operation::DeleteRange(_) => 0,
                 })
                 .sum::<u64>()

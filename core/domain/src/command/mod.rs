@@ -1,7 +1,8 @@
 //! The commands that are replicated: one for each kind of request that changes the store.
 //!
-//! A new command also needs its bytes in the raft log: `proto/metastore/raft/v1/command.proto` and
-//! `raft/commands.rs`. The compiler names most of the other places.
+//! A new command also needs an encoding for the Raft log, in
+//! `proto/metastore/raft/v1/command.proto` and `raft/commands.rs`. Compiler errors point to most
+//! other places that must handle it.
 
 mod auth;
 mod follow;

@@ -3,9 +3,9 @@
 
 use super::auth::TokenChange;
 use super::follow::Follow;
-use super::kinds::{Command, Operation, Txn};
+use super::kinds::{Command, Compare, Operation, Txn};
 
-/// About a millisecond of work.
+/// Work of at least this many units, about a millisecond, counts as long.
 pub const LONG_WORK: usize = 128;
 /// The estimate for work that depends on the data, such as the scan of a range.
 const UNKNOWN_WORK: usize = 4 * LONG_WORK;
@@ -13,6 +13,7 @@ const UNKNOWN_WORK: usize = 4 * LONG_WORK;
 const BYTES_PER_UNIT: u64 = 4096;
 
 impl Command {
+    /// The estimated time to apply the command, in units of one small put.
     pub fn work(&self) -> usize {
         self.operations() + (self.entry_bytes() / BYTES_PER_UNIT) as usize
     }
@@ -34,14 +35,15 @@ impl Command {
 }
 
 impl Txn {
-    /// The compares, and the larger branch.
+    /// The work of the compares plus the work of the larger branch.
     fn work(&self) -> usize {
         let branch = |operations: &[Operation]| -> usize {
             let work = |it: &Operation| if let Operation::Txn(txn) = it { txn.work() } else { 1 };
             operations.iter().map(work).sum()
         };
-        let compares = self.compare.iter().map(|it| it.range.as_single().is_some());
-        let compares: usize = compares.map(|single| if single { 1 } else { UNKNOWN_WORK }).sum();
+        let compare_work =
+            |it: &Compare| if it.range.as_single().is_some() { 1 } else { UNKNOWN_WORK };
+        let compares: usize = self.compare.iter().map(compare_work).sum();
         compares + branch(&self.success).max(branch(&self.failure)).max(1)
     }
 }
@@ -52,7 +54,7 @@ mod tests {
 
     use super::*;
     use crate::KeyRange;
-    use crate::command::{Compare, Operand, Put, Relation};
+    use crate::command::{Operand, Put, Relation};
 
     fn put(bytes: usize) -> Put {
         let key = Bytes::from_static(b"k");

@@ -1,10 +1,12 @@
-//! The keys that a large change has written or deleted, in bounded memory.
+//! An approximation, in bounded memory, of the keys that a large change has written or deleted. It
+//! tells which watchers the change may affect.
 
 use bytes::Bytes;
 
 use super::key::{KeyRange, detached};
 
-/// With more spans or more bytes of keys, neighbouring spans are joined.
+/// If a footprint exceeds this number of spans, or [`BYTES_MAX`] bytes of keys, neighbouring spans
+/// are joined.
 const SPANS_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 
@@ -20,6 +22,7 @@ impl Footprint {
     pub fn add<'k>(&mut self, spans: impl IntoIterator<Item = (&'k Bytes, &'k Bytes)>) {
         self.spans.extend(spans.into_iter().map(|(first, last)| (detached(first), detached(last))));
         self.spans.sort();
+        // Join the spans that overlap.
         self.join(|last, next| next <= last);
         while self.spans.len() > SPANS_MAX || (self.spans.len() > 1 && self.bytes() > BYTES_MAX) {
             self.halve();
@@ -35,20 +38,23 @@ impl Footprint {
         self.spans.iter().map(|(first, last)| first.len() + last.len()).sum()
     }
 
-    /// Closes at least half of the gaps: those between keys with the longest common prefix, where a
-    /// watcher of other keys is least likely.
+    /// Closes at least half of the gaps between spans. It chooses the gaps whose bounding keys have
+    /// the longest common prefix, because a watcher of unchanged keys is least likely to be there.
     fn halve(&mut self) {
         let gaps = self.spans.iter().zip(self.spans.iter().skip(1));
-        let mut lens: Vec<_> = gaps.map(|((_, last), (next, _))| common_len(last, next)).collect();
+        let mut lens: Vec<_> =
+            gaps.map(|((_, last), (next, _))| common_prefix_len(last, next)).collect();
         lens.sort_unstable();
         let median = lens.get(lens.len() / 2).copied().unwrap_or_default();
-        self.join(|last, next| common_len(last, next) >= median);
+        self.join(|last, next| common_prefix_len(last, next) >= median);
     }
 
-    /// Joins neighbours. `joins` gets the last key of one span and the first key of the next.
-    fn join(&mut self, joins: impl Fn(&[u8], &[u8]) -> bool) {
+    /// Joins each pair of neighbouring spans for which `should_join` is true. Its arguments are the
+    /// last key of one span and the first key of the next.
+    fn join(&mut self, should_join: impl Fn(&[u8], &[u8]) -> bool) {
+        // `dedup_by` passes the later span first, and removes it if the closure returns true.
         self.spans.dedup_by(|(next, next_last), (_, last)| {
-            let is_joined = joins(last, next);
+            let is_joined = should_join(last, next);
             if is_joined && *next_last > *last {
                 std::mem::swap(last, next_last);
             }
@@ -57,7 +63,7 @@ impl Footprint {
     }
 }
 
-fn common_len(one: &[u8], other: &[u8]) -> usize {
+fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(a, b)| a == b).count()
 }
 

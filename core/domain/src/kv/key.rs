@@ -18,8 +18,9 @@ enum End {
 }
 
 impl KeyRange {
-    /// No `range_end`: one key. `"\0"`: every key from `key` on. Otherwise `[key, range_end)`,
-    /// which is empty when it is inverted.
+    /// Interprets etcd's fields. An empty `range_end` selects the single key `key`, and `"\0"`
+    /// selects every key from `key` on. Any other value selects `[key, range_end)`, which is empty
+    /// if it is inverted.
     pub fn from_wire(key: Bytes, range_end: Bytes) -> Self {
         let end = match range_end.as_ref() {
             [] => End::Single,
@@ -45,6 +46,8 @@ impl KeyRange {
 
     /// The keys that begin with `prefix`.
     pub fn with_prefix(prefix: Bytes) -> Self {
+        // The end is the prefix without its trailing 0xff bytes, with its last byte incremented. If
+        // no byte is left, the range is unbounded.
         let mut end = prefix.to_vec();
         while end.pop_if(|last| *last == u8::MAX).is_some() {}
         if let Some(last) = end.last_mut() {
@@ -58,7 +61,7 @@ impl KeyRange {
         Self { start: Bytes::new(), end: End::Unbounded }
     }
 
-    /// The same keys, from `start` on; for reading on after a page.
+    /// The same range with a new start, for continuing a read after a page.
     pub fn starting_at(&self, start: Bytes) -> Self {
         Self { start, end: self.end.clone() }
     }
@@ -84,8 +87,8 @@ impl KeyRange {
         &self.start
     }
 
-    /// The exclusive end of the range; `None` if the range is unbounded. Check [`Self::as_single`]
-    /// first: the end of a single key is not stored.
+    /// The exclusive end of the range. It is `None` both for an unbounded range and for a single
+    /// key, so check [`Self::as_single`] first.
     pub fn end(&self) -> Option<&Bytes> {
         match &self.end {
             End::Before(end) => Some(end),

@@ -1,11 +1,11 @@
-//! The keys that some deletes cover. A test of a key does not look at each delete.
+//! A set of key ranges that tells in logarithmic time whether any of several deletes covers a key.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
 
-/// Disjoint ranges of keys: the exclusive end of each, by its first key.
+/// Disjoint ranges of keys, as a map from the first key of each range to its exclusive end.
 #[derive(Debug, Default)]
 pub struct Spans(BTreeMap<Bytes, Bytes>);
 
@@ -15,6 +15,7 @@ impl Spans {
         if end <= start {
             return;
         }
+        // Absorb each existing range that overlaps the new one, from the last to the first.
         while let Some((other, other_end)) = self.0.range::<Bytes, _>(..&end).next_back()
             && *other_end > start
         {

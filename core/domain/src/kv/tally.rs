@@ -35,7 +35,8 @@ impl Tally {
 }
 
 impl OperationCounts {
-    /// `responds`: this member responds to the client of the request.
+    /// Adds the operations of one request. `responds` says whether this member responds to the
+    /// request's client, and therefore runs its Range operations.
     pub fn add(&mut self, tally: Tally, responds: bool) {
         let Tally { checks, puts, deletes, previous_reads, ranges } = tally;
         let [checks, puts, deletes] = [checks, puts, deletes].map(u64::from);
@@ -43,6 +44,8 @@ impl OperationCounts {
         self.ranges += checks + reads;
         self.puts += puts;
         self.deletes += deletes;
+        // The checks and the operations are separate storage transactions, and each counts if it
+        // has more than one operation.
         self.txns += u64::from(checks > 1) + u64::from(reads + puts + deletes > 1);
     }
 }

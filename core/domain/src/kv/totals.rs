@@ -1,20 +1,24 @@
-//! Numbers and sizes of all rows, kept up to date by each write.
+//! The numbers and sizes of all rows in the store, from which quotas and disk reserves are
+//! computed.
+//!
+//! A row is *live* while it is the current version of its key, and *dead* once it is superseded or
+//! deleted.
 
 use crate::{RowRef, Version};
 
-/// Bytes that count for a row beside its key and fields, in the sizes that clients see.
+/// The bytes that are added to the key and the fields of each row in the sizes that clients see.
 const ROW_OVERHEAD: i64 = 48;
-/// Rows that a delete of one key writes, each with the key.
-const ROWS_OF_AN_END: u64 = 5;
-/// Bytes of these rows beside the key and the copy of the deleted row.
-const END_OVERHEAD: u64 = 200;
+/// The number of rows that deleting one key writes. Each contains the key.
+const ROWS_PER_DELETE: u64 = 5;
+/// The size of those rows, excluding the key and the copy of the deleted row.
+const DELETE_OVERHEAD: u64 = 200;
 
-/// Numbers and sizes of all rows. Each write updates them, so they are never counted.
+/// Running totals of all rows. Each write updates them, so they never require a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Totals {
     pub live_rows: i64,
     pub live_bytes: i64,
-    /// Bytes of the disk that deleting every live key would take ([`end_bytes`]).
+    /// The disk space that deleting every live key would take ([`end_bytes`]).
     pub end_bytes: i64,
     /// All rows that were ever superseded or deleted, compacted ones included.
     pub dead: DeadTotals,
@@ -68,16 +72,16 @@ fn row_bytes(key: &[u8], version: &Version) -> i64 {
     version.as_row_of(key).logical_bytes()
 }
 
-/// The most bytes that the first version of a key counts.
+/// An upper bound on the bytes that the first version of a key counts towards the quota.
 pub(crate) fn new_row_bytes(key: &[u8], value: &[u8]) -> i64 {
     // Two revisions, the version, the value's length and the lease, each with its tag.
     const NUMBERS_MAX: i64 = 10 + 10 + 2 + 6 + 11;
     (key.len() + value.len()) as i64 + NUMBERS_MAX + ROW_OVERHEAD
 }
 
-/// The most bytes of the disk that deleting a key takes, when its row has these fields. The row is
-/// copied to the event log, and only a compaction frees space. A value that lies apart is not
-/// copied.
+/// An upper bound on the disk space that deleting a key takes, if its row has these fields. A
+/// delete needs space because it copies the row to the event log, and only a compaction frees that.
+/// A large value that is stored apart from its row is not copied.
 pub fn end_bytes(key: &[u8], fields: &[u8]) -> u64 {
-    ROWS_OF_AN_END * key.len() as u64 + fields.len() as u64 + END_OVERHEAD
+    ROWS_PER_DELETE * key.len() as u64 + fields.len() as u64 + DELETE_OVERHEAD
 }

@@ -3,7 +3,7 @@
 //! The bytes are fields 2 to 6 of etcd's `mvccpb.KeyValue` in canonical order (`create_revision`,
 //! `mod_revision`, `version`, `value`, `lease`; zero fields left out). They are encoded once, when
 //! the put is applied; the row on disk, the response to a range, the watch event and HashKV all
-//! copy them. In front of them the key makes a whole `KeyValue`.
+//! copy them. Prefixing them with the encoded key gives a complete `KeyValue`.
 //!
 //! A large value *lies apart*: it is stored in the column `values`, not in its row. Instead of the
 //! value, the row has the value's length and checksum (0, length, CRC-32C): enough to list keys, to
@@ -25,10 +25,11 @@ const LEASE_TAG: u8 = 6 << 3;
 const APART_TAG: u8 = 0;
 const CRC_LEN: usize = 4;
 
-/// Values of 4 KiB and more are stored apart from their rows. A row is copied when its version ends
-/// and whenever files are merged; a value that lies apart is not (`docs/design/storage.md`).
-/// Rows of either kind can be read, but changing this threshold needs a new storage format: after a
-/// crash, the rest of a large change must be written in the same way as its first part.
+/// Values of 4 KiB and more are stored apart from their rows. That saves copying them when a
+/// version is superseded and whenever RocksDB merges files (`docs/design/storage.md`).
+///
+/// Rows of either kind can be read, but changing this threshold requires a new storage format:
+/// after a crash, the rest of a large change must be written in the same way as its first part.
 pub const APART_BYTES: usize = 4 << 10;
 
 /// One version of a key: where it was written, and its encoded fields.
@@ -93,13 +94,13 @@ impl Version {
         self.fields.slice_ref(self.fields().value)
     }
 
-    /// Bytes of the fields with the value, also if it lies apart.
+    /// The length of the encoded fields including the value, even if the value lies apart.
     pub fn whole_len(&self) -> usize {
         self.as_row_of(&[]).whole_len()
     }
 
-    /// The version as it is stored in its row. If the value has `apart_bytes` or more, it is not in
-    /// the row and is returned beside it.
+    /// Returns the version as it is stored in its row. A value of at least `apart_bytes` is removed
+    /// from the row, and is returned as the second element.
     pub fn stored(&self, apart_bytes: usize) -> (Self, Option<Bytes>) {
         if self.fields().value.len() < apart_bytes.max(1) {
             return (self.clone(), None);
@@ -118,7 +119,8 @@ impl Version {
         Self { modified: self.modified, fields: out.freeze() }
     }
 
-    /// The whole version again; `None` if `value` is not the value of this version.
+    /// Rebuilds the whole version from a row whose value lies apart. Returns `None` if `value` does
+    /// not match the length and the checksum in the row.
     pub fn with_value(&self, value: &[u8]) -> Option<Self> {
         let mut out = BytesMut::with_capacity(self.whole_len());
         self.put_with_value(&mut out, value)?;
@@ -169,19 +171,22 @@ impl RowRef<'_> {
         rest.next() != Some(&APART_TAG)
     }
 
-    /// Bytes of the fields with the value, also if it lies apart.
+    /// The length of the encoded fields including the value, even if the value lies apart.
     pub fn whole_len(&self) -> usize {
         if self.is_whole() {
             return self.fields.len();
         }
         match self.fields().apart {
+            // Both forms have a one-byte tag and the length, so the value just replaces the
+            // checksum.
             Some(apart) => self.fields.len() - CRC_LEN + apart.len,
             None => self.fields.len(),
         }
     }
 
-    /// If the value lies apart: the fields before it, its length and checksum, and the fields after
-    /// it.
+    /// For a value that lies apart, returns the encoded bytes that precede the value (including its
+    /// tag and length), the value's length and checksum, and the bytes that follow it. Returns
+    /// `None` if the version is whole.
     pub fn around_value(&self) -> Option<(BytesMut, Apart, &[u8])> {
         if self.is_whole() {
             return None;
@@ -192,6 +197,7 @@ impl RowRef<'_> {
         before.put_slice(self.fields.get(..head_len)?);
         before.put_u8(VALUE_TAG);
         put_varint(&mut before, apart.len as u64);
+        // In the row, the checksum is where the value would be.
         let after = before.len() + CRC_LEN;
         Some((before, apart, self.fields.get(after..)?))
     }
@@ -275,7 +281,8 @@ pub const fn varint_len(number: u64) -> usize {
     bits.div_ceil(7)
 }
 
-/// A field that is absent is zero, and zero is never written out.
+/// Reads the field `tag` from the front of `rest`. An absent field is zero. Returns `None` for an
+/// invalid varint or an explicit zero, which the canonical encoding never contains.
 fn take_number(rest: &mut &[u8], tag: u8) -> Option<i64> {
     match rest {
         [first, after @ ..] if *first == tag => {

@@ -1,11 +1,15 @@
-//! The clock by which leases end. It stands still while no lease can be renewed: a client that
-//! renews in time must not lose its lease to a pause or a long apply of the leader.
+//! The clock by which leases expire. It stands still while no lease can be renewed, so that a
+//! client that renews in time does not lose its lease because the leader is paused or is busy with
+//! a long apply.
 
-/// Follows the monotonic clock, less the periods without renewals. All times are in milliseconds.
+/// The monotonic clock minus the periods in which renewals were impossible. All times are in
+/// milliseconds.
 #[derive(Debug, Default)]
 pub struct LeaseClock {
-    /// The clock stands still from this monotonic time on. `None`: it has not been limited yet.
+    /// The monotonic time at which this clock stops unless [`Self::run`] is called again. It is
+    /// `None` before the first call, and the clock then runs freely.
     runs_until: Option<i64>,
+    /// The total time for which this clock has stood still.
     skipped: i64,
 }
 
@@ -15,8 +19,8 @@ impl LeaseClock {
         self.runs_until.map_or(now, |until| now.min(until)) - self.skipped
     }
 
-    /// Leases can be renewed from `now` on, for at least `span`. A caller's `now` may be older than
-    /// another one's.
+    /// Lets the clock run from `now` for at least `span`, because leases can be renewed during that
+    /// time. Calls may arrive out of order, so `now` may be earlier than in a previous call.
     pub fn run(&mut self, now: i64, span: i64) {
         let until = self.runs_until.unwrap_or(now);
         self.skipped += (now - until).max(0);

@@ -1,5 +1,9 @@
 //! When leases end, by the clock of the leader. `now` is always an argument, in milliseconds of a
 //! clock that never goes back.
+//!
+//! Renewals are not replicated, so a new leader restarts every countdown. To keep a long lease from
+//! being extended by each change of leader, the leader periodically writes its remaining time to
+//! the Raft log as a *checkpoint*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +16,22 @@ struct Running {
     left_ms: i64,
     /// A checkpoint is written or proposed. It must be removed before the lease is renewed.
     has_checkpoint: bool,
-    /// When the lease began, got a checkpoint, or a client last asked to renew it.
+    /// The time of the last grant, checkpoint or renewal request. The next checkpoint is due one
+    /// interval later.
     noted_at: i64,
 }
 
-/// The log has a checkpoint of the lease. Another entry must remove it before the lease is renewed:
-/// otherwise the next leader would end the lease too early.
+/// The error for a renewal of a lease that has a checkpoint in the log. Another entry must first
+/// remove the checkpoint, or else the next leader would end the lease too early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpointed;
+
+/// The granted and the remaining time of a lease, in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TimeToLive {
+    pub granted: i64,
+    pub remaining: i64,
+}
 
 /// Deadlines of all leases, the earliest first.
 #[derive(Debug, Default)]
@@ -32,8 +44,9 @@ pub struct Deadlines {
 }
 
 impl Deadlines {
-    /// Starts the countdown of a lease. `ttl` 0 marks a partly revoked lease: a deadline that has
-    /// passed is kept, so the lease keeps its position in the order of expiry.
+    /// Starts or restarts the countdown of a lease. `ttl` is in seconds. It is 0 for a lease whose
+    /// keys are being deleted in several steps: a deadline that has passed is then kept, so that
+    /// the lease keeps its position in the order of expiry.
     pub fn start(&mut self, id: i64, ttl: i64, now: i64) {
         let ttl_ms = ttl.saturating_mul(1000);
         let after_ttl = now.saturating_add(ttl_ms);
@@ -48,7 +61,7 @@ impl Deadlines {
         self.order.insert((deadline, id));
     }
 
-    /// A checkpoint was written. `left` is in seconds; 0: the lease has its full time again.
+    /// Records that a checkpoint was applied. `left` is in seconds, and 0 removes the checkpoint.
     pub fn checkpoint(&mut self, id: i64, left: i64, now: i64) {
         if let Some(running) = self.running.get_mut(&id) {
             running.left_ms = left.saturating_mul(1000);
@@ -57,10 +70,12 @@ impl Deadlines {
         }
     }
 
-    /// Up to `limit` leases that need a checkpoint, with their remaining seconds. A lease needs a
-    /// checkpoint if its TTL exceeds `interval_ms` and its last grant, renewal or checkpoint is at
-    /// least `interval_ms` old. The caller writes the checkpoints. Each search goes on where the
-    /// last one ended, so every lease gets its turn however many are due.
+    /// Selects up to `limit` leases that need a checkpoint, marks them as having one, and returns
+    /// each id with its remaining seconds. The caller must write the checkpoints.
+    ///
+    /// A lease needs a checkpoint if its TTL exceeds `interval_ms` and its last grant, renewal or
+    /// checkpoint is at least `interval_ms` old. Each search continues where the last one ended, so
+    /// every lease gets its turn however many are due.
     pub fn due_for_checkpoint(
         &mut self,
         now: i64,
@@ -101,8 +116,9 @@ impl Deadlines {
             return Ok(None);
         };
         if running.has_checkpoint {
-            // No new checkpoint may follow the entry that removes this one: the lease would be
-            // renewed between the two, and keep the time from before the renewal.
+            // Postpone the next checkpoint. If one were proposed right after the entry that removes
+            // this one, the lease would be renewed between the two entries, and the log would keep
+            // the remaining time from before the renewal.
             running.noted_at = now;
             return Err(Checkpointed);
         }
@@ -111,11 +127,13 @@ impl Deadlines {
         Ok(Some(ttl))
     }
 
-    /// Granted and remaining time in seconds. As in etcd, the remaining time is rounded down: a new
-    /// lease of 10 s reports 9.
-    pub fn time_to_live(&self, id: i64, now: i64) -> Option<(i64, i64)> {
+    /// As in etcd, the remaining time is rounded down: a new lease of 10 s reports 9.
+    pub fn time_to_live(&self, id: i64, now: i64) -> Option<TimeToLive> {
         let running = self.running.get(&id)?;
-        Some((running.ttl_ms / 1000, (running.deadline - now - 1).max(0) / 1000))
+        Some(TimeToLive {
+            granted: running.ttl_ms / 1000,
+            remaining: (running.deadline - now - 1).max(0) / 1000,
+        })
     }
 
     /// Each lease with its granted time in seconds.
@@ -142,8 +160,8 @@ impl Deadlines {
             .collect()
     }
 
-    /// Gives every lease the time that it had at its last checkpoint, or its full time, and
-    /// `grace_ms` more. A new leader does not know of later renewals.
+    /// Restarts every countdown on a new leader. Each lease gets the time of its last checkpoint,
+    /// or else its full TTL, plus `grace_ms`.
     pub fn restart_all(&mut self, now: i64, grace_ms: i64) {
         let all: Vec<_> = self.running.iter().map(|(id, running)| (*id, *running)).collect();
         for (id, before) in all {
@@ -171,7 +189,7 @@ mod tests {
         deadlines.start(7, 2, 0);
         assert_eq!(deadlines.renew(7, 1500), Ok(Some(2)));
         assert_eq!(deadlines.expired(2500, 10), Vec::<i64>::new());
-        assert_eq!(deadlines.time_to_live(7, 2500), Some((2, 0)));
+        assert_eq!(deadlines.time_to_live(7, 2500), Some(TimeToLive { granted: 2, remaining: 0 }));
         assert_eq!(deadlines.expired(3500, 10), vec![7]);
         assert_eq!(deadlines.renew(7, 3500), Ok(None));
     }
@@ -225,7 +243,10 @@ mod tests {
         deadlines.checkpoint(1, 0, 700_000);
         assert_eq!(deadlines.renew(1, 700_000), Ok(Some(3600)));
         deadlines.restart_all(800_000, 0);
-        assert_eq!(deadlines.time_to_live(1, 800_000), Some((3600, 3599)));
+        assert_eq!(
+            deadlines.time_to_live(1, 800_000),
+            Some(TimeToLive { granted: 3600, remaining: 3599 })
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The leases that exist. Their keys are in the store. Their deadlines are in `expiry.rs`, on the
-//! leader alone: only its clock counts.
+//! The replicated table of leases. The keys of a lease are in the store. Deadlines are not
+//! replicated, because only the leader's clock decides when a lease expires (`expiry.rs`).
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::Rejection;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
     granted: BTreeMap<i64, i64>,
-    /// What was left of a lease at the last checkpoint, in seconds. Only long leases have
-    /// checkpoints.
+    /// The remaining seconds of each lease at its last checkpoint. The leader records checkpoints
+    /// only for long leases, so that a new leader does not restart them with their full TTL.
     left: BTreeMap<i64, i64>,
 }
 
@@ -38,7 +38,7 @@ impl Leases {
         self.granted.get(&id).copied()
     }
 
-    /// Whether keys may be attached.
+    /// Whether the lease exists and is not being revoked, so that keys may be attached to it.
     pub fn is_alive(&self, id: i64) -> bool {
         self.granted.get(&id).is_some_and(|ttl| *ttl != 0)
     }
@@ -55,7 +55,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Adds a lease, or replaces its TTL and its checkpoint. Returns whether that is a change.
+    /// Adds a lease, or replaces its TTL and removes its checkpoint. Returns whether anything
+    /// changed.
     pub fn set(&mut self, id: i64, ttl: i64) -> bool {
         let had_checkpoint = self.left.remove(&id).is_some();
         self.granted.insert(id, ttl) != Some(ttl) || had_checkpoint
@@ -78,7 +79,7 @@ impl Leases {
         Some(ttl)
     }
 
-    /// What was left of a lease at the last checkpoint, in seconds; 0: all of it.
+    /// The remaining seconds of a lease at its last checkpoint, or 0 if it has no checkpoint.
     pub fn left(&self, id: i64) -> i64 {
         self.left.get(&id).copied().unwrap_or_default()
     }

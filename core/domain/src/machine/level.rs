@@ -9,11 +9,11 @@
 pub const LEVEL_FIRST: u32 = 1;
 /// Users and roles.
 pub const LEVEL_AUTH: u32 = 2;
-/// Following a source.
+/// Running as a standby, which is a live copy of another cluster, its source.
 pub const LEVEL_STANDBY: u32 = 3;
-/// Taking over from the source.
+/// Making a running standby writable in place of its source.
 pub const LEVEL_TAKE_OVER: u32 = 4;
-/// Handing over to a standby, and asking for that.
+/// Handing the primary role over to a standby, and requesting such a hand-over as a standby.
 pub const LEVEL_HAND_OVER: u32 = 5;
 /// The highest level that this program knows.
 pub const LEVEL: u32 = LEVEL_HAND_OVER;

@@ -1,21 +1,22 @@
-//! Which keys a command will look up: the rows of a whole group are then fetched in one read.
+//! Predicts the keys that a command will look up, so that the rows for a whole group of commands
+//! can be fetched in one read.
 //!
-//! This is only a hint. A key that is missing here is read when it is needed, and a key too many
-//! costs one read. Ranges of more than one key are left out. So is the branch that a transaction
-//! takes when its compares fail: it mostly reads the keys that were compared.
+//! This is only a hint. A key that is missing here is read when it is needed, and an unnecessary
+//! key costs one read. Ranges of more than one key are left out. So is the failure branch of a
+//! transaction, because it mostly reads the keys that were compared.
 
 use bytes::Bytes;
 
 use crate::command::{Command, KeyChange, Operation, SourcePut, Txn};
 
-/// Calls `take` with each of the keys. A key may come more than once.
-pub fn keys(command: &Command, take: &mut dyn FnMut(&Bytes)) {
+/// Calls `visit` with each key that `command` is expected to look up. A key may be repeated.
+pub fn keys(command: &Command, visit: &mut dyn FnMut(&Bytes)) {
     match command {
-        Command::Put(put) => take(&put.key),
-        Command::DeleteRange(delete) => single(delete.range.as_single(), take),
-        Command::Txn(txn) => keys_of_txn(txn, take),
+        Command::Put(put) => visit(&put.key),
+        Command::DeleteRange(delete) => visit_if_single(delete.range.as_single(), visit),
+        Command::Txn(txn) => keys_of_txn(txn, visit),
         Command::Follow(follow) => follow.changes().iter().for_each(|change| match change {
-            KeyChange::Put(SourcePut { key, .. }) | KeyChange::Delete { key } => take(key),
+            KeyChange::Put(SourcePut { key, .. }) | KeyChange::Delete { key } => visit(key),
             KeyChange::DeleteRange { .. } | KeyChange::DeleteLeased { .. } => {}
         }),
         Command::Compact { .. }
@@ -31,24 +32,24 @@ pub fn keys(command: &Command, take: &mut dyn FnMut(&Bytes)) {
     }
 }
 
-fn keys_of_txn(txn: &Txn, take: &mut dyn FnMut(&Bytes)) {
+fn keys_of_txn(txn: &Txn, visit: &mut dyn FnMut(&Bytes)) {
     for compare in &txn.compare {
-        single(compare.range.as_single(), take);
+        visit_if_single(compare.range.as_single(), visit);
     }
     for operation in &txn.success {
         match operation {
-            Operation::Put(put) => take(&put.key),
-            Operation::DeleteRange(delete) => single(delete.range.as_single(), take),
-            Operation::Txn(nested) => keys_of_txn(nested, take),
+            Operation::Put(put) => visit(&put.key),
+            Operation::DeleteRange(delete) => visit_if_single(delete.range.as_single(), visit),
+            Operation::Txn(nested) => keys_of_txn(nested, visit),
             // The rows of a range are read later, for the response.
             Operation::Range(_) => {}
         }
     }
 }
 
-fn single(key: Option<&Bytes>, take: &mut dyn FnMut(&Bytes)) {
+fn visit_if_single(key: Option<&Bytes>, visit: &mut dyn FnMut(&Bytes)) {
     if let Some(key) = key {
-        take(key);
+        visit(key);
     }
 }
 

@@ -9,19 +9,20 @@ use crate::Mutation;
 pub const INTERVAL_MS: i64 = 10_000;
 /// Above 4,096 marks, the list is thinned.
 const MARKS_MAX: usize = 4096;
-/// A mark is removed only if the gap that it leaves is at most 1/256 of the gap's age. So a history
-/// of one day is exact to six minutes. 4,096 marks are enough for a century.
+/// Thinning removes a mark only if the resulting gap is at most 1/256 of the gap's age. A revision
+/// from a day ago is therefore dated to within six minutes, and 4,096 marks cover a century.
 const PARTS: i64 = 256;
 
 /// Points in time, ascending, each with the revision that was the newest then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// Shared with other threads, so that publishing them neither copies nor compares them.
+    /// Pairs of a time in milliseconds and a revision. They are shared with other threads, so that
+    /// publishing them neither copies nor compares them.
     points: Arc<Vec<(i64, i64)>>,
 }
 
-/// The time of the last of `points` up to `revision`. The revision was written less than
-/// [`INTERVAL_MS`] later, unless the marks were thinned.
+/// Returns the time of the newest mark whose revision is at most `revision`. Unless the marks were
+/// thinned, `revision` was written less than [`INTERVAL_MS`] after that time.
 pub fn time_before(points: &[(i64, i64)], revision: i64) -> Option<i64> {
     let last = points.partition_point(|(_, marked)| *marked <= revision).checked_sub(1)?;
     points.get(last).map(|(at, _)| *at)
@@ -42,15 +43,16 @@ impl Marks {
         Arc::clone(&self.points)
     }
 
-    /// Notes that `revision` is the newest at `now`, in steady time
-    /// (docs/design/replication.md#time). Makes no mark if the newest one is less than ten seconds
-    /// older, or is from a later time.
+    /// Records that `revision` is the newest at `now`, which is a time on the store's steady clock
+    /// (docs/design/replication.md#time). Does nothing unless `now` is at least [`INTERVAL_MS`]
+    /// after the newest mark.
     pub fn note(&mut self, now: i64, revision: i64, mutations: &mut Vec<Mutation>) {
         if self.points.last().is_some_and(|(at, _)| now < at.saturating_add(INTERVAL_MS)) {
             return;
         }
         Arc::make_mut(&mut self.points).push((now, revision));
         mutations.push(Mutation::Mark { unix_ms: now, revision });
+        // If thinning does not remove enough marks, repeat it with gaps twice as large.
         let mut parts = PARTS;
         while self.points.len() > MARKS_MAX && parts > 0 {
             self.thin(parts, mutations);
@@ -67,30 +69,33 @@ impl Marks {
     /// the newest mark stay.
     fn thin(&mut self, parts: i64, mutations: &mut Vec<Mutation>) {
         let times: Vec<i64> = self.points.iter().map(|(at, _)| *at).collect();
-        let mut after = times.iter().copied().skip(1);
+        // `drop_where` visits the marks in order, and this iterator stays one mark ahead of it.
+        let mut next_times = times.iter().copied().skip(1);
         let newest = times.last().copied().unwrap_or_default();
-        let mut kept = None;
+        let mut last_kept = None;
         self.drop_where(mutations, |at, _| {
-            let goes = match (kept, after.next()) {
-                (Some(kept), Some(next)) => {
-                    next.saturating_sub(kept) <= newest.saturating_sub(next) / parts
+            let should_drop = match (last_kept, next_times.next()) {
+                (Some(last_kept), Some(next)) => {
+                    next.saturating_sub(last_kept) <= newest.saturating_sub(next) / parts
                 }
                 _ => false,
             };
-            if !goes {
-                kept = Some(at);
+            if !should_drop {
+                last_kept = Some(at);
             }
-            goes
+            should_drop
         });
     }
 
+    /// Removes each mark for which `should_drop(time, revision)` is true, and adds the mutation
+    /// that deletes its row.
     fn drop_where(
         &mut self,
         mutations: &mut Vec<Mutation>,
-        mut goes: impl FnMut(i64, i64) -> bool,
+        mut should_drop: impl FnMut(i64, i64) -> bool,
     ) {
         Arc::make_mut(&mut self.points).retain(|(unix_ms, revision)| {
-            let drops = goes(*unix_ms, *revision);
+            let drops = should_drop(*unix_ms, *revision);
             if drops {
                 mutations.push(Mutation::Unmark { unix_ms: *unix_ms });
             }
@@ -129,7 +134,8 @@ mod tests {
         assert_eq!((shared.len(), marks.points().len()), (1, 2));
     }
 
-    /// How long before `now - window` the newest mark is that is not newer than that moment.
+    /// The distance from the moment `now - window` back to the newest mark at or before that
+    /// moment.
     fn lag(marks: &Marks, now: i64, window: i64) -> i64 {
         let moment = now - window;
         let old = marks.points().iter().rev().find(|(at, _)| *at <= moment);

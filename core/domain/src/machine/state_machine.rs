@@ -1,4 +1,8 @@
 //! The state machine: it takes one command and returns its effects.
+//!
+//! A cluster is either a *primary*, which accepts writes, or a *standby*, which copies another
+//! cluster, its *source*. In a *take-over*, a standby becomes the primary. If the source is also
+//! metastore, it takes part by a *hand-over*, which makes it a standby.
 
 use super::level::{LEVEL_AUTH, LEVEL_FIRST, LEVEL_HAND_OVER, LEVEL_STANDBY, LEVEL_TAKE_OVER};
 use super::marks::Marks;
@@ -28,7 +32,9 @@ pub struct Machine {
     pub auth: Auth,
     /// `None`: the cluster is a primary.
     pub standby: Option<Standby>,
+    /// The newest attempt of this cluster to take over from its source.
     pub take_over: Option<TakeOver>,
+    /// The newest hand-over by this cluster.
     pub hand_over: Option<HandOver>,
 }
 
@@ -51,10 +57,10 @@ impl Default for Machine {
 }
 
 impl Machine {
-    /// Decides one command. `proposed_at` is the leader's steady time, in milliseconds.
+    /// Applies one command. `proposed_at` is the leader's steady time, in milliseconds.
     ///
-    /// The mutations are already visible in `overlay` and in `self`; if they cannot be written,
-    /// the member must stop.
+    /// On return, the mutations are already visible in `overlay` and in `self`. If the caller
+    /// cannot write them, the member must stop.
     pub fn apply<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
@@ -74,6 +80,8 @@ impl Machine {
             Err(rejection) => Err(rejection),
         };
 
+        // A command that changed keys creates a revision. A spilled change was too large for
+        // memory, so its events are on disk instead of in `events`.
         if change.is_spilled || !change.events.is_empty() {
             self.revision += 1;
             self.marks.note(proposed_at, self.revision, &mut change.mutations);
@@ -86,10 +94,12 @@ impl Machine {
         Ok(Effects { outcome, revision, mutations, events, is_spilled, footprint, tally })
     }
 
-    /// The lowest feature level that this state requires. No command lowers it.
+    /// The lowest feature level (version of the rules) that this state requires. No command lowers
+    /// it.
     pub fn level(&self) -> u32 {
-        let has_asked = self.take_over.is_some_and(|it| it.source_kind == SourceKind::Metastore);
-        if self.hand_over.is_some() || has_asked {
+        let has_requested_hand_over =
+            self.take_over.is_some_and(|it| it.source_kind == SourceKind::Metastore);
+        if self.hand_over.is_some() || has_requested_hand_over {
             LEVEL_HAND_OVER
         } else if self.take_over.is_some() {
             LEVEL_TAKE_OVER
@@ -102,6 +112,7 @@ impl Machine {
         }
     }
 
+    /// Refuses a command that the cluster's role as a standby or a new primary does not allow.
     fn check_role(&self, command: &Command) -> Result<(), Rejection> {
         if self.standby.is_some() && command.needs_primary() {
             Err(Rejection::Standby)
@@ -112,6 +123,8 @@ impl Machine {
         }
     }
 
+    /// Whether this cluster has just taken over: it accepts writes, but still copies the last
+    /// changes of users from its former source.
     fn is_settling(&self) -> bool {
         self.take_over.is_some_and(|it| it.phase == Phase::Settling)
     }
@@ -137,6 +150,8 @@ impl Machine {
         }
     }
 
+    /// Runs a command that has passed the checks, and collects its mutations and events in
+    /// `change`.
     fn decide<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
@@ -196,7 +211,7 @@ impl Machine {
         })
     }
 
-    /// Copies a change of the source.
+    /// Applies a command that copies a change from the source, or that changes the cluster's role.
     fn follow<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
@@ -204,6 +219,7 @@ impl Machine {
         change: &mut Change,
     ) -> Result<Result<Response, Rejection>, Fault> {
         let Some(before) = self.standby.filter(|it| it.stopped.is_none()) else {
+            // The cluster is a primary, or a standby that has stopped following.
             return Ok(match command {
                 Follow::TakeOver { attempt, change: step } => {
                     self.take_over(attempt, &step, change)
@@ -229,6 +245,7 @@ impl Machine {
                 })?;
                 change.mutations.extend(leases);
             }
+            // The revision is the next one, but does not fit the standby's versions of its keys.
             Follow::Revision(_) => {
                 standby.stopped = Some(Stop::Diverged);
                 outcome = Err(Rejection::OutOfOrder);
@@ -256,6 +273,7 @@ impl Machine {
         Ok(outcome)
     }
 
+    /// Applies one step of a take-over attempt.
     fn take_over(
         &mut self,
         attempt: u64,
@@ -265,6 +283,8 @@ impl Machine {
         let after = TakeOver::after(self.take_over, self.standby, self.revision, attempt, step)?;
         if let role::Change::Finish { leases, may_renew } = step {
             change.mutations = standby::leases::extend(&mut self.leases, leases);
+            // The source was not seen to step down, and may still renew leases, so give them extra
+            // time.
             if *may_renew {
                 change.mutations.extend(standby::leases::double(&mut self.leases));
             }
@@ -278,10 +298,13 @@ impl Machine {
         Ok(Response::Follow)
     }
 
+    /// Makes this primary a standby of the cluster that sent `claim`, provided that the claim is
+    /// current and that its sender can still copy everything that it lacks.
     fn hand_over(&mut self, claim: &Claim, change: &mut Change) -> Result<Response, Rejection> {
         let is_primary = self.standby.is_none() && !self.is_settling();
-        let fits = claim.can_catch_up(self.compacted, self.revision, self.auth.tables.brief());
-        if !is_primary || !fits {
+        let can_catch_up =
+            claim.can_catch_up(self.compacted, self.revision, self.auth.tables.version());
+        if !is_primary || !can_catch_up {
             return Err(Rejection::OutOfOrder);
         }
         let after = HandOver::after(self.hand_over, claim);
@@ -301,7 +324,7 @@ impl Machine {
     ) -> Result<Response, Rejection> {
         let is_login = matches!(tokens, TokenChange::Issue { .. });
         let rows = self.auth.change_tokens(tokens)?;
-        let evictions = if is_login { self.auth.tokens.evictions(&rows) } else { None };
+        let evictions = if is_login { self.auth.tokens.choose_evictions(&rows) } else { None };
         let response = store_auth_rows(Ok(rows), change)?;
         Ok(evictions.map_or(response, Response::Evictions))
     }
@@ -315,7 +338,7 @@ impl Machine {
         Response::Alarms(vec![alarm])
     }
 
-    /// Does nothing for a member that was removed.
+    /// Stores the name and the client URLs of a member. Does nothing if the member was removed.
     fn publish(
         &mut self,
         id: u64,
@@ -352,7 +375,8 @@ impl Machine {
         Ok(Response::ChangeMember)
     }
 
-    /// Runs a rule that writes keys, at the next revision.
+    /// Runs `rule`, which writes keys at the next revision, and replaces `change` with what it
+    /// wrote.
     fn write<V: View, T>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
@@ -394,10 +418,13 @@ impl Machine {
         if !self.leases.contains(id) {
             return Ok(Err(Rejection::LeaseNotFound(id)));
         }
-        let most = usize::try_from(limit).ok().filter(|most| *most > 0).unwrap_or(usize::MAX);
-        let is_over =
-            self.write(overlay, change, |writer, _| mvcc::delete::of_lease(writer, id, most))?;
-        if is_over {
+        let keys_max = match usize::try_from(limit) {
+            Ok(0) | Err(_) => usize::MAX,
+            Ok(limit) => limit,
+        };
+        let has_deleted_all =
+            self.write(overlay, change, |writer, _| mvcc::delete::of_lease(writer, id, keys_max))?;
+        if has_deleted_all {
             self.leases.remove(id);
             change.mutations.push(Mutation::RemoveLease { id });
         } else {

@@ -13,8 +13,8 @@ pub fn check(revision: i64, compacted: i64, current: i64) -> Result<(), Rejectio
     Ok(())
 }
 
-/// The moment at which to read for a request that names the revision `asked`. The compacted
-/// revision itself can be read.
+/// Returns the point in history at which to read for a request with the revision `asked`. A value
+/// of 0 or less means the newest revision. The compacted revision itself can be read.
 pub fn readable(asked: i64, compacted: i64, current: i64) -> Result<At, Rejection> {
     if asked > current {
         return Err(Rejection::FutureRevision { asked, current });

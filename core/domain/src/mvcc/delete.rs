@@ -1,8 +1,8 @@
-//! Delete: removes the keys of a range, or of a lease.
+//! Deletes the keys of a range, or the keys of a lease.
 //!
-//! There may be more keys than memory should hold. So a delete reads them in parts, and spills
-//! the changes of one part before it reads the next one. All keys stay live until the whole change
-//! is written: its last mutation removes them together.
+//! There may be more keys than fit in memory. A delete therefore reads them in parts, and *spills*
+//! each part: it writes the part's history rows to the store before it reads the next part. All
+//! keys stay live until the whole change is written, and are then removed together.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +16,7 @@ use crate::{Fault, KeyRange, KeyValue, View};
 
 use super::Writer;
 
-/// Bytes of rows that are read as one part.
+/// A part of a range ends once its rows have reached this size.
 const PART_BYTES: usize = 4 << 20;
 
 /// Deletes every key of the range, ascending, all at one revision. If there is no key, no revision
@@ -47,7 +47,7 @@ pub fn range<V: View>(
         if let Some(kv) = rows.last() {
             last = kv.key.clone();
         }
-        record_ends(writer, rows);
+        log_deletes(writer, rows);
         let Some(range) = rest else { break };
         writer.spill()?;
         (rows, rest) = read_part(writer.view(), &range, keys_max)?;
@@ -57,19 +57,20 @@ pub fn range<V: View>(
     Ok(Deleted { count, previous })
 }
 
-/// Deletes the first `most` keys of a lease. Returns whether the lease has no other keys.
+/// Deletes the first `limit` keys of a lease. Returns whether those were all of its keys.
 ///
-/// The keys stay attached to the lease until the whole change is written. After a crash in between,
-/// the change is applied again and must find them.
+/// The keys stay attached to the lease until the whole change is written, because after a crash the
+/// command is applied again and must find them.
 pub fn of_lease<V: View>(
     writer: &mut Writer<'_, '_, V>,
     lease: i64,
-    most: usize,
+    limit: usize,
 ) -> Result<bool, Fault> {
     writer.end_lease(lease);
     let keys_max = writer.keys_per_part();
-    let (mut keys, mut has_more) = writer.view().lease_keys(lease, &[], keys_max.min(most))?;
+    let (mut keys, mut has_more) = writer.view().lease_keys(lease, &[], keys_max.min(limit))?;
     if !has_more {
+        // All keys fit in one part, so each is removed by a mutation of its own.
         count_deletes(writer, &keys);
         for key in keys {
             remove_if_live(writer, key.clone())?;
@@ -79,7 +80,7 @@ pub fn of_lease<V: View>(
     }
 
     let mut span = None;
-    let mut left = most;
+    let mut left = limit;
     loop {
         left -= keys.len();
         count_deletes(writer, &keys);
@@ -117,14 +118,14 @@ fn delete_part<V: View>(
         return Ok(span);
     };
     if let Some((start, end)) = span {
-        if let Some(rows) = read_neighbours(writer.view(), successor(&end), &keys)? {
-            record_ends(writer, rows);
+        if let Some(rows) = read_if_adjacent(writer.view(), successor(&end), &keys)? {
+            log_deletes(writer, rows);
             return Ok(Some((start, last)));
         }
         remove_span(writer, Some((start, end)));
     }
-    if let Some(rows) = read_neighbours(writer.view(), first.clone(), &keys)? {
-        record_ends(writer, rows);
+    if let Some(rows) = read_if_adjacent(writer.view(), first.clone(), &keys)? {
+        log_deletes(writer, rows);
         return Ok(Some((first, last)));
     }
     for key in keys {
@@ -133,7 +134,9 @@ fn delete_part<V: View>(
     Ok(None)
 }
 
-fn record_ends<V: View>(writer: &mut Writer<'_, '_, V>, rows: Vec<KeyValue>) {
+/// Records the deletes of `rows` in the history. The keys stay live until the caller removes their
+/// range.
+fn log_deletes<V: View>(writer: &mut Writer<'_, '_, V>, rows: Vec<KeyValue>) {
     for KeyValue { key, version } in rows {
         writer.record_end(key, version);
     }
@@ -147,7 +150,7 @@ fn remove_span<V: View>(writer: &mut Writer<'_, '_, V>, span: Option<Span>) {
 
 /// The rows of `keys`, ascending; `None` if another live key lies between `start` and the last of
 /// them, or if one of them is not live.
-fn read_neighbours(
+fn read_if_adjacent(
     view: &impl View,
     start: Bytes,
     keys: &[Bytes],
@@ -172,12 +175,12 @@ fn remove_if_live<V: View>(writer: &mut Writer<'_, '_, V>, key: Bytes) -> Result
     Ok(())
 }
 
-/// The first live keys of a range, at most `most`, and the range of the keys after them if there
-/// are any.
+/// Reads the first live keys of `range`, up to `limit` keys or about [`PART_BYTES`]. Also returns
+/// the rest of the range, if it contains more keys.
 fn read_part(
     view: &impl View,
     range: &KeyRange,
-    most: usize,
+    limit: usize,
 ) -> Result<(Vec<KeyValue>, Option<KeyRange>), Fault> {
     if let Some(key) = range.as_single() {
         let version = view.live(key)?;
@@ -188,7 +191,7 @@ fn read_part(
     let mut bytes = 0;
     let mut rest = None;
     view.scan(range, Detail::Heads, &mut |row| {
-        if found.len() == most || bytes >= PART_BYTES {
+        if found.len() == limit || bytes >= PART_BYTES {
             rest = Some(range.starting_at(Bytes::copy_from_slice(row.key)));
             return ControlFlow::Break(());
         }

@@ -16,6 +16,7 @@ pub fn apply<V: View>(
     match check(writer.view(), leases, &put)? {
         Ok(()) => write(writer, put).map(Ok),
         Err(rejection) => {
+            // For etcd's metrics, the lookup that found no key counts as a read.
             writer.tally().previous_reads += u32::from(rejection == Rejection::KeyNotFound);
             Ok(Err(rejection))
         }
@@ -44,16 +45,18 @@ pub fn write<V: View>(writer: &mut Writer<'_, '_, V>, put: Put) -> Result<Option
     writer.tally().puts += 1;
     writer.tally().previous_reads += u32::from(reads_previous(&put));
     let old = writer.view().live(&put.key)?;
-    let kept = match &old {
-        // The new version keeps its value.
+    let old_with_value = match &old {
+        // The new version reuses the old value. A large value is stored apart from its row, so it
+        // may have to be read first.
         Some(version) if put.ignore_value => Some(writer.view().whole(version.clone())?),
         _ => None,
     };
     let previous = if put.prev_kv { old.clone() } else { None };
-    let value: &[u8] = match &kept {
+    let value: &[u8] = match &old_with_value {
         Some(version) => version.fields().value,
         None => &put.value,
     };
+    // For a new key, all these fields are 0.
     let Fields { create, version, lease, .. } =
         old.as_ref().map(Version::fields).unwrap_or_default();
     let lease = if put.ignore_lease { lease } else { put.lease };

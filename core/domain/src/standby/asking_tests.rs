@@ -46,7 +46,12 @@ impl World {
 
     fn deliver(&self, (at, cluster_id, hand_overs, source_hand_overs): Call) -> Self {
         let successor = Successor { cluster_id, hand_overs };
-        let claim = Claim { successor, source_hand_overs, revision: 1, users: (false, 1) };
+        let claim = Claim {
+            successor,
+            source_hand_overs,
+            revision: 1,
+            users: AuthVersion { is_enabled: false, revision: 1 },
+        };
         self.with(at, |site| {
             let after = HandOver::after(site.hand_over, &claim);
             if site.standby_of.is_none() && after.is_some() {

@@ -1,5 +1,8 @@
-//! Renews leases and reads their remaining time. Only the leader's clock counts, so other members
-//! ask the leader.
+//! Renews leases and reads their remaining time. Only the leader's clock decides when a lease ends,
+//! so other members forward these calls to the leader.
+//!
+//! While disks hang, no election can complete. The last leader then continues to answer, as long as
+//! a majority confirms its term (`api/peer/disks.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +10,7 @@ use std::time::Duration;
 use metastore_domain::auth::{Caller, Need};
 use metastore_domain::cluster::disks::Report;
 use metastore_domain::command::Access;
-use metastore_domain::lease::expiry::Checkpointed;
+use metastore_domain::lease::expiry::{Checkpointed, TimeToLive};
 use metastore_domain::{Command, Rejection};
 use metastore_messages::peer::LeaseRequest;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -25,28 +28,39 @@ use crate::replica::{Unavailable, Unreadable};
 
 /// The pause before a member asks again, while there is no leader.
 const RETRY: Duration = Duration::from_millis(50);
-/// If the last confirmation of a leadership is older, no further one is expected.
+/// If the last confirmation of this member's leadership is older than this, a call does not wait
+/// for another one.
 const CONFIRMATION_GAP_MS: i64 = 1000;
 const CONFIRMATION_POLL: Duration = Duration::from_millis(20);
 
-/// Whether the leader has refused the caller.
+/// What a call wants from a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Question {
+    /// Gives the lease its full time again.
+    Renew,
+    /// Only reads the remaining time.
+    TimeToLive,
+}
+
+/// Whether the leader has rejected the caller's credentials or rights, so that a retry is useless.
 pub fn is_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
 }
 
-/// The granted and the remaining seconds of a lease; `None`: there is no such lease. With `renew`,
-/// the lease gets its full time again. The rights of `caller` must have been checked here.
+/// Renews or reads a lease at the leader, and retries until the request times out. Returns `None`
+/// if the lease does not exist. The rights of `caller` must already have been checked on this
+/// member.
 pub async fn ask(
     worker: &Worker,
     caller: &Caller,
     id: i64,
-    renew: bool,
-) -> Result<Option<(i64, i64)>, RequestError> {
+    question: Question,
+) -> Result<Option<TimeToLive>, RequestError> {
     let context = &worker.context;
     let until = Instant::now() + context.request_timeout();
     loop {
         if may_answer(context, clock::monotonic_ms()).await {
-            let result = ask_here(worker, id, renew).await;
+            let result = ask_here(worker, id, question).await;
             // If this member has lost leadership meanwhile, the new leader is asked below.
             if result.is_ok() || context.replica.leases.may_renew(clock::monotonic_ms()) {
                 return result;
@@ -55,11 +69,14 @@ pub async fn ask(
         if let Some(mut leader) = context.peers.client(renewing_member(context)) {
             // A leader that is gone does not answer, and a new one is elected soon.
             let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
+            let renew = question == Question::Renew;
             let request = LeaseRequest { id, renew, client: client::to_wire(caller) };
             match timeout_at(limit, leader.lease(request)).await {
                 Ok(Ok(response)) => {
                     let response = response.into_inner();
-                    return Ok((response.granted > 0).then_some((response.granted, response.left)));
+                    let time = TimeToLive { granted: response.granted, remaining: response.left };
+                    let exists = time.granted > 0;
+                    return Ok(exists.then_some(time));
                 }
                 Ok(Err(refused)) => match peer_errors::decode(refused) {
                     standby @ RequestError::Rejected(Rejection::Standby) => return Err(standby),
@@ -78,8 +95,9 @@ pub async fn ask(
     }
 }
 
-/// Whether this member may answer a call that has arrived at `arrived_ms`: it leads, or it has led
-/// last. While disks hang, that is confirmed ten times a second, and this waits for the next time.
+/// Whether this member may answer a call that arrived at `arrived_ms`: it is the leader, or a
+/// majority has confirmed since then that it was the last leader. While disks hang, such a
+/// confirmation comes ten times a second, and this function waits for the next one.
 pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
     let leases = &context.replica.leases;
     loop {
@@ -96,8 +114,9 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
     }
 }
 
-/// 0: none is known. While the consensus thread waits for the disk or misses heartbeats, only the
-/// reports of the other voters show the leader.
+/// The id of the newest known leader, or 0 if none is known. The reports of the other voters are
+/// considered too, because this member's own state is outdated while its consensus thread waits for
+/// the disk or misses heartbeats.
 fn newest_leader(context: &Context) -> u64 {
     let state = context.replica.status.state();
     let least_term = if state.leader == 0 { state.term } else { state.term + 1 };
@@ -109,19 +128,20 @@ fn newest_leader(context: &Context) -> u64 {
     reported.max().map_or(state.leader, |(_term, id)| id)
 }
 
-/// Another member that leads, has responded recently, and serves keep-alives itself.
+/// Returns the leader if it is another member, has responded recently, and serves keep-alives
+/// itself.
 pub(crate) fn renewing_leader(context: &Context) -> Option<Arc<Peer>> {
     let leader = context.peers.get(newest_leader(context))?;
     is_renewing_leader(context, leader.disk_report()?).then_some(leader)
 }
 
-/// The leader of a standby renews nothing.
+/// Whether the member that sent `report` is a leader that renews leases. The leader of a standby (a
+/// live copy of another cluster) renews none.
 pub fn is_renewing_leader(context: &Context, report: Report) -> bool {
     report.is_leader && !report.refuses_keep_alives && !context.replica.status.is_standby()
 }
 
-/// The last leader still renews leases if the disks hang, so that no election completes
-/// (`api/peer/disks.rs`).
+/// The member to ask: the current leader, or the last leader if none is known.
 fn renewing_member(context: &Context) -> u64 {
     match newest_leader(context) {
         0 => context.peers.last_leader(),
@@ -129,12 +149,14 @@ fn renewing_member(context: &Context) -> u64 {
     }
 }
 
-/// Answers another member, which may not have applied a revocation yet. [`may_answer`] must hold.
+/// Answers a call that another member has forwarded. [`may_answer`] must have returned `true`. The
+/// rights are checked again, because that member may not have applied their revocation yet.
 pub async fn answer(
     worker: &Worker,
     request: LeaseRequest,
-) -> Result<Option<(i64, i64)>, RequestError> {
+) -> Result<Option<TimeToLive>, RequestError> {
     let LeaseRequest { id, renew, client } = request;
+    let question = if renew { Question::Renew } else { Question::TimeToLive };
     let context = &worker.context;
     let caller = client::from_wire(client.as_ref());
     let need = if renew { Need::Lease(Access::Write, id) } else { Need::User };
@@ -148,18 +170,20 @@ pub async fn answer(
             error => status::unreadable(&error),
         })?;
     }
-    ask_here(worker, id, renew).await
+    ask_here(worker, id, question).await
 }
 
-/// Answers from the leases of this member. Only a leader reports that a lease has ended.
+/// Answers from this member's own leases. It reports that a lease does not exist only after a
+/// ReadIndex, and only if it still leads.
 async fn ask_here(
     worker: &Worker,
     id: i64,
-    renew: bool,
-) -> Result<Option<(i64, i64)>, RequestError> {
-    // This is checked after the renewal, which a cluster that has taken over would not know of.
+    question: Question,
+) -> Result<Option<TimeToLive>, RequestError> {
+    // The role is checked after the renewal. If another cluster has taken over meanwhile, it does
+    // not know of the renewal, so the renewal must not be acknowledged.
     let is_primary = || !worker.context.replica.status.is_standby();
-    if let Some(found) = renew_or_read(worker, id, renew).await?
+    if let Some(found) = renew_or_read(worker, id, question).await?
         && is_primary()
     {
         return Ok(Some(found));
@@ -169,29 +193,35 @@ async fn ask_here(
     if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
         return Err(Unavailable::NoLeader.into());
     }
-    let found = renew_or_read(worker, id, renew).await?;
+    let found = renew_or_read(worker, id, question).await?;
     if is_primary() { Ok(found) } else { Err(Rejection::Standby.into()) }
 }
 
 async fn renew_or_read(
     worker: &Worker,
     id: i64,
-    renew: bool,
-) -> Result<Option<(i64, i64)>, RequestError> {
+    question: Question,
+) -> Result<Option<TimeToLive>, RequestError> {
     let leases = &worker.context.replica.leases;
+    // Another member may already have applied a revocation that is in the log, so wait until it is
+    // applied here.
     if leases.is_being_revoked(id) {
         worker.linearize().await?;
         if !leases.may_renew(clock::monotonic_ms()) {
             return Err(Unavailable::NoLeader.into());
         }
     }
-    if !renew {
+    if question == Question::TimeToLive {
         return Ok(leases.time_to_live(id, clock::monotonic_ms()));
     }
     loop {
         match leases.renew(id, clock::monotonic_ms()) {
-            Ok(renewed) => return Ok(renewed.map(|ttl| (ttl, ttl))),
+            Ok(renewed) => {
+                return Ok(renewed.map(|ttl| TimeToLive { granted: ttl, remaining: ttl }));
+            }
             Err(Checkpointed) => {
+                // The log contains a checkpoint of the lease's remaining time. Clear it before the
+                // renewal, or the next leader would end the lease too early.
                 worker.propose(Command::LeaseCheckpoint(vec![(id, 0)]), AS_MEMBER).await?;
                 if !leases.may_renew(clock::monotonic_ms()) {
                     return Err(Unavailable::NoLeader.into());

@@ -1,17 +1,21 @@
-//! The deadlines of leases, on the leader. A keep-alive moves a deadline here, and is not written
-//! to the log.
+//! Keeps the deadlines of leases on the leader. A keep-alive moves a deadline here, and is not
+//! written to the log. Only a *checkpoint*, which records the remaining time of long leases, is.
+//!
+//! Deadlines are measured on the *lease clock*. It follows the monotonic clock, but stands still
+//! while clients cannot renew their leases, so that no lease expires for that reason.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use metastore_domain::Mutation;
 use metastore_domain::lease::clock::LeaseClock;
-use metastore_domain::lease::expiry::{Checkpointed, Deadlines};
+use metastore_domain::lease::expiry::{Checkpointed, Deadlines, TimeToLive};
 use parking_lot::Mutex;
 
-/// Leases in one checkpoint.
+/// The maximum number of leases in one checkpoint.
 const CHECKPOINTS_MAX: usize = 1000;
-/// Added to every lease at a take-over, for a response of the source that is still in transit.
+/// This time is added to every lease when a standby takes over from its source cluster, because the
+/// source's response to a keep-alive may still be in transit.
 const TAKE_OVER_GRACE_MS: i64 = 1000;
 
 /// Whether this member may renew leases.
@@ -67,6 +71,7 @@ pub struct LeaseKeeper {
     led_term: AtomicU64,
     /// See [`Self::confirm`].
     confirmed_at_ms: AtomicI64,
+    /// See [`Self::set_refusing`].
     is_refusing: AtomicBool,
     /// The replica's newest reading of the monotonic clock.
     now_ms: AtomicI64,
@@ -88,8 +93,8 @@ impl LeaseKeeper {
         self.renewal.load() != Renewal::NotLeader
     }
 
-    /// Whether a lease may be renewed now. A leader that was stopped for a while does not know
-    /// whether another member leads.
+    /// Whether a lease may be renewed now. The right expires unless the consensus thread extends
+    /// it, because a leader that was paused does not know whether another member leads by now.
     pub fn may_renew(&self, now_ms: i64) -> bool {
         match self.renewal.load() {
             Renewal::NotLeader | Renewal::Suspended => false,
@@ -106,19 +111,21 @@ impl LeaseKeeper {
         self.led_term.store(term, Ordering::Release);
     }
 
-    /// Records that [`Self::led_term`] had no successor at this time, as a majority has confirmed.
-    /// A renewal that arrived earlier may then be answered without the consensus thread, which may
-    /// wait for the disk: a successor restarts the lease later.
+    /// Records that a majority has confirmed that this member was still the leader of
+    /// [`Self::led_term`] at `at_ms`. A renewal that arrived earlier may then be answered without
+    /// the consensus thread, which may be waiting for the disk. That is safe, because any later
+    /// leader restarts the lease's deadline after `at_ms`.
     pub fn confirm(&self, at_ms: i64) {
         self.confirmed_at_ms.fetch_max(at_ms, Ordering::AcqRel);
     }
 
-    /// 0: never.
+    /// The latest time that was passed to [`Self::confirm`], or 0 if there was none.
     pub fn confirmed_at(&self) -> i64 {
         self.confirmed_at_ms.load(Ordering::Acquire)
     }
 
-    /// The lease clock stands still while every member refuses keep-alives.
+    /// Records whether every member refuses keep-alives. The lease clock stands still while they
+    /// do.
     pub fn set_refusing(&self, is_refusing: bool) {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
@@ -144,15 +151,15 @@ impl LeaseKeeper {
         self.deadlines.lock().renew(id, now_ms)
     }
 
-    /// The granted and the remaining seconds.
-    pub fn time_to_live(&self, id: i64, now_ms: i64) -> Option<(i64, i64)> {
+    /// Returns the granted TTL and the remaining time of a lease, in this order and in seconds.
+    pub fn time_to_live(&self, id: i64, now_ms: i64) -> Option<TimeToLive> {
         let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().time_to_live(id, now_ms)
     }
 
-    /// In seconds.
+    /// The TTL with which the lease was granted, in seconds.
     pub fn granted_ttl(&self, id: i64) -> Option<i64> {
-        self.deadlines.lock().time_to_live(id, 0).map(|(granted, _left)| granted)
+        self.deadlines.lock().time_to_live(id, 0).map(|time| time.granted)
     }
 
     /// Each lease with its [`Self::granted_ttl`].
@@ -169,11 +176,13 @@ impl LeaseKeeper {
         self.deadlines.lock().by_deadline()
     }
 
+    /// Starts the deadline of a lease that was granted for `ttl` seconds.
     pub(crate) fn granted(&self, id: i64, ttl: i64, now_ms: i64) {
         let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().start(id, ttl, now_ms);
     }
 
+    /// Records a checkpoint, according to which the lease has `left` seconds left.
     pub(crate) fn checkpoint(&self, id: i64, left: i64, now_ms: i64) {
         let now_ms = self.clock.lock().at(now_ms);
         self.deadlines.lock().checkpoint(id, left, now_ms);
@@ -236,15 +245,18 @@ impl LeaseKeeper {
         self.deadlines.lock().restart_all(now_ms, grace_ms);
     }
 
-    /// Sets whether this member renews leases. Unless that is suspended or refused, the lease clock
-    /// runs for `span_ms` from `now_ms` on. Each iteration calls this again.
+    /// Sets whether this member renews leases, and lets the lease clock run for `span_ms` from
+    /// `now_ms`. The clock stands still instead if renewals are suspended, or if all members refuse
+    /// keep-alives. The consensus thread calls this in each iteration.
     pub(crate) fn set_renewal(&self, renewal: Renewal, now_ms: i64, span_ms: i64) {
         self.run_clock(now_ms, if renewal == Renewal::Suspended { 0 } else { span_ms });
         self.renewal.store(renewal);
     }
 
-    /// Records that the process runs. A sole voter renews leases also while its consensus thread is
-    /// busy, so that time counts; a pause of the whole process does not.
+    /// On a sole voter, lets the lease clock run for another `span_ms`. A worker calls this
+    /// periodically. A sole voter renews leases even while its consensus thread is busy, so that
+    /// time must count against the leases. A pause of the whole process stops these calls, and does
+    /// not count.
     pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
         if self.renewal.load() == Renewal::Always {
             self.run_clock(now_ms, span_ms);

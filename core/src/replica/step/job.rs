@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use metastore_domain::cluster::membership::Roles;
 use metastore_domain::command::LONG_WORK;
 use metastore_domain::{Fault, Machine, Mutation};
 use metastore_messages::failpoints::Failpoint;
@@ -20,6 +21,7 @@ use crate::replica::write::prefetch::NextGroup;
 use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
 
+/// The state machine, and everything that is needed to write its changes to the store.
 #[derive(Debug)]
 pub(super) struct Applier {
     pub(super) store: Store,
@@ -60,7 +62,8 @@ impl Applier {
     /// Writes all changes that were decided at once, with the applied index, and then makes the new
     /// revision visible.
     fn write(&mut self, now_ms: i64) -> Result<(), Fault> {
-        // Before the write: a reader that sees these rows must see the rights that hold for them.
+        // The rights are published before the write, so that a reader that sees the new rows also
+        // sees the rights that apply to them.
         self.status.set_auth(&self.machine.auth);
         self.writer.write(&self.machine, self.applied)?;
         Failpoint::AfterStoreWrite.reach();
@@ -69,7 +72,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Before the outcomes: a client that has its response may request these numbers next.
+    /// Publishes the revision and the totals. This must precede the outcomes, because a client may
+    /// request these numbers as soon as it has its response.
     fn publish(&self) {
         debug_assert_eq!(
             self.status.writing_revision(),
@@ -82,7 +86,8 @@ impl Applier {
     }
 }
 
-/// One group of committed entries on its way into the store.
+/// One group of committed entries to apply. The job *decides* each entry, which means that it runs
+/// the entry's command, and then writes the changes of the whole group.
 pub struct Job {
     pub(super) applier: Box<Applier>,
     /// The entries that are not decided. A large group leaves some for the next job.
@@ -90,9 +95,9 @@ pub struct Job {
     /// Set if the group was formed ahead, so that another thread could read its rows.
     pub(super) prefetched: Option<NextGroup>,
     pub(super) decisions: Decisions,
-    /// Set if a term begins in the group.
+    /// The updated checksums of the log's newest terms, if a term begins in the group.
     pub(super) lineage: Option<Lineage>,
-    /// Set by the job if a row of the members has changed.
+    /// The new voters and learners. The job sets this field if the group changes a member.
     pub(super) members: Option<Members>,
     /// Expired leases whose keys are counted after the group.
     pub(super) counts: Counts,
@@ -100,10 +105,11 @@ pub struct Job {
 }
 
 impl Job {
-    /// Whether the job may take longer than the two switches of threads that it would cost.
+    /// Whether the job may take longer than the two thread switches that running it on another
+    /// thread would cost.
     pub(super) fn is_long(&self) -> bool {
         let work: usize = self.left.as_slice().iter().map(|entry| entry.work).sum();
-        work >= LONG_WORK || self.counts.is_wanted()
+        work >= LONG_WORK || self.counts.is_requested()
     }
 
     /// The number of entries that are not decided.
@@ -127,9 +133,9 @@ impl Job {
         let Applier { store, status, leases, machine, writer, applied } = &mut *self.applier;
         let before = applied.index;
         writer.checksums.is_on = machine.membership.members.len() > 1;
-        // `MemberStatus` reports all of it as a disk read. So the liveness probe would not notice a
-        // rule that never returns, but a restart would not help either: it applies the same entry
-        // again.
+        // The whole decision is reported as a disk read. So the liveness probe would not notice a
+        // command that never returns, but a restart would not help either, because it would apply
+        // the same entry again.
         status.enter_apply(Operation::StoreRead);
         let rows = match self.prefetched.take() {
             Some(group) => group.into_rows(),
@@ -138,8 +144,8 @@ impl Job {
         self.decisions = decide(store, machine, writer, applied, &mut self.left, &rows)?;
         status.leave_apply();
 
-        // Before the write: a client that finds the keys of a lease deleted must find the lease
-        // ended.
+        // The deadlines are updated before the write, so that a client that finds the keys of a
+        // lease deleted also finds that the lease has ended.
         let mutations = &self.decisions.mutations;
         for mutation in mutations {
             leases.follow(mutation);
@@ -148,7 +154,7 @@ impl Job {
             matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. })
         };
         if mutations.iter().any(changes_members) {
-            let (voters, learners) = machine.membership.roles();
+            let Roles { voters, learners } = machine.membership.roles();
             writer.set_configuration(self.members.insert(Members { voters, learners }));
         }
         if let Some(lineage) = self.lineage.take()
@@ -159,7 +165,7 @@ impl Job {
         self.applier.write(self.now_ms)
     }
 
-    /// The state machine, and the newest entry that it has.
+    /// The state machine, and the last entry that was applied to it.
     pub fn state(&self) -> (&Machine, Applied) {
         (&self.applier.machine, self.applier.applied)
     }

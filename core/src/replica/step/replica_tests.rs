@@ -362,7 +362,8 @@ fn a_lease_begins_when_its_job_runs() {
     let mut job = replica.next_job().unwrap().unwrap();
     pass(&mut replica, 0..=5000);
     job.run().unwrap();
-    assert_eq!(recorder.leases.time_to_live(7, 5000), Some((10, 9)), "rounded down");
+    let time = recorder.leases.time_to_live(7, 5000).unwrap();
+    assert_eq!((time.granted, time.remaining), (10, 9), "rounded down");
 }
 
 #[test]

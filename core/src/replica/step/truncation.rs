@@ -1,6 +1,7 @@
 //! Which entries leave the log when the store has flushed their changes.
 
 use metastore_domain::Fault;
+use metastore_domain::cluster::membership::Roles;
 use metastore_messages::failpoints::Failpoint;
 
 use super::replica::Replica;
@@ -35,7 +36,7 @@ impl Replica {
     fn not_needed(&self, index: u64) -> u64 {
         // Two voters are a quorum only together, so each keeps every entry that the other one may
         // lack.
-        let (voters, learners) = self.membership.roles();
+        let Roles { voters, learners } = self.membership.roles();
         let is_pair = voters.len() == 2 && learners.is_empty();
         let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
         if self.driver.is_alone() {

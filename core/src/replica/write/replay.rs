@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use metastore_domain::cluster::membership::Roles;
 use metastore_domain::{Fault, Machine};
 
 use super::groups::{Backlog, Decoded, GROUP_MAX, decide, rows_of};
@@ -64,7 +65,7 @@ impl Replay {
             decide(store, machine, writer, applied, &mut left, &rows)?;
             let roles = machine.membership.roles();
             if roles != roles_before {
-                let (voters, learners) = roles;
+                let Roles { voters, learners } = roles;
                 writer.set_configuration(&Members { voters, learners });
             }
             writer.write(machine, *applied)?;

@@ -133,7 +133,7 @@ fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
         let entries = log.read(replay.applied().index + 1, last + 1, READ_BYTES)?;
         replay.apply(entries.into_iter().map(committed).collect::<Result<_, _>>()?)?;
     }
-    let (voters, _learners) = replay.machine().membership.roles();
+    let voters = replay.machine().membership.roles().voters;
     let votes_alone = voters == [member];
     // The entries of a standby are committed at its source.
     let is_certain = votes_alone || replay.machine().standby.is_some();

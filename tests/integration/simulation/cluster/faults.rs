@@ -101,7 +101,7 @@ impl Cluster {
     /// The leader knows two voters more than those of the beginning.
     fn has_grown(&self) -> bool {
         let known = self.leader().and_then(|leader| self.membership(leader));
-        known.is_some_and(|known| known.roles().0.len() >= self.first.len() + 2)
+        known.is_some_and(|known| known.roles().voters.len() >= self.first.len() + 2)
     }
 
     /// A member that runs has not heard of the leader's term.

@@ -1,8 +1,9 @@
-//! Which member should lead (docs/design/leadership.md). Raft's elections do not use these rules.
+//! Decides which member should lead (docs/design/leadership.md). Raft's elections do not use these
+//! rules.
 //!
-//! `ranking.rs` orders the voters for every transfer whose target core chooses. `voluntary.rs`
-//! decides whether a leader that could go on transfers the leadership, and `backoff.rs` limits how
-//! often that happens.
+//! `ranking.rs` orders the voters whenever core chooses the target of a leadership transfer.
+//! `voluntary.rs` decides whether a leader that could continue should transfer the leadership
+//! anyway, and `backoff.rs` limits how often that happens.
 
 mod backoff;
 mod ranking;

@@ -1,35 +1,43 @@
 //! The order in which a leader prefers the other voters as its successor.
+//!
+//! A member is *degraded* if its disk or its CPU is far slower than another voter's. A measurement
+//! is *sustained* if it has lasted for most of the last minute ([`crate::cluster::sustained`]).
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// These two are the thresholds of the findings `slow_disk` and `cpu_throttled`, so an operator
-/// sees a finding for each member that is degraded.
+/// A member can count as degraded only if it reaches one of these two thresholds. They equal the
+/// thresholds of the sidecar's findings `slow_disk` and `cpu_throttled`, so an operator sees a
+/// finding for each degraded member.
 const SYNC_SLOW_US: u64 = 100_000;
 const THROTTLED_PERMILLE: u64 = 500;
-/// A member is far slower than another one if its figure is this many times as high.
-const FAR: u64 = 3;
+/// A member is far slower than another if its measurement is this many times as high.
+const FAR_SLOWER_FACTOR: u64 = 3;
 
-/// What a member has measured of itself. The default stands for one of which nothing is known.
+/// A member's measurements of its disk and CPU. The default value means that nothing is known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Speed {
-    /// Sustained. It is 0 if the member has made too few syncs, as after a start or a partition.
+    /// The sustained duration of a log sync. It is 0 if the member has made too few syncs, as after
+    /// a start or a partition.
     pub sync_us: u64,
-    /// 0: it has made none.
+    /// The duration of the newest sync, or 0 if the member has made none.
     pub newest_sync_us: u64,
-    /// Sustained. `None`: it has not run long enough, or its release does not measure this.
+    /// The sustained CPU throttling. It is `None` if the member has not run long enough, or if its
+    /// release does not measure this.
     pub throttled_permille: Option<u64>,
 }
 
 impl Speed {
     pub fn has_slower_disk(self, other: Self) -> bool {
         let other_us = if other.sync_us > 0 { other.sync_us } else { other.newest_sync_us };
-        other_us > 0 && self.sync_us > SYNC_SLOW_US.max(other_us.saturating_mul(FAR))
+        other_us > 0 && self.sync_us > SYNC_SLOW_US.max(other_us.saturating_mul(FAR_SLOWER_FACTOR))
     }
 
     pub fn is_more_throttled(self, other: Self) -> bool {
         match (self.throttled_permille, other.throttled_permille) {
-            (Some(own), Some(other)) => own >= THROTTLED_PERMILLE.max(other.saturating_mul(FAR)),
+            (Some(own), Some(other)) => {
+                own >= THROTTLED_PERMILLE.max(other.saturating_mul(FAR_SLOWER_FACTOR))
+            }
             _ => false,
         }
     }
@@ -40,7 +48,7 @@ impl Speed {
     }
 }
 
-/// What a voter has recently reported. The default stands for one that has reported nothing.
+/// What a voter has recently reported. The default value means that it has reported nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     pub priority: i32,
@@ -50,11 +58,12 @@ pub struct Report {
     pub unlinked: Vec<u64>,
     /// It serves clients, and applies entries promptly.
     pub is_ready: bool,
-    /// Its disk hangs, or it has not responded to a later ping in time.
+    /// The voter's disk hangs, or the voter has not responded in time to a ping since this report.
     pub hangs: bool,
-    /// It is damaged, stopping or scaled away.
+    /// The voter is damaged or stopping, or its StatefulSet was scaled down to exclude it.
     pub is_unfit: bool,
-    /// It belongs to a standby, and cannot reach the source.
+    /// The voter belongs to a standby cluster, and cannot reach the cluster that the standby
+    /// copies.
     pub lacks_source: bool,
 }
 
@@ -82,7 +91,8 @@ pub struct Voter {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub id: u64,
-    /// It is caught up, connected and not degraded, and nothing else ranks it last.
+    /// The voter would make a good leader: it responds, is fit, caught up, connected, ready and not
+    /// degraded, reaches its source if it has one, and has not recently failed a transfer.
     pub is_sound: bool,
     pub report: Report,
 }
@@ -93,7 +103,8 @@ struct Rank {
     /// A voter that is silent or hangs cannot take over, whereas an unfit one can.
     responds: bool,
     is_fit: bool,
-    /// After several failures the oldest comes first, so the voters take turns.
+    /// Voters without a recent failed transfer come first, and then the voter whose failure is the
+    /// oldest, so that retries rotate among the voters.
     failure: Reverse<Option<i64>>,
     log: Log,
     is_sound: bool,
@@ -103,7 +114,8 @@ struct Rank {
     matched: u64,
 }
 
-/// Writes wait while the successor catches up, so that matters more than any preference.
+/// How much of the log a voter has. Writes wait while a successor catches up, so this ranks above
+/// soundness and priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Log {
     Behind { matched: u64 },
@@ -112,7 +124,8 @@ enum Log {
 
 /// Orders the voters other than the leader, the best first.
 pub fn rank(leader_id: u64, leader_speed: Speed, voters: &[Voter]) -> Vec<Candidate> {
-    // A voter that receives no entries makes no syncs, so its figures are old.
+    // Only the speeds of caught-up voters serve as a reference. A voter that receives no entries
+    // makes no syncs, so its measurements are stale.
     let working = voters.iter().filter(|voter| voter.replication.is_caught_up);
     let speeds: Vec<_> = working.map(|voter| voter.report.speed).chain([leader_speed]).collect();
     let assess = |voter: &Voter| {
@@ -156,7 +169,8 @@ fn is_connected(voter: &Voter, leader_id: u64, voters: &[Voter]) -> bool {
 }
 
 /// The time in which a member would reach a majority of the `voters`, including itself.
-/// `round_trips` are those to the other voters that it reaches. `None`: they are too few.
+/// `round_trips` contains its round trip to each other voter that it reaches. Returns `None` if it
+/// reaches no majority.
 pub fn majority_round_trip(voters: usize, mut round_trips: Vec<Duration>) -> Option<Duration> {
     round_trips.push(Duration::ZERO);
     round_trips.sort_unstable();

@@ -1,6 +1,10 @@
-//! Whether a leader that could go on should transfer the leadership: to a voter with a higher
-//! priority, or because it is degraded. A round trip alone is no reason, so an operator's choice
-//! among sound members of equal priority stays.
+//! Decides whether a leader that could continue should transfer the leadership anyway. It does so
+//! if another voter has a higher priority, or if its own disk or CPU is far slower than another
+//! voter's.
+//!
+//! The target must be *sound*: caught up, connected and not slow itself. A shorter round trip alone
+//! is no reason for a transfer, so an operator's choice among sound members of equal priority is
+//! kept.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +12,9 @@ use super::backoff::Backoff;
 use super::ranking::{Candidate, Speed};
 
 pub const MINUTE_MS: i64 = 60_000;
-/// A figure is sustained 30 s after its cause began, and up to 20 s after it ended. So the cause
-/// has lasted for a minute if the figure has lasted for this time.
+/// The leader transfers the leadership after it has measured as slow for this time. The smoothed
+/// measurement rises 30 s after a slowdown begins and falls up to 20 s after it ends, so 50 s prove
+/// that the slowdown has lasted for a minute.
 const SLOW_SECONDS: i64 = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +43,11 @@ pub enum Obstacle {
     Backoff {
         remaining_ms: i64,
     },
+    /// A standby is taking over from the cluster that it copies.
     TakeOver,
     ChangeOfMembers,
-    /// A follower takes over only when it has applied the delete.
+    /// A large delete is in progress, and a follower can take over only after it has applied the
+    /// delete.
     LargeDelete,
 }
 
@@ -49,7 +56,7 @@ pub enum Obstacle {
 pub struct Facts<'a> {
     pub priority: i32,
     pub speed: Speed,
-    /// The result of [`super::rank`].
+    /// The other voters, the best first, as [`super::rank`] returns them.
     pub candidates: &'a [Candidate],
     pub backoff: Backoff,
     pub is_enabled: bool,
@@ -57,7 +64,7 @@ pub struct Facts<'a> {
     pub work: Option<Obstacle>,
 }
 
-/// The observations of one leadership.
+/// Tracks, for as long as this member leads, how long each condition for a transfer has held.
 #[derive(Debug)]
 pub struct Policy {
     minute_ms: i64,
@@ -72,7 +79,7 @@ impl Policy {
         Self { minute_ms, sound_since_ms: BTreeMap::new(), slow_since_ms: None }
     }
 
-    /// To be called about once a second.
+    /// Records the current facts, and decides whether to transfer. Call this about once a second.
     pub fn decide(&mut self, facts: &Facts<'_>, now_ms: i64) -> Decision {
         self.observe(facts, now_ms);
         if !facts.is_enabled {
@@ -94,14 +101,18 @@ impl Policy {
         let sound = facts.candidates.iter().filter(|candidate| candidate.is_sound);
         let since_ms = |id| self.sound_since_ms.get(&id).copied().unwrap_or(now_ms);
         self.sound_since_ms = sound.map(|voter| (voter.id, since_ms(voter.id))).collect();
-        // The other voter need not be sound all the time: a starved leader makes all of them lag.
+        // Unsound voters are compared too, because a leader that is starved of resources makes all
+        // voters lag at times.
         let mut speeds = facts.candidates.iter().map(|candidate| candidate.report.speed);
         let is_slow = speeds.any(|other| facts.speed.is_far_slower(other));
         self.slow_since_ms = is_slow.then(|| self.slow_since_ms.unwrap_or(now_ms));
     }
 
+    /// If the leader has been slow for long enough, returns a transfer to the best sound voter that
+    /// is far faster.
     fn for_slowness(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
-        if now_ms - self.slow_since_ms? < SLOW_SECONDS * self.minute_ms / 60 {
+        let slow_for_ms = now_ms - self.slow_since_ms?;
+        if slow_for_ms < SLOW_SECONDS * self.minute_ms / 60 {
             return None;
         }
         let mut sound = facts.candidates.iter().filter(|candidate| candidate.is_sound);
@@ -119,11 +130,14 @@ impl Policy {
         })
     }
 
-    /// Waits for the best voter, because a transfer to the second best would begin a backoff.
+    /// Returns a transfer to the best voter if it has a higher priority and has been sound for a
+    /// minute. The second best is never chosen meanwhile, because that transfer would start a
+    /// backoff.
     fn for_priority(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
         let best = facts.candidates.first()?;
-        let is_due = best.report.priority > facts.priority
-            && now_ms - self.sound_since_ms.get(&best.id)? >= self.minute_ms;
+        let sound_since_ms = self.sound_since_ms.get(&best.id)?;
+        let is_due =
+            best.report.priority > facts.priority && now_ms - sound_since_ms >= self.minute_ms;
         is_due.then_some(Transfer { to: best.id, reason: Reason::Priority })
     }
 }

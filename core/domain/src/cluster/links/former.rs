@@ -1,12 +1,21 @@
-//! The stored peer URLs that may lead to the cluster from which a directory was copied.
+//! Keeps a copied data directory from dialing the cluster from which it was copied.
+//!
+//! If a directory starts with different peer URLs than at its last start, it may be a copy, and its
+//! stored member list may describe the original cluster. All URLs in that list then become *former
+//! URLs*, which the member does not dial on its own initiative.
+//!
+//! A member's *listed* URLs are those in the stored member list. Its *configured* URLs are those
+//! that this process's settings give for it. URLs are compared by host and port.
 
-use super::list::MemberList;
+use super::list::{Entry, MemberList};
 use crate::cluster::member::{is_among, shares_place};
 
-/// A member dials a former URL only if its settings contain it, or a caller claims it.
+/// The URLs that may lead to the original cluster. A member dials such a URL only if its settings
+/// contain the URL, or if a process calls first and claims to be at that URL.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum FormerUrls {
-    /// Every stored URL. The member list is not known until the log is replayed.
+    /// Every stored URL is a former URL. This is used until the log is replayed, because the member
+    /// list is not known before then.
     #[default]
     All,
     Listed(Vec<String>),
@@ -21,54 +30,79 @@ impl FormerUrls {
     }
 }
 
-/// What a start knows about the place of its directory.
+/// The stored state and the settings from which a starting member determines its former URLs.
 #[derive(Debug, Clone, Copy)]
 pub struct Start<'s> {
     pub id: u64,
     /// The stored member list. It is empty if it has not been read.
     pub list: &'s MemberList,
-    /// The peer URLs of the settings.
+    /// This member's peer URLs in the current settings.
     pub advertised: &'s [String],
     /// The URLs under which the member list may expect this process, as after `member update`.
     pub aliases: &'s [String],
     /// The URLs with which the cluster was bootstrapped. Empty for a member that has joined.
     pub first_urls: &'s [String],
     pub is_pod: bool,
-    /// The two values that earlier starts have stored.
+    /// This member's peer URLs at its previous start.
     pub last_advertised: &'s [String],
+    /// The former URLs that an earlier start has stored.
     pub last_former_urls: &'s [String],
 }
 
-/// The former URLs of this start. They include the directory's own, by which a later start
-/// recognizes that it is back.
+/// Determines the former URLs for this start. They include this member's own original URL, so that
+/// a later start can recognize that the directory is back at that URL.
 pub fn former_urls(start: &Start<'_>) -> FormerUrls {
-    let Start { id, list, advertised, last_former_urls, .. } = *start;
-    // A pod's settings follow its StatefulSet, and it may have joined a cluster of copies.
-    let has_known_url = shares_place(start.last_advertised, advertised)
-        || (!start.is_pod
-            && (shares_place(start.aliases, list.urls_of(id)) || names_own_cluster(start)));
-    if !has_known_url && list.members.is_empty() {
-        return FormerUrls::All;
+    if has_moved(start) {
+        let members = &start.list.members;
+        if members.is_empty() {
+            return FormerUrls::All;
+        }
+        return FormerUrls::Listed(members.values().flat_map(|it| it.listed.clone()).collect());
     }
-    if !has_known_url {
-        return FormerUrls::Listed(
-            list.members.values().flat_map(|it| it.listed.clone()).collect(),
-        );
+    if is_back_at_original_url(start) {
+        FormerUrls::Listed(Vec::new())
+    } else {
+        FormerUrls::Listed(start.last_former_urls.to_vec())
     }
-
-    // Earlier releases did not store the directory's own URL. But copies that have published their
-    // URLs have another member to dial.
-    let mut others = list.members.iter().filter(|(other, _)| **other != id);
-    let has_member_to_dial = others
-        .any(|(_, it)| !it.configured.is_empty() || !shares_place(&it.listed, last_former_urls));
-    let is_back = shares_place(advertised, last_former_urls)
-        || (!list.members.is_empty() && !has_member_to_dial);
-    FormerUrls::Listed(if is_back { Vec::new() } else { last_former_urls.to_vec() })
 }
 
-/// Whether the settings have this member at a first URL, or another member at a first or listed
-/// one. The operator then means the cluster that is there.
-fn names_own_cluster(start: &Start<'_>) -> bool {
+/// Whether the directory starts at a new URL, with no sign that it still belongs to the cluster in
+/// its member list.
+fn has_moved(start: &Start<'_>) -> bool {
+    if shares_place(start.last_advertised, start.advertised) {
+        return false;
+    }
+    // The two exceptions below infer the operator's intent from the settings, and apply only to
+    // hosts. A pod's settings are derived from its StatefulSet, which may run a cluster of copies.
+    if start.is_pod {
+        return true;
+    }
+    let is_listed_under_alias = shares_place(start.aliases, start.list.urls_of(start.id));
+    !is_listed_under_alias && !settings_name_stored_cluster(start)
+}
+
+/// Whether the directory has returned to the URL that it had before its former URLs were stored.
+fn is_back_at_original_url(start: &Start<'_>) -> bool {
+    let Start { id, list, advertised, last_former_urls, .. } = *start;
+    if shares_place(advertised, last_former_urls) {
+        return true;
+    }
+    // Earlier releases stored only the other members' URLs as former URLs. For example, a member
+    // that started once at a wrong URL and then at its correct URL fails the test above. Such a
+    // member is recognized by having no other member to dial. A real copy has one, because its
+    // settings name the other copies, or because those have published their new URLs.
+    let can_dial = |entry: &Entry| {
+        !entry.configured.is_empty() || !shares_place(&entry.listed, last_former_urls)
+    };
+    let mut others = list.members.iter().filter(|(other, _)| **other != id);
+    let has_member_to_dial = others.any(|(_, entry)| can_dial(entry));
+    !list.members.is_empty() && !has_member_to_dial
+}
+
+/// Whether the settings show that the operator means the cluster in the stored member list. They do
+/// if they place this member at a bootstrap URL, or another member at a bootstrap URL or at its
+/// listed URL.
+fn settings_name_stored_cluster(start: &Start<'_>) -> bool {
     let mut others = start.list.members.iter().filter(|(id, _)| **id != start.id);
     shares_place(start.advertised, start.first_urls)
         || others.any(|(_, entry)| {

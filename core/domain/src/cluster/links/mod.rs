@@ -1,17 +1,19 @@
-//! Which process counts as another member.
+//! Decides which processes a member accepts as the other members, and keeps links (peer
+//! connections) with.
 //!
-//! A copy of a data directory has the id of a member, and lacks the writes that the member has
-//! acknowledged since. Raft cannot tell the two apart, so these rules do:
+//! A copy of a data directory has the id of a member, but lacks the writes that the member has
+//! acknowledged since the copy was made. Raft cannot tell the two apart, so these rules do:
 //!
-//! 1. A member exchanges packets only with the process that it reaches itself, at a URL from its
+//! 1. A member exchanges packets only with a process that it has dialed itself, at a URL from its
 //!    member list or its settings ([`View::urls_to_dial`], [`View::check_reached`]).
-//! 2. A new URL enters the member list only if it leads to the process. For a process that rule 1
-//!    does not accept, the leader proposes it, and the others commit it ([`View::check_move`]).
+//! 2. A new URL enters the member list only if it leads to the member's process. If rule 1 does
+//!    not accept that process, the leader proposes the URL, and the other members commit the change
+//!    without the moved member ([`View::check_move`]).
 //! 3. A directory whose settings contain only new URLs does not dial its stored URLs until a link
-//!    at one of them has worked, or it is back at its own ([`former_urls`]).
+//!    at one of them has worked, or the directory is back at its original URL ([`former_urls`]).
 //!
-//! The first two protect a cluster from copies, whatever their settings are. The third keeps copies
-//! away from their originals, which may run a release without these rules.
+//! The first two rules protect a cluster from copies, whatever the settings of the copies are. The
+//! third keeps copies away from their originals, which may run a release without these rules.
 
 mod former;
 mod list;

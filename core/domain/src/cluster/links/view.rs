@@ -1,4 +1,9 @@
 //! The URLs that a member dials, and the processes that it accepts there.
+//!
+//! A copy of a data directory has the same member id as the original, so an id alone does not prove
+//! that a process is a member. A member's *listed* URLs are those in the replicated member list,
+//! and its *configured* URLs are those in the local settings. *Former* URLs are stored URLs that
+//! may lead to the cluster from which this directory was copied. A *link* is a peer connection.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +11,22 @@ use super::former::FormerUrls;
 use super::list::{Entry, MemberList};
 use crate::cluster::member::{is_among, is_same_place, shares_place};
 
-/// How a process introduces itself.
+/// What a process reports about itself in a handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Process {
     pub id: u64,
-    /// Random at each start.
+    /// A random number that is drawn at each start.
     pub boot: u64,
     pub advertised: Vec<String>,
-    /// Its settings have the peer URLs of its last start.
+    /// Whether the process has the same peer URLs in its settings as at its previous start.
     pub keeps_urls: bool,
     /// The term and the index of the newest entry of its log.
     pub log_end: (u64, u64),
-    /// Empty at earlier releases.
+    /// The process's member list. It is empty if the process runs an earlier release.
     pub list: MemberList,
 }
 
-/// What a caller has said about itself in its handshake.
+/// What a process that has called this member says about itself. It is not verified.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Claim {
     pub boot: u64,
@@ -56,15 +61,15 @@ pub enum Refusal {
     UnknownUrl(String),
 }
 
-/// Everything that a member decides its links by.
+/// All the facts from which a member decides whom to dial and whom to accept.
 #[derive(Debug, Clone)]
 pub struct View {
     pub own: Process,
     pub former: FormerUrls,
-    /// The lists of the members with which it has a working link.
+    /// The member lists reported by the members to which this member has a working link.
     pub others: Vec<MemberList>,
-    /// The latest caller with each id. A member without a leader also keeps callers that it does
-    /// not know, because they may have joined while it was absent.
+    /// The claim of the latest caller with each member id. A member without a leader also keeps the
+    /// claims of unknown ids, because those members may have joined while it was absent.
     pub claims: BTreeMap<u64, Claim>,
 }
 
@@ -76,15 +81,20 @@ impl View {
         unknown.chain(known).filter(|(id, _)| *id != self.own.id).collect()
     }
 
-    /// The member may be listed at another URL than its own, such as that of a proxy.
+    /// The URLs to dial for a caller that is not in this member's list. A newer list takes
+    /// precedence over the claim, because the member may be listed at a different URL, such as a
+    /// proxy's.
     fn urls_of_unknown(&self, id: u64, claim: &Claim) -> Vec<String> {
         let listed = self.newer_lists().map(|it| it.urls_of(id)).find(|urls| !urls.is_empty());
         listed.unwrap_or(&claim.urls).to_vec()
     }
 
+    /// The URLs to dial for a listed member: its listed URLs except the former ones, then its
+    /// configured URLs, and then the URLs that it has claimed.
     fn urls_of(&self, id: u64, entry: &Entry) -> Vec<String> {
         let listed = self.listed_urls(id);
-        // A claim adds no address. It may select a former URL, or change the scheme to https.
+        // A claim cannot add a new address. It can only enable a former URL, or change the scheme
+        // of a known address to https.
         let claimed = self.claims.get(&id).into_iter().flat_map(|it| &it.urls);
         let claimed = claimed.filter(|it| is_among(it, &listed) || is_among(it, &entry.configured));
         let current = listed.iter().filter(|url| !self.former.contains(url));
@@ -99,7 +109,8 @@ impl View {
         urls
     }
 
-    /// A member that has been absent also uses the newer lists of the members that it has found.
+    /// The other members' lists that are newer than this member's, for example because this member
+    /// has been absent.
     fn newer_lists(&self) -> impl Iterator<Item = &MemberList> {
         self.others.iter().filter(|it| it.index > self.own.list.index)
     }
@@ -119,14 +130,19 @@ impl View {
                 Err(Refusal::NotTheCaller)
             };
         };
-        if self.former.contains(url) && !is_among(url, &entry.configured) && !is_caller {
+        let must_call_first = self.former.contains(url) && !is_among(url, &entry.configured);
+        if must_call_first && !is_caller {
             return Err(Refusal::NotTheCaller);
         }
-        // A copy may have taken its place. Stale settings would otherwise let both vote in turn.
+        // If the member has moved and this process does not know that, a copy may have replaced it.
+        // The process is then accepted only at a listed URL. Otherwise stale settings would let the
+        // two directories vote in turn.
         let is_outdated = self.has_missed_move(found) && !is_among(url, &entry.listed);
         if is_outdated { Err(Refusal::MissedMove) } else { Ok(()) }
     }
 
+    /// Whether `found` lists itself at different URLs than this member does, although its list is
+    /// not newer.
     fn has_missed_move(&self, found: &Process) -> bool {
         let known = found.list.urls_of(found.id);
         !known.is_empty()
@@ -134,14 +150,16 @@ impl View {
             && found.list.index <= self.own.list.index
     }
 
-    /// A member that has joined while this one was absent is listed at its URL, and knows the other
-    /// members where this one does. Neither holds for a copy at a new URL.
+    /// Checks a process whose id is not in this member's list. It is accepted as a member that
+    /// joined during this member's absence if its own list shows it at `url`, and agrees with this
+    /// member about the URLs of the others. A copy at a new URL satisfies neither condition.
     fn check_new_member(&self, url: &str, found: &Process) -> Result<(), Refusal> {
         let agrees = |(id, entry): (&u64, &Entry)| {
             let own: &[String] = if *id == self.own.id { &self.own.advertised } else { &[] };
             let known = [&self.listed_urls(*id), &entry.configured, own].concat();
             match found.list.members.get(id) {
                 Some(theirs) => shares_place(&theirs.listed, &known),
+                // Another member may have been removed since, but this member must still be listed.
                 None => *id != self.own.id,
             }
         };
@@ -151,8 +169,8 @@ impl View {
         if is_member { Ok(()) } else { Err(Refusal::OtherCluster) }
     }
 
-    /// Whether a link works at a former URL, from this member or from one that it works with. The
-    /// directory then belongs to the cluster that is there.
+    /// Whether this member, or a member that it is linked with, has a working link at a former URL.
+    /// This directory then belongs to the cluster at the former URLs.
     pub fn has_link_at_former_url(&self) -> bool {
         let entries = self.others.iter().chain([&self.own.list]).flat_map(|it| it.members.values());
         let mut urls = entries.map(|it| &it.linked_url);
@@ -165,12 +183,14 @@ impl View {
         links.any(|it| it.linked_boot == self.own.boot && it.linked_url == url)
     }
 
-    /// On the leader, which reaches no process of this member: whether to propose the URLs that
-    /// `found` has claimed. Without a link, the member cannot take part in the commit. So a
-    /// majority of the others then has every write that the member has acknowledged.
+    /// Decides whether to propose the URLs that `found` claims as the new URLs of its member. The
+    /// leader calls this while it has no link to that member. The member therefore cannot take part
+    /// in the commit, so a successful commit proves that a majority of the other members has every
+    /// write that the member has acknowledged.
     ///
-    /// `first_urls` are those of the cluster's first members, which settings often still contain.
-    /// `acknowledged` is the last entry that the member has confirmed to this leader.
+    /// `first_urls` are the URLs with which the cluster was bootstrapped, which settings often
+    /// still contain. `acknowledged` is the last entry that the member has acknowledged to this
+    /// leader.
     pub fn check_move(
         &self,
         found: &Process,
@@ -194,7 +214,8 @@ impl View {
         if links.any(|it| it.linked_boot != 0 && it.linked_boot != found.boot) {
             return Err(Refusal::StillRuns);
         }
-        // Once it is the member, it trusts the processes at the URLs of its list and its settings.
+        // Once admitted, `found` will trust the processes at the URLs in its own list and settings,
+        // so all those URLs must be known to belong to this cluster.
         for (id, entry) in self.own.list.members.iter().filter(|(id, _)| **id != found.id) {
             let Some(of_caller) = found.list.members.get(id) else { continue };
             let known = [&entry.listed, &entry.configured, first_urls].concat();

@@ -1,11 +1,15 @@
-//! What each step changes. A start reads the disk again, and needs only [`Known::note`]. The walk
-//! of all states and `validate --explain` predict the disk, too.
+//! How each step of a member's start changes the facts from which the next step is chosen.
+//!
+//! A real start reads the disk again after each step, so it needs only [`Known::note`]. The test
+//! that visits all states and `validate --explain` perform no steps, so they use [`Facts::assume`],
+//! which also predicts the changes on the disk.
 
 use super::facts::{Data, Disk, Facts, Known, Rejoin, Request, ToPromote};
 use super::step::StartStep;
 
 impl Known {
-    /// Remembers that the step was performed. A step that asks stores its answer itself.
+    /// Records that `step` was performed. For a step that asks other members, the caller stores the
+    /// responses.
     pub fn note(&mut self, step: &StartStep) {
         match step {
             StartStep::Guard => self.has_tried_guard = true,
@@ -21,9 +25,11 @@ impl Known {
             | StartStep::Restore
             | StartStep::Copy
             | StartStep::Promote => {
+                // The other members' responses are stale after these steps.
                 self.siblings = None;
                 self.listed = None;
-                // The data that a member gets by joining is that of its siblings' cluster.
+                // A member that has just joined has the data of its siblings' cluster, so it need
+                // not check that again.
                 self.has_checked_cluster = matches!(step, StartStep::Join(_));
             }
             _ => {}
@@ -79,7 +85,7 @@ impl Facts {
                 disk.has_guard = true;
             }
             StartStep::Replace | StartStep::Repair => disk.has_snapshot = true,
-            StartStep::Prepare => disk.is_joining &= self.wishes.pod.is_none(),
+            StartStep::Prepare if self.wishes.pod.is_some() => disk.is_joining = false,
             StartStep::Install => {
                 disk.differs = false;
                 disk.is_damaged = false;
@@ -95,6 +101,8 @@ impl Facts {
     }
 }
 
+/// The state of the directory after its data has been moved into `set-aside/`. The member then has
+/// no data, and is marked as joining.
 fn after_setting_aside(disk: &Disk) -> Disk {
     let Disk { is_restoring, has_guard, has_etcd_data, request, .. } = *disk;
     let is_promoted = disk.rejoin == Some(Rejoin::Promoted);

@@ -1,4 +1,9 @@
-//! Everything that the decisions of a start depend on.
+//! The facts from which a starting member chooses its next step: the contents of its data
+//! directory, its settings, and what it has done so far.
+//!
+//! Names in capitals are marker files in the data directory. A *forced recovery* makes this member
+//! the only member of its cluster, like etcd's `--force-new-cluster`. A *standby* is a live copy of
+//! another cluster, and *promoting* it restores its data as a new, writable cluster.
 
 use crate::cluster::bootstrap::Candidate;
 use crate::cluster::siblings::{Replicas, Siblings};
@@ -11,7 +16,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Whether this start makes the member the only one of its cluster.
+    /// Whether this start must perform a forced recovery.
     pub fn is_forcing(&self) -> bool {
         let Self { disk, wishes, .. } = self;
         disk.has_served() && (wishes.force > disk.forced || disk.request == Request::Fresh)
@@ -22,43 +27,47 @@ impl Facts {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Disk {
     pub data: Data,
-    /// `CREATING` exists.
+    /// `CREATING` exists: the creation of the data has begun, and was not recorded as complete.
     pub is_creating: bool,
-    /// The incarnations with which this directory has agreed to bootstrap; empty if it has not.
+    /// The incarnations (ids of data directories) with which this directory has agreed to
+    /// bootstrap. It is empty if there is no agreement.
     pub agreed: Vec<u64>,
-    /// `VOLUME` has the names of those members. Older releases did not store them.
+    /// `VOLUME` also contains the member names for `agreed`. Older releases did not store them.
     pub has_agreed_names: bool,
-    /// `restoring/` exists.
+    /// `restoring/` exists: a restore has begun and was not cleaned up.
     pub is_restoring: bool,
     /// `state/RESTORED` exists: the members of the restored data have no names yet.
     pub is_restored: bool,
-    /// The restored data is that of one etcd member, and the settings list too few of its peers.
+    /// The data was restored from one etcd member, and the settings list too few of that member's
+    /// peers.
     pub omits_peers: bool,
-    /// The file `member` exists, so etcd refuses to start.
+    /// The guard file `member` exists. It keeps etcd from starting on this directory, because etcd
+    /// needs a subdirectory of that name.
     pub has_guard: bool,
     /// A subdirectory contains data of etcd, as `member.old` does.
     pub has_etcd_data: bool,
-    /// `DUPLICATE` exists.
+    /// `DUPLICATE` exists: another process has run with this member's id.
     pub is_duplicate: bool,
-    /// The number in `FORCED`; 0 without that file.
+    /// The number of the last forced recovery that was used, from `FORCED`. It is 0 without that
+    /// file.
     pub forced: u32,
     pub request: Request,
-    /// `JOINING` exists.
+    /// `JOINING` exists: a cluster is known to exist, so this pod must not create one.
     pub is_joining: bool,
-    /// The reason in `REJOIN`.
+    /// The reason in `REJOIN`, which requests that the data be moved into `set-aside/`.
     pub rejoin: Option<Rejoin>,
-    /// `set-aside.part/` exists.
+    /// `set-aside.part/` exists: that move was interrupted.
     pub is_setting_aside: bool,
-    /// `incoming/DIFFERS` or `incoming/DIVERGED` exists.
+    /// `incoming/DIFFERS` or `incoming/DIVERGED` exists: the data differs from the majority's.
     pub differs: bool,
-    /// `incoming/DAMAGED` exists.
+    /// `incoming/DAMAGED` exists: the member has found damage in its files.
     pub is_damaged: bool,
-    /// `incoming/COMPLETE` exists.
+    /// `incoming/COMPLETE` exists: a received snapshot is ready to be installed.
     pub has_snapshot: bool,
     pub to_promote: ToPromote,
 }
 
-/// Where the directory has data of the standby that the settings promote.
+/// The location of the standby's data that the settings ask to promote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum ToPromote {
     #[default]
@@ -69,7 +78,8 @@ pub enum ToPromote {
 }
 
 impl Disk {
-    /// Whether the data is that of a member that may have served. Restored data has not.
+    /// Whether the directory contains the data of a member that may have served clients. Freshly
+    /// restored data does not count.
     pub fn has_served(&self) -> bool {
         self.data == Data::Member && !self.is_restored
     }
@@ -101,13 +111,13 @@ pub enum Request {
 /// Why a member's data is of no more use to its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rejoin {
-    /// It has left the cluster because its pod was scaled away.
+    /// The member has left the cluster because its StatefulSet was scaled down.
     Left,
-    /// Another member has removed it. After a forced recovery it may have writes that the cluster
-    /// lacks.
+    /// Another member has removed this member. If a forced recovery did so, the data may contain
+    /// writes that the cluster lacks.
     Removed,
     Damaged,
-    /// It is restored as a new cluster.
+    /// The data belongs to a standby, and is to be restored as a new cluster.
     Promoted,
 }
 
@@ -125,7 +135,8 @@ impl Rejoin {
 /// What the settings ask of a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Wishes {
-    /// The number of the forced recovery that is asked for; 0 if none is.
+    /// The number of the requested forced recovery, or 0 if none is requested. It takes effect only
+    /// if it is higher than [`Disk::forced`], so each number works once.
     pub force: u32,
     /// A member without data refuses `force`, instead of ignoring it.
     pub force_needs_data: bool,
@@ -147,7 +158,7 @@ pub struct Pod {
     pub promotes: bool,
 }
 
-/// What this process has done and heard. A crash loses it.
+/// What this process has done, and what it has learned from other members. It is lost in a crash.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Known {
     pub has_tried_guard: bool,
@@ -158,7 +169,7 @@ pub struct Known {
     pub has_forced: bool,
     /// Whether the other pods have a quorum without this one.
     pub others_have_quorum: Option<bool>,
-    /// The answers of the other pods; on a host, those of the other listed members.
+    /// The responses of the other pods, or on a host the responses of the other listed members.
     pub siblings: Option<(Replicas, Siblings)>,
     pub listed: Option<Listed>,
 }
@@ -166,6 +177,7 @@ pub struct Known {
 /// The answers of the first members, as [`crate::cluster::bootstrap::next`] takes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
+    /// The index of this member in `members`.
     pub own: usize,
     pub members: Vec<(String, Option<Candidate>)>,
 }

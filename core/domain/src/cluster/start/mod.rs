@@ -1,10 +1,10 @@
-//! What a start does before the data is open.
+//! Decides what a starting member does before it opens its data.
 //!
 //! [`next`] returns one [`StartStep`] for the [`Facts`]: the contents of the data directory, the
-//! settings, and what this process has learnt. `server/start/` performs the step, reads the
-//! directory again, and asks for the next one. A start after a crash is therefore no special case.
-//! `walk_tests.rs` visits every reachable state. `docs/design/replication.md#the-start` has the
-//! reasons.
+//! settings, and what this process has learned. `server/start/` performs the step, reads the
+//! directory again, and asks for the next step. A start after a crash is therefore no special case.
+//! `walk_tests.rs` visits every reachable state, and `docs/design/replication.md#the-start`
+//! explains the design.
 
 mod effects;
 mod facts;

@@ -1,4 +1,9 @@
-//! The order of a start. The first rule that applies gives the next step.
+//! The rules that choose the next step of a starting member. The first rule that applies gives the
+//! step. The caller performs it, reads the facts again, and asks for the next one.
+//!
+//! A *forced recovery* makes this member the only member of its cluster. Each request for one has a
+//! number, which is recorded so that it takes effect only once. A *standby* is a live copy of
+//! another cluster (`wishes.follows`), and *promoting* it restores its data as a new cluster.
 
 use super::facts::{Data, Facts, Listed, Pod, Rejoin, Request, ToPromote};
 use super::step::{Refusal, StartStep, Wait};
@@ -7,7 +12,7 @@ use crate::cluster::siblings::{self, Sibling};
 
 pub(super) type Rule = fn(&Facts) -> Option<StartStep>;
 
-/// The names are for the tests, which move rules.
+/// The rules in order of precedence. The names are for the tests, which reorder the rules.
 pub(super) const RULES: [(&str, Rule); 16] = [
     ("set aside", set_aside),
     ("read", make_readable),
@@ -38,36 +43,44 @@ pub(super) fn next_by(rules: &[(&str, Rule)], facts: &Facts) -> StartStep {
     })
 }
 
+/// Moves a pod's data into a subdirectory if `REJOIN` requests that, so that the pod can join
+/// again. Damaged data is kept if the other pods have no quorum without it.
 fn set_aside(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
-    wishes.pod?;
-    Some(match (disk.rejoin, known.others_have_quorum) {
-        (reason, _) if disk.is_setting_aside => StartStep::SetAside(reason),
-        (None, _) => return None,
-        (Some(Rejoin::Damaged), None) => StartStep::AskForQuorum,
-        (Some(Rejoin::Damaged), Some(false)) => StartStep::KeepDamaged,
-        (reason, _) => StartStep::SetAside(reason),
+    let is_pod = wishes.pod.is_some();
+    if !is_pod {
+        return None;
+    }
+    if disk.is_setting_aside {
+        return Some(StartStep::SetAside(disk.rejoin));
+    }
+    let reason = disk.rejoin?;
+    Some(match (reason, known.others_have_quorum) {
+        (Rejoin::Damaged, None) => StartStep::AskForQuorum,
+        (Rejoin::Damaged, Some(false)) => StartStep::KeepDamaged,
+        _ => StartStep::SetAside(Some(reason)),
     })
 }
 
-/// After this rule the directory has a member's data, or none.
+/// Cleans up, migrates or refuses the data. Later rules see only `Data::Member` or `Data::None`.
 fn make_readable(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     match disk.data {
         Data::Unusable => Some(StartStep::Refuse(Refusal::Unusable)),
         Data::Unfinished => Some(StartStep::DiscardUnfinished),
-        // If the marker stayed and `IDENTITY` were lost later, the data would count as unfinished.
+        // If `CREATING` stayed and `IDENTITY` were lost later, the data would count as unfinished.
         Data::Old | Data::Member if disk.is_creating => Some(StartStep::FinishCreation),
         Data::Old => Some(StartStep::Migrate),
         Data::None | Data::Member => None,
     }
 }
 
-/// The guard is only created beside data, because release c39ef61 refuses an empty directory with
-/// an unknown file.
+/// Creates the file that keeps etcd from starting on this directory. The file is created only once
+/// there is data, because release c39ef61 refuses an empty directory with an unknown file.
 fn guard(Facts { disk, known, .. }: &Facts) -> Option<StartStep> {
     let is_due = disk.data == Data::Member && !disk.has_guard;
     (is_due && !known.has_tried_guard).then_some(StartStep::Guard)
 }
 
+/// Discards an interrupted restore if the settings will repeat it, and otherwise refuses to start.
 fn unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
     let restores = wishes.follows || wishes.pod.is_some_and(|it| it.restores || it.promotes);
     let step = if restores {
@@ -78,8 +91,9 @@ fn unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
     (disk.is_restoring && disk.data != Data::Member).then_some(step)
 }
 
-/// A recovery is meant for the data that a start finds. It must not apply to the cluster that this
-/// start creates or joins, neither now nor at a later start.
+/// Refuses or uses up a request for a forced recovery if there is no data to recover. A request is
+/// meant for the data that a start finds. It must not apply to the cluster that this start creates
+/// or joins, neither now nor at a later start.
 fn nothing_to_force(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
     if disk.has_served() {
         None
@@ -92,13 +106,14 @@ fn nothing_to_force(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
     }
 }
 
-/// Restored data waits until no other member can have data. Otherwise several restored directories
-/// would become several clusters behind one list of endpoints.
+/// Turns restored data into a new cluster, but only once no other member can have data. Otherwise
+/// several restored directories would become several clusters behind one list of endpoints.
 fn restored(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if disk.data != Data::Member || !disk.is_restored {
         return None;
     }
-    // Not compared with `forced`, which an earlier rule has already raised.
+    // Any request for a forced recovery overrides this refusal. The request is not compared with
+    // `disk.forced`, because `nothing_to_force` has already recorded it there.
     if disk.omits_peers && wishes.force == 0 {
         return Some(StartStep::Refuse(Refusal::OmitsPeers));
     }
@@ -122,13 +137,16 @@ fn restored(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     Some(wait.map_or(StartStep::NameMembers, StartStep::Wait))
 }
 
-/// A forced recovery makes the directory the only member with its id.
+/// Refuses to start if another process has run with this member's id. A forced recovery is allowed,
+/// because it makes this directory the only member.
 fn duplicate(facts: &Facts) -> Option<StartStep> {
     let is_allowed = facts.is_forcing() || facts.known.has_forced;
     (facts.disk.is_duplicate && !is_allowed).then_some(StartStep::Refuse(Refusal::Duplicate))
 }
 
-/// Does not apply once the member has data, or may create it.
+/// Lets a pod with data check once that no other pod leads a different cluster, and lets a member
+/// without data obtain some. Creating a new cluster is the last step of a start, so it is left
+/// until no rule applies.
 fn find_cluster(facts: &Facts) -> Option<StartStep> {
     if facts.disk.data == Data::Member {
         let is_due = facts.wishes.pod.is_some() && !facts.known.has_checked_cluster;
@@ -140,6 +158,7 @@ fn find_cluster(facts: &Facts) -> Option<StartStep> {
     }
 }
 
+/// The next step of a member that has no data.
 fn without_data(facts: &Facts) -> StartStep {
     let step = match facts.wishes.pod {
         Some(_) if to_promote(facts) == ToPromote::Aside => StartStep::Promote,
@@ -155,6 +174,7 @@ fn without_data(facts: &Facts) -> StartStep {
     }
 }
 
+/// The next step of a member that has no data and no other members to ask.
 fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
     if disk.has_etcd_data {
         StartStep::Refuse(Refusal::BesideEtcd)
@@ -167,6 +187,7 @@ fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
     }
 }
 
+/// The next step of a member without data that joins, or bootstraps with, the listed members.
 fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
     let Some(Listed { own, members }) = &known.listed else { return StartStep::AskListed };
     let has_cluster =
@@ -176,6 +197,8 @@ fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
         bootstrap::BootstrapStep::Join => StartStep::Join(Vec::new()),
         _ if !has_cluster && disk.has_etcd_data => StartStep::Wait(Wait::BesideEtcd),
         _ if !has_cluster && wishes.only_joins => StartStep::Wait(Wait::OnlyJoins),
+        // A new standby is not bootstrapped: its first member copies the source, and the others
+        // wait to join that member.
         _ if !has_cluster && wishes.follows && *own == 0 && wishes.pod.is_none() => StartStep::Copy,
         _ if !has_cluster && wishes.follows => StartStep::Wait(Wait::Copy),
         bootstrap::BootstrapStep::Agree(list) => StartStep::Agree(list),
@@ -183,11 +206,14 @@ fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
     }
 }
 
+/// The next step of a pod that has no data.
 fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
     use siblings::DiscoveryStep as Next;
     let Some((replicas, others)) = &facts.known.siblings else { return StartStep::AskSiblings };
     let restores = pod.restores || facts.wishes.follows;
     let next = if restores { siblings::next_to_restore } else { siblings::next };
+    // A pod records durably that a cluster exists before it joins, and then never creates a new
+    // one.
     match next(pod.ordinal, &facts.disk.agreed, replicas, others) {
         Next::Bootstrap(_) | Next::Resume | Next::Restore if facts.disk.is_joining => {
             StartStep::Wait(Wait::KnownCluster)
@@ -209,9 +235,10 @@ fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
     }
 }
 
+/// Fetches a snapshot from another member if the data differs from the majority's or is damaged.
 fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
     let Facts { disk, known, .. } = facts;
-    // The last survivor has no other member to ask.
+    // In a forced recovery, there is no other member to fetch a snapshot from.
     if disk.data != Data::Member || disk.has_snapshot || facts.is_forcing() || known.has_forced {
         None
     } else if disk.differs {
@@ -221,7 +248,8 @@ fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
     }
 }
 
-/// This precedes a forced recovery, because the snapshot has the members that the recovery removes.
+/// Installs a received snapshot. This precedes a forced recovery, because the snapshot would bring
+/// back the members that the recovery removes.
 fn install(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     (disk.data == Data::Member && disk.has_snapshot).then_some(StartStep::Install)
 }
@@ -230,12 +258,14 @@ fn force(facts: &Facts) -> Option<StartStep> {
     (facts.is_forcing() && !facts.known.has_forced).then_some(StartStep::Force)
 }
 
-/// This follows a forced recovery, because without it the markers still apply.
+/// Deletes the markers of different, damaged or duplicate data. This follows a forced recovery,
+/// because the markers still apply until the recovery is complete.
 fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     (disk.differs || disk.is_damaged || disk.is_duplicate).then_some(StartStep::ClearMarkers)
 }
 
-/// This follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
+/// Records a request for a forced recovery as used, or drops a request that was not acted on. This
+/// follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
 /// later start repeats it.
 fn record(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if wishes.force > disk.forced {
@@ -249,13 +279,15 @@ fn record(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     }
 }
 
-/// This rule is the last, so that data which differs or is incomplete is never promoted. The new
-/// cluster has another id, so the setting works once.
+/// Begins the promotion of a standby. This rule is the last, so that data that differs or is
+/// incomplete is never promoted. The setting names the standby's cluster id and the new cluster
+/// gets another id, so the setting takes effect only once.
 fn begin_promotion(facts: &Facts) -> Option<StartStep> {
     let is_due = facts.disk.has_served() && to_promote(facts) == ToPromote::InUse;
     is_due.then_some(StartStep::BeginPromotion)
 }
 
+/// Where the data to promote is. Only pod 0 promotes, and only if its settings ask for that.
 fn to_promote(Facts { disk, wishes, .. }: &Facts) -> ToPromote {
     let promotes = matches!(wishes.pod, Some(Pod { ordinal: 0, promotes: true, .. }));
     if promotes { disk.to_promote } else { ToPromote::Nowhere }

@@ -1,4 +1,8 @@
-//! The steps of a start. Their texts are what `validate --explain` prints.
+//! The steps that a member can take while it starts. The `Display` implementation at the end of
+//! this file says what each step does and why; `validate --explain` prints those texts.
+//!
+//! Names in capitals are marker files in the data directory. An *incarnation* is a random number
+//! that identifies a data directory.
 
 use std::fmt;
 
@@ -16,17 +20,20 @@ pub enum StartStep {
     Guard,
     Listen,
     DiscardRestore,
-    /// Writes `FORCED`, after a recovery or instead of one.
+    /// Writes the number of the requested forced recovery to `FORCED`, so that the request is not
+    /// used again. This also happens if there was no data to recover.
     RecordForce,
-    /// `RECOVER` becomes `RECOVERED`.
+    /// Renames `RECOVER`, a pod's request for a forced recovery, to `RECOVERED`.
     RecordRecovery,
     DropRequest,
     AskSiblings,
     AskListed,
     NameMembers,
+    /// Durably agrees to bootstrap a cluster with these incarnations.
     Agree(Vec<u64>),
     MarkJoining,
-    /// Joins at the pods with these ordinals; without any, at the listed members that have data.
+    /// Joins through the pods with these ordinals. If the list is empty, joins through the listed
+    /// members that have data.
     Join(Vec<u32>),
     Restore,
     /// Makes the first copy of a standby.
@@ -42,20 +49,23 @@ pub enum StartStep {
     Install,
     Force,
     ClearMarkers,
-    /// Pauses, and forgets the answers.
+    /// Pauses, and discards the other members' responses so that they are asked again.
     Wait(Wait),
     Refuse(Refusal),
-    /// The last step: creates the cluster of these incarnations. Without any, this member is alone.
+    /// A final step: creates the cluster of these incarnations. If the list is empty, this member
+    /// is the only one.
     Create(Vec<u64>),
-    /// The last step.
+    /// A final step: opens the existing data.
     Open,
 }
 
+/// Why a starting member waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wait {
     Bootstrap(Reason),
-    /// The restore of etcd's data may still run on another member.
+    /// The directory contains data of etcd, and another member may still be restoring its copy.
     BesideEtcd,
+    /// No cluster exists yet, and the settings do not allow creating one.
     OnlyJoins,
     /// No pod of the cluster that this pod was joining responds.
     KnownCluster,
@@ -63,6 +73,7 @@ pub enum Wait {
     WithData(Vec<u32>),
     /// These siblings may have data.
     Silent(Vec<u32>),
+    /// The StatefulSet's number of replicas is not known, for this reason.
     Replicas(String),
     /// Pods with lower ordinals bootstrap.
     Cluster,
@@ -75,13 +86,20 @@ pub enum Wait {
 /// Why core exits. It has changed no data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
+    /// The identity of the data is missing, damaged or of an unknown format.
     Unusable,
     UnfinishedRestore,
+    /// A forced recovery is requested, but the directory is empty.
     ForceWithoutData,
+    /// Another process has run with this member's id.
     Duplicate,
+    /// A new cluster would be created beside data of etcd.
     BesideEtcd,
+    /// A new cluster would be created beside a complete snapshot.
     BesideSnapshot,
+    /// The data was restored from an etcd member, and the settings list too few of its peers.
     OmitsPeers,
+    /// The directory is empty, and the settings do not allow creating a cluster.
     OnlyJoins,
 }
 

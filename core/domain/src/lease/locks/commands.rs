@@ -1,5 +1,8 @@
 //! The keys of a lock or an election, and the transactions that change them. The keys are those of
 //! the package `concurrency` of etcd's Go client, so that its users wait in the same queue.
+//!
+//! Each contender has a key in a queue that is ordered by create revision, and the oldest key holds
+//! the lock or leads. A [`Place`] is a key together with its create revision.
 
 use bytes::Bytes;
 
@@ -18,26 +21,39 @@ pub fn key(name: &[u8], lease: i64) -> Bytes {
     [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
 
-/// Puts the key at the end of the queue. Fails, and reads the key, if it has a place already.
+/// Builds a transaction that creates the key, and thus adds it to the end of the queue. If the key
+/// already exists, the failure branch reads it instead.
 pub fn enter(key: &Bytes, value: Bytes, lease: i64) -> Txn {
+    // A key that does not exist has the create revision 0.
+    let absent = Place { create: 0, key: key.clone() };
     let read = Operation::Range(Range::of(KeyRange::single(key.clone())));
-    Txn { failure: vec![read], ..proclaim(&Place { create: 0, key: key.clone() }, value, lease) }
+    when(&absent, put(key.clone(), value, lease), vec![read])
 }
 
-/// Gives the key a value, if it still has this place.
+/// Builds a transaction that sets the key's value, if the key still has this place.
 pub fn proclaim(place: &Place, value: Bytes, lease: i64) -> Txn {
-    let key = place.key.clone();
-    let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
-    when(place, Operation::Put(put), Vec::new())
+    when(place, put(place.key.clone(), value, lease), Vec::new())
 }
 
-/// Deletes the key, if it still has this place.
+fn put(key: Bytes, value: Bytes, lease: i64) -> Operation {
+    Operation::Put(Put {
+        key,
+        value,
+        lease,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    })
+}
+
+/// Builds a transaction that deletes the key, if the key still has this place.
 pub fn resign(place: &Place) -> Txn {
     when(place, Operation::DeleteRange(delete(place.key.clone())), Vec::new())
 }
 
-/// Deletes the key, if it still has this place and one of `ahead` exists. No call can have been
-/// told that such a key holds the lock.
+/// Builds a transaction that deletes the key only if it is still waiting: it has this place, and
+/// one of the older places in `ahead` still exists. The key has then never been first, so no caller
+/// can have been told that it holds the lock.
 pub fn withdraw(place: &Place, ahead: &[Place]) -> Txn {
     // Each place ahead wraps the transaction so far, which becomes its failure branch.
     let mut txn = Txn { compare: Vec::new(), success: Vec::new(), failure: Vec::new() };
@@ -51,6 +67,8 @@ pub fn delete(key: Bytes) -> DeleteRange {
     DeleteRange { range: KeyRange::single(key), prev_kv: false }
 }
 
+/// Builds a transaction that runs `then` if the key has the create revision of `place`, and
+/// `failure` otherwise.
 fn when(place: &Place, then: Operation, failure: Vec<Operation>) -> Txn {
     let range = KeyRange::single(place.key.clone());
     let operand = Operand::Create(place.create);

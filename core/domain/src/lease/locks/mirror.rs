@@ -1,5 +1,9 @@
-//! A copy of one name's queue: read from the store once, then kept current from events. So neither
-//! a new waiter nor a hand-over reads the whole queue.
+//! An in-memory copy of the queue of one lock or election. It is read from the store once and then
+//! kept current from events, so neither a new waiter nor a release reads the whole queue.
+//!
+//! The queue contains the keys below the lock's name, ordered by create revision. A *place* is a
+//! key with its create revision. The first place holds the lock or *leads* the election, and an
+//! *observer* is a client that watches the leader's value. `bytes_max` limits the queue's memory.
 
 use std::collections::VecDeque;
 
@@ -9,7 +13,8 @@ use super::queue::{Place, Queue};
 use crate::kv::key::detached;
 use crate::{Event, KeyValue, Version};
 
-/// Memory for the changes that come while the store is read. With more, it is read again.
+/// The memory for changes that arrive while the store is being read. If they exceed it, they are
+/// dropped, and the store may have to be read again.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 /// Memory for the leader's newest versions. An observer that is further behind skips versions.
 const RECENT_BYTES_MAX: usize = 8 << 10;
@@ -40,7 +45,7 @@ enum State {
     Current,
 }
 
-/// What happens while the store is read.
+/// The changes that arrive while the store is being read.
 #[derive(Debug, Default)]
 struct Backlog {
     changes: Vec<Change>,
@@ -81,8 +86,10 @@ impl Mirror {
         &self.queue
     }
 
-    /// What an observer lacks that knows the revision `seen`. Versions up to `floor` were over
-    /// before it began, or are the present one.
+    /// Returns the next message for an observer that has seen everything up to the revision `seen`,
+    /// or `None` if it is up to date. `floor` is the revision at which the observer began. Versions
+    /// up to `floor` are not replayed, because each is either obsolete or is reported as
+    /// [`News::Leads`].
     pub fn news(&self, seen: i64, floor: i64) -> Option<News> {
         let is_new = |kv: &&KeyValue| kv.version.modified.main > seen.max(floor);
         if let Some(kv) = self.recent.iter().find(is_new) {
@@ -91,13 +98,13 @@ impl Mirror {
         if self.changed_at > seen { self.queue.first().cloned().map(News::Leads) } else { None }
     }
 
-    /// Must be called before the store is read: the changes from then on are kept.
+    /// Resets the mirror, and starts to collect changes. Call this before reading the store.
     pub fn begin_load(&mut self) {
         *self = Self { state: State::Loading(Backlog::default()), ..Self::default() };
     }
 
-    /// Takes the queue as the store had it at `revision`. The mirror is current after that, unless
-    /// it has missed a later change.
+    /// Installs `queue`, which was read from the store at `revision`, and applies the changes that
+    /// were collected meanwhile. The mirror is then current, unless it has missed a later change.
     pub fn finish_load(&mut self, queue: Queue, revision: i64, bytes_max: usize) {
         let State::Loading(backlog) = std::mem::take(self).state else { return };
         if backlog.gap > revision {
@@ -110,7 +117,7 @@ impl Mirror {
         self.changed_at = revision;
         self.queue.trim(bytes_max);
         for Change { at, key, create } in backlog.changes {
-            self.change(at, &key, create, bytes_max);
+            self.apply_change(at, &key, create, bytes_max);
         }
         if self.queue.is_exhausted() {
             self.invalidate();
@@ -121,7 +128,8 @@ impl Mirror {
         *self = Self::default();
     }
 
-    /// Events up to `revision` were dropped.
+    /// Records that events up to `revision` were dropped. If the mirror needed any of them, it must
+    /// be loaded again.
     pub fn gap(&mut self, revision: i64) {
         match &mut self.state {
             State::Loading(backlog) => backlog.gap = backlog.gap.max(revision),
@@ -130,8 +138,8 @@ impl Mirror {
         }
     }
 
-    /// Follows an event of a key below the name. Returns whether the first place or its version has
-    /// changed. The mirror must not be asked before it has all events of the revision.
+    /// Applies an event for a key of this queue. Returns whether the first place or its version has
+    /// changed. The mirror must not be queried until all events of the revision have been applied.
     pub fn follow(&mut self, event: &Event, is_observed: bool, bytes_max: usize) -> bool {
         let at = event.at.main;
         let key = &event.key;
@@ -144,7 +152,7 @@ impl Mirror {
             }
             State::Current => {}
         }
-        let has_changed = self.change(at, key, create, bytes_max);
+        let has_changed = self.apply_change(at, key, create, bytes_max);
         if self.queue.is_exhausted() {
             self.invalidate();
         } else if has_changed
@@ -156,7 +164,9 @@ impl Mirror {
         has_changed
     }
 
-    fn change(&mut self, at: i64, key: &[u8], create: Option<i64>, bytes_max: usize) -> bool {
+    /// Inserts the key, or removes it if `create` is `None`. Returns whether the key was or is the
+    /// first.
+    fn apply_change(&mut self, at: i64, key: &[u8], create: Option<i64>, bytes_max: usize) -> bool {
         if at <= self.read_at {
             return false;
         }
@@ -176,9 +186,11 @@ impl Mirror {
         was_first || is_first
     }
 
+    /// Keeps a version of the leading key for observers.
     fn remember(&mut self, key: &Bytes, version: &Version) {
         let bytes = |kv: &KeyValue| kv.key.len() + kv.version.whole_len() + OVERHEAD_BYTES;
-        // Of the keys that one transaction creates only the smallest has ever led.
+        // If one transaction creates several keys, only the smallest ever leads. A version that was
+        // kept for the same revision is therefore replaced.
         let is_of_this_revision = |kv: &mut KeyValue| kv.version.modified.main == self.changed_at;
         if let Some(passed) = self.recent.pop_back_if(is_of_this_revision) {
             self.recent_bytes -= bytes(&passed);
@@ -187,6 +199,8 @@ impl Mirror {
         let is_whole = kv.as_row().is_whole();
         self.recent_bytes += bytes(&kv);
         self.recent.push_back(kv);
+        // A version whose large value is stored separately cannot be sent from memory. All versions
+        // are then dropped, so that observers read the leader from the store.
         while (self.recent_bytes > RECENT_BYTES_MAX || !is_whole)
             && let Some(oldest) = self.recent.pop_front()
         {

@@ -1,8 +1,8 @@
 //! The rules of locks and elections (docs/design/requests.md#locks-and-elections).
 //!
-//! Every key below `name/` is in the queue of that name, and the oldest one holds the lock or
-//! leads. `queue.rs` has that order, `mirror.rs` keeps it current from events, and `commands.rs`
-//! has the keys and the transactions that change a queue.
+//! Every key below `name/` is in the queue of that name, and the oldest key holds the lock or
+//! leads. `queue.rs` maintains that order, `mirror.rs` keeps a queue current from events, and
+//! `commands.rs` builds the keys and the transactions that change a queue.
 
 pub mod commands;
 mod mirror;

@@ -1,4 +1,6 @@
-//! The keys of one name, oldest first, in bounded memory.
+//! The keys that hold or wait for one lock or election, oldest first, in bounded memory. The first
+//! key holds the lock. If memory runs out, the newest keys are dropped from memory, but remain in
+//! the store.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -22,6 +24,7 @@ pub struct Place {
 #[derive(Debug, Default)]
 pub struct Queue {
     places: BTreeSet<Place>,
+    /// The create revision of each key in `places`.
     creates: HashMap<Bytes, i64>,
     /// Keys after the last place were dropped for lack of memory.
     is_cut: bool,
@@ -29,10 +32,12 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Adds a key unless it is there, then drops the newest keys until `bytes_max` hold the rest.
+    /// Adds a key unless it is already present, then drops the newest keys until the rest fit in
+    /// `bytes_max`.
     pub fn insert(&mut self, key: &[u8], create: i64, bytes_max: usize) {
         let is_later = |last: &Place| (last.create, last.key.as_ref()) < (create, key);
-        // A dropped key may be older than this one.
+        // Once keys were dropped, a key that sorts after the last place is not added, because a
+        // dropped key may be ahead of it.
         let is_beyond_cut = self.is_cut && self.places.last().is_none_or(is_later);
         if is_beyond_cut || self.creates.contains_key(key) {
             return;
@@ -44,7 +49,7 @@ impl Queue {
         self.trim(bytes_max);
     }
 
-    /// Drops the newest keys until `bytes_max` hold the rest.
+    /// Drops the newest keys until the rest fit in `bytes_max`.
     pub fn trim(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max
             && let Some(last) = self.places.last().cloned()
@@ -68,8 +73,8 @@ impl Queue {
         self.places.first()
     }
 
-    /// The first place and the last one before `place`. While one of them exists, `place` is not
-    /// the first.
+    /// Returns up to two places that are ahead of `place`: the first in the queue, and the one
+    /// directly before `place`. While either exists, `place` is not the first.
     pub fn ahead_of(&self, place: &Place) -> Vec<Place> {
         let mut ahead = self.places.range(..place);
         [ahead.next(), ahead.next_back()].into_iter().flatten().cloned().collect()

@@ -14,7 +14,7 @@ use super::notes::Notes;
 use super::{checks, fence, settle};
 use crate::server::standby::leases::Leases;
 use crate::server::standby::session::{Failure, Session, within};
-use crate::source::{Described, Unchanged, standing};
+use crate::source::{Described, FailedChange, standing};
 
 /// The deadline of the call that asks. An attempt is undone only well after it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -93,7 +93,7 @@ async fn ask<'w>(
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
             (outcome, Some(Heard { session, description, response: Some(response) }))
         }
-        Err(Unchanged { outcome, error }) => {
+        Err(FailedChange { outcome, error }) => {
             notes.fail(&error.to_string());
             (outcome, None)
         }
@@ -101,7 +101,7 @@ async fn ask<'w>(
 }
 
 fn claim(session: &Session<'_>, source: &Description, successor: Successor) -> Claim {
-    let users = session.context.replica.status.auth().brief();
+    let users = session.context.replica.status.auth().version();
     Claim { successor, source_hand_overs: source.hand_overs, revision: session.revision(), users }
 }
 

@@ -1,8 +1,9 @@
 //! Refusals that every member agrees on.
 
-/// A refusal: the outcome of a command, the same on every member. Never a fault.
+/// The reason why a command was refused. It is a normal outcome, which is the same on every member.
+/// Unlike a fault, it does not stop the member.
 ///
-/// The texts that clients see are in `rpc/status.rs`.
+/// Clients do not see these texts, but the gRPC statuses to which core maps the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("revision {asked} is compacted: the oldest readable one is {compacted}")]
@@ -37,7 +38,8 @@ pub enum Rejection {
     Standby,
     #[error("users cannot be changed until the take-over has finished")]
     Settling,
-    /// The command of a standby's leader is repeated or late, or following has stopped.
+    /// A command with which a standby's leader copies or takes over from its source is a duplicate
+    /// or is outdated, or the standby has stopped following.
     #[error("the change of the source does not follow the state of this cluster")]
     OutOfOrder,
     #[error(transparent)]
@@ -47,7 +49,7 @@ pub enum Rejection {
 /// Why a caller may not make a request, or why users and roles cannot change as asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum AuthError {
-    /// Also the answer to a call without an identity.
+    /// This is also returned for a call without an identity.
     #[error("user name is empty")]
     UserEmpty,
     #[error("invalid auth token")]

@@ -1,13 +1,18 @@
-//! When an announced voter gets its id although nothing can be committed before it votes.
+//! Decides whether a newly added voter may start while the cluster has no leader.
 //!
-//! No entry can then bind the id to one data directory. So the id may have been given before, to a
-//! directory that has acknowledged entries and is lost. That does no harm if the number of voters
-//! is even: any two majorities then share two voters, and one of them remembers. With an odd number
-//! it could lose a write, and the directory waits for a leader.
+//! A *vacancy* is a voter that is in the member list, but has never started. Normally a committed
+//! entry binds its id to one data directory. If the cluster has no quorum without that voter, no
+//! such entry can be committed. The id may then already have been given to another directory, which
+//! has acknowledged entries and was lost.
 //!
-//! The list of voters must be the newest one. So the member that gives the id away has no entry in
-//! its log that could change the list, and its log is at least as new as those of half of the
-//! voters, as in an election. Every majority includes one of them.
+//! That does no harm if the number of voters is even: any two majorities share two voters, and at
+//! least one of the two still has its log. With an odd number, a write could be lost, so the new
+//! member waits for a leader.
+//!
+//! This argument requires the newest list of voters. The member that gives the id away must
+//! therefore have no unapplied entry that could change the list. As in an election, its log must
+//! also be at least as new as the logs of half of the voters, because every majority includes one
+//! of them.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +27,16 @@ pub struct Vacancy {
     pub id: u64,
     /// All voters, ascending.
     pub voters: Vec<u64>,
-    /// Of the member that has found the vacancy.
+    /// The end of the log of the member that has found the vacancy.
     pub log_end: LogEnd,
 }
 
-/// Term and index of the newest entry of a log.
+/// The (term, index) of the newest entry of a log. The order of tuples is Raft's comparison of
+/// logs: the greater one is more up to date.
 pub type LogEnd = (u64, u64);
 
 impl Vacancy {
-    /// The vacancy of a list of members, which is sorted by id.
+    /// Finds the vacancy among `members`, which must be sorted by id.
     pub fn of<'m>(
         members: impl Iterator<Item = &'m Member> + Clone,
         log_end: LogEnd,
@@ -47,7 +53,8 @@ impl Vacancy {
     pub fn is_contested_by(&self, command: &Command) -> bool {
         match command {
             Command::PublishMember { id, .. } => *id == self.id,
-            // Without the vacant voter, it does not matter what that one has forgotten.
+            // Removing the vacant voter itself is harmless: any entries that it has lost then no
+            // longer matter.
             Command::ChangeMember(MemberChange::Remove { id }) => {
                 *id != self.id && self.voters.contains(id)
             }
@@ -57,13 +64,14 @@ impl Vacancy {
         }
     }
 
-    /// Whether the applicant asks for this vacancy.
+    /// Whether the applicant, a member that asks to join, is the vacant voter.
     pub fn is_for(&self, applicant: &Applicant, members: &[Member]) -> bool {
         applicant.announced(members).is_some_and(|member| member.id == self.id)
     }
 
-    /// Whether the vacancy may be filled. `log_ends` has what members have answered since the
-    /// applicant has asked.
+    /// Whether the vacancy may be filled: half of the voters have a log that is not newer than this
+    /// member's. `log_ends` contains, by member id, what the members have reported since the
+    /// applicant asked to join.
     pub fn is_confirmed(&self, log_ends: &BTreeMap<u64, LogEnd>) -> bool {
         let confirms =
             |id: &&u64| **id != self.id && log_ends.get(id).is_some_and(|end| *end <= self.log_end);

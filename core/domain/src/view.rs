@@ -1,4 +1,7 @@
-//! What the rules may read.
+//! The traits through which commands read the store, and an overlay that adds pending writes.
+//!
+//! A key's *live* version is its current one. A large value is stored *apart* from its row, and is
+//! read only on request.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -31,8 +34,8 @@ impl At {
 /// How much of each row to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Without large values, which are stored apart from their rows: enough for a caller that needs
-    /// keys and numbers.
+    /// Omits large values, which are stored apart. This is enough to read keys, revisions and
+    /// leases.
     Heads,
     Whole,
 }
@@ -60,22 +63,23 @@ pub type Visit<'v> = &'v mut dyn FnMut(RowRef<'_>) -> ControlFlow<()>;
 /// The newest state, as the rules see it. RocksDB and the simulator's memory implement it through
 /// `store/read/rows.rs`.
 pub trait View {
-    /// The live version of a key; its value may lie apart.
+    /// The live version of a key, without its value if that is stored apart.
     fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault>;
 
-    /// The same version with its value.
+    /// Completes a version with its value, if that is stored apart.
     fn whole(&self, version: Version) -> Result<Version, Fault>;
 
     /// Visits the keys of a range in ascending order.
     fn scan(&self, range: &KeyRange, detail: Detail, visit: Visit<'_>) -> Result<(), Fault>;
 
-    /// Keys attached to a lease, ascending, from `from` on and at most `most`, and whether more
-    /// follow. Pending writes are not seen, so the command must have a write of its own
-    /// (`Command::needs_own_write`).
+    /// Returns up to `most` keys of a lease in ascending order, starting at `from`, and whether
+    /// more follow. Pending writes are not visible, so a command that calls this must not share its
+    /// write batch with other commands (`Command::needs_own_write`).
     fn lease_keys(&self, lease: i64, from: &[u8], most: usize)
     -> Result<(Vec<Bytes>, bool), Fault>;
 
-    /// The superseded rows up to `revision`, compacted ones included.
+    /// The totals of the versions that were replaced or deleted up to `revision`, including
+    /// compacted ones.
     fn dead_until(&self, revision: i64) -> Result<DeadTotals, Fault>;
 }
 
@@ -95,14 +99,16 @@ pub trait Timeline {
     fn count(&self, range: &KeyRange, at: At) -> Result<i64, Fault>;
 }
 
-/// Pending writes over a view: a later command of a batch sees what an earlier one did.
+/// Pending writes on top of a view, so that a command sees the effects of earlier commands in its
+/// batch.
 ///
-/// Only live versions and [`Self::first_lease_key`] are covered. Other reads of a lease's keys, and
-/// those of the event log, go to the base. So `replica/step/apply.rs` writes a batch before it
-/// decides a command that needs them.
+/// Only reads of live versions and [`Self::first_lease_key`] see pending writes. Other reads of a
+/// lease's keys, and reads of the event log, go directly to the base. `replica/step/apply.rs`
+/// therefore writes the batch before it applies a command that needs such a read.
 pub struct Overlay<'v, V> {
     base: &'v V,
     spill: Option<&'v dyn Spill>,
+    /// The pending version of each written key, or `None` if the key was deleted.
     live: BTreeMap<Bytes, Option<Version>>,
     /// Values that lie apart from versions in `live`.
     values: BTreeMap<Revision, Bytes>,
@@ -133,7 +139,8 @@ impl<'v, V: View> Overlay<'v, V> {
         }
     }
 
-    /// For a command with a write of its own: `spill` takes parts of a change that is large.
+    /// Lets a large change be written early, in parts, through `spill`. The command must be alone
+    /// in its batch.
     pub fn with_spill(self, spill: &'v dyn Spill) -> Self {
         Self { spill: Some(spill), ..self }
     }
@@ -164,7 +171,8 @@ impl<'v, V: View> Overlay<'v, V> {
                 self.live.insert(key.clone(), None);
             }
             Mutation::RemoveLiveRange { first, last } => self.remove(first, last),
-            // A command that may spill has no command after it in its batch.
+            // Attachments are tracked only for later commands. A command that may spill is the last
+            // in its batch, so they are not needed then.
             Mutation::Attach { lease, key } | Mutation::Detach { lease, key }
                 if self.spill.is_none() =>
             {
@@ -196,6 +204,8 @@ impl<'v, V: View> Overlay<'v, V> {
     /// The first key of a lease from `from` on, with the pending writes.
     pub fn first_lease_key(&self, lease: i64, from: &[u8]) -> Result<Option<Bytes>, Fault> {
         let mut from = Bytes::copy_from_slice(from);
+        // The result is the smaller of two candidates: the first key with a pending attachment, and
+        // the first stored key whose attachment has no pending change.
         let changes = self.attached.range((lease, from.clone())..);
         let mut changes = changes.take_while(|((id, _), _)| *id == lease);
         let pending = changes.find(|(_, is_attached)| **is_attached).map(|((_, key), _)| key);
@@ -225,7 +235,7 @@ impl<'v, V: View> Overlay<'v, V> {
         from.map_while(|(key, version)| range.contains(key).then_some((key, version.as_ref())))
     }
 
-    /// A pending version: with its value if `detail` asks for it.
+    /// Returns a pending version, completed with its pending value if `detail` is `Whole`.
     fn detailed(&self, version: &Version, detail: Detail) -> Version {
         if detail == Detail::Whole
             && let Some(value) = self.values.get(&version.modified)
@@ -262,6 +272,7 @@ impl<V: View> View for Overlay<'_, V> {
             }
             None => ControlFlow::Continue(()),
         };
+        // Merge the two sorted sequences. A pending write overrides the stored row of the same key.
         let mut pending = self.pending(range).peekable();
         let mut stopped = false;
         self.base.scan(range, detail, &mut |row| {

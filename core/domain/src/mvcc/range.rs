@@ -1,4 +1,6 @@
 //! Range: which rows a read returns, in which order, and how many there are in all.
+//!
+//! A large value is stored apart from its row. A scan with [`Detail::Heads`] does not read it.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -15,7 +17,7 @@ use crate::{At, Fault, KeyValue, Order, RowRef, Timeline, Version};
 /// Memory for the rows that are sorted for one response. A range that needs more is refused.
 pub const SORTED_BYTES_MAX: usize = 64 << 20;
 
-/// What the response to a range has beside its rows.
+/// The fields of a range response other than its rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Summary {
     /// Rows were left out because of the limit.
@@ -24,18 +26,19 @@ pub struct Summary {
     pub count: i64,
 }
 
-/// Whether the rows come out of the store in the order of the response.
+/// Whether the response is ordered by key, so that the rows need no sorting.
 pub fn is_by_key(query: &Range) -> bool {
     query.sort.is_none_or(|sort| sort.target == SortTarget::Key)
 }
 
-/// The order of keys in a response that comes by key.
+/// The direction of the scan for a response that is ordered by key.
 pub fn order(query: &Range) -> Order {
     let is_descending = query.sort.is_some_and(|sort| sort.descending);
     if is_descending { Order::Descending } else { Order::Ascending }
 }
 
-/// The `count` of a response. `all` is the number of matching rows if the whole range was read.
+/// The `count` of a response. If the whole range was read, `all` is the number of rows that passed
+/// the filters, which may save a second scan.
 pub fn count(view: &impl Timeline, query: &Range, at: At, all: Option<i64>) -> Result<i64, Fault> {
     match all {
         // etcd serves keys-only reads from its index, and counts 0 when no row is left.
@@ -45,8 +48,8 @@ pub fn count(view: &impl Timeline, query: &Range, at: At, all: Option<i64>) -> R
     }
 }
 
-/// Reads the rows of a query in the order of their keys, up to its limit or until `take` breaks.
-/// Returns whether there are more.
+/// Passes the rows of a query to `take` in key order, until the limit is reached or `take` breaks.
+/// Returns whether more rows follow.
 pub fn read_page(
     view: &impl Timeline,
     query: &Range,
@@ -60,7 +63,7 @@ pub fn read_page(
     let mut is_full = false;
     let mut more = false;
     view.scan_at(order(query), &query.range, at, detail, &mut |row| {
-        if query.is_filtered() && !passes(query, &row.fields()) {
+        if query.is_filtered() && !passes_filters(query, &row.fields()) {
             return ControlFlow::Continue(());
         }
         if taken == limit || is_full {
@@ -74,8 +77,9 @@ pub fn read_page(
     Ok(more)
 }
 
-/// Sorts the rows of a query by something else than the key, and returns them up to its limit.
-/// Values may lie apart. `None` if the rows take more than `bytes_max`.
+/// Sorts the rows of a query by a field other than the key, and returns them up to the limit. Large
+/// values are read only if the rows are sorted by value. Returns `None` if the rows need more than
+/// `bytes_max` of memory.
 pub fn arrange(
     view: &impl Timeline,
     query: &Range,
@@ -89,11 +93,12 @@ pub fn arrange(
     let mut count = 0;
     let mut passed = 0;
     let mut bytes = 0;
-    // The heap keeps the first `limit` rows so far, and has the last of them on top.
+    // The heap contains the `limit` rows that sort first so far. Its top is the row that sorts
+    // last, which is dropped when an earlier row arrives.
     let mut first = BinaryHeap::new();
     view.scan_at(Order::Ascending, &query.range, at, detail, &mut |row| {
         count += 1;
-        if !passes(query, &row.fields()) {
+        if !passes_filters(query, &row.fields()) {
             return ControlFlow::Continue(());
         }
         passed += 1;
@@ -156,14 +161,15 @@ impl PartialEq for Sorted {
 
 impl Eq for Sorted {}
 
-fn passes(query: &Range, fields: &Fields<'_>) -> bool {
+/// Whether a row is within the query's bounds on revisions. A bound of 0 is not set.
+fn passes_filters(query: &Range, fields: &Fields<'_>) -> bool {
     (query.max_modified == 0 || fields.modified <= query.max_modified)
         && (query.min_modified == 0 || fields.modified >= query.min_modified)
         && (query.max_create == 0 || fields.create <= query.max_create)
         && (query.min_create == 0 || fields.create >= query.min_create)
 }
 
-/// The order of two rows. Equal ones are in the order of their keys.
+/// Compares two rows by the sort target. Ties are in ascending key order.
 fn compare(a: RowRef<'_>, b: RowRef<'_>, sort: Sort) -> Ordering {
     let x = a.fields();
     let y = b.fields();
@@ -178,7 +184,7 @@ fn compare(a: RowRef<'_>, b: RowRef<'_>, sort: Sort) -> Ordering {
     order.then_with(|| a.key.cmp(b.key))
 }
 
-/// The fields before the value: etcd's keys-only response has no lease either.
+/// The row without its value and its lease, which etcd's keys-only response also omits.
 fn without_value(row: RowRef<'_>) -> RowRef<'_> {
     let head_len = row.fields().head_len;
     RowRef { fields: row.fields.get(..head_len).unwrap_or_default(), ..row }
@@ -193,7 +199,7 @@ fn with_lease_only(kv: &KeyValue) -> KeyValue {
     KeyValue { key: kv.key.clone(), version }
 }
 
-/// A `KeyValue` message of a row, framed as a repeated field: `tag`, length, message.
+/// Appends a row as a `KeyValue` message in a repeated protobuf field: `tag`, length, message.
 pub fn put_framed(out: &mut BytesMut, tag: u8, row: RowRef<'_>) {
     let key_len = row.key.len();
     let len = key_value_len(row);
@@ -206,7 +212,8 @@ pub fn put_framed(out: &mut BytesMut, tag: u8, row: RowRef<'_>) {
     out.put_slice(row.fields);
 }
 
-/// Bytes that [`put_framed`] writes for the row with its value, also if that lies apart.
+/// The number of bytes that [`put_framed`] writes for the whole row. The value is counted even if
+/// it is stored apart and has not been read.
 pub fn framed_len(row: RowRef<'_>) -> usize {
     let len = key_value_len(row);
     1 + varint_len(len as u64) + len

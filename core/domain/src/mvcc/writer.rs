@@ -1,4 +1,7 @@
-//! The writes of one transaction. Each gets its position, and changes rows, totals and events.
+//! Collects the writes of one transaction as mutations of rows, totals and events for watchers.
+//!
+//! Each write has a position, which is etcd's pair of main and sub revision. A very large change is
+//! *spilled*: parts of it are written to the store early, so that it need not fit into memory.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ pub struct Writer<'o, 'v, V> {
     main: i64,
     /// The number of writes so far.
     sub: i64,
-    /// The lease whose keys are deleted because it ends. They are not detached one by one.
+    /// The lease that is being revoked, or 0. Its keys are deleted without a `Detach` for each key.
     ending_lease: i64,
     change: Change,
     first_events: FirstEvents,
@@ -32,7 +35,7 @@ struct FirstEvents {
 }
 
 impl FirstEvents {
-    /// `events` must begin with the events of the earlier calls.
+    /// Returns the first event of `key`. Between calls, `events` may only grow at its end.
     fn find<'e>(&mut self, events: &'e [Event], key: &Bytes) -> Option<&'e Event> {
         for (index, event) in events.iter().enumerate().skip(self.indexed) {
             self.by_key.entry(event.key.clone()).or_insert(index);
@@ -42,15 +45,16 @@ impl FirstEvents {
     }
 }
 
-/// What a rule has changed.
+/// The changes that a command has made.
 #[derive(Debug, Default)]
 pub struct Change {
     pub mutations: Vec<Mutation>,
     pub events: Vec<Event>,
-    /// A part was written early (spilled): the events of the change are only in the event log.
+    /// Whether a part was spilled. Watchers must then read the events from the event log.
     pub is_spilled: bool,
-    /// The keys of a spilled change. Otherwise it is empty.
+    /// The keys that a spilled change has written. It is empty for any other change.
     pub footprint: Footprint,
+    /// Counts of the operations that were performed.
     pub tally: Tally,
 }
 
@@ -92,7 +96,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         self.overlay
     }
 
-    /// The revision of the store as the transaction sees it: it moves with the first write.
+    /// The store's revision as the transaction sees it. It rises by one with the first write.
     pub fn revision(&self) -> i64 {
         if self.sub == 0 { self.main - 1 } else { self.main }
     }
@@ -112,7 +116,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         let at = self.next_position();
         let version = encode(at);
         self.move_lease(&key, old.as_ref(), Some(&version));
-        self.log(at, &key, false, old.clone());
+        self.advance_and_log(at, &key, false, old.clone());
         if old.is_none() {
             self.record(Mutation::LogBirth { at, key: key.clone(), born: true });
         }
@@ -130,7 +134,8 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     pub fn remove(&mut self, key: Bytes, old: Version) {
         self.record_end(key.clone(), old);
         if self.ending_lease != 0 && self.overlay.spill().is_some() {
-            // Nothing reads the key again, and the overlay would keep all keys of the lease.
+            // Bypass the overlay, which would otherwise keep every key of the lease in memory.
+            // Nothing reads the key again.
             self.change.mutations.push(Mutation::RemoveLive { key });
             return;
         }
@@ -142,7 +147,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     pub(super) fn record_end(&mut self, key: Bytes, old: Version) {
         let at = self.next_position();
         self.move_lease(&key, Some(&old), None);
-        self.log(at, &key, true, Some(old.clone()));
+        self.advance_and_log(at, &key, true, Some(old.clone()));
         self.record(Mutation::LogBirth { at, key: key.clone(), born: false });
         self.add_event(at, key, None, Some(old));
     }
@@ -152,18 +157,19 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         self.record(Mutation::RemoveLiveRange { first, last });
     }
 
-    /// From here on the keys of `lease` are deleted because the lease ends.
+    /// Declares that the following deletes remove the keys of `lease` because it is being revoked.
     pub(super) fn end_lease(&mut self, lease: i64) {
         self.ending_lease = lease;
     }
 
+    /// Adds a mutation to the change, and makes it visible to later reads.
     pub(super) fn record(&mut self, mutation: Mutation) {
         self.overlay.absorb(&mutation);
         self.change.mutations.push(mutation);
     }
 
-    /// Keys that a rule may handle before it calls [`Self::spill`]. No limit if parts cannot be
-    /// spilled.
+    /// The number of keys that a command may handle before it calls [`Self::spill`]. There is no
+    /// limit if the command cannot spill.
     pub(super) fn keys_per_part(&self) -> usize {
         self.overlay.spill().map_or(usize::MAX, |spill| spill.keys_per_part().max(1))
     }
@@ -190,8 +196,15 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         self.change
     }
 
-    /// Adds the write at `at` to the event log, with the version that it replaced or deleted.
-    fn log(&mut self, at: Revision, key: &Bytes, is_delete: bool, ended: Option<Version>) {
+    /// Advances to the next position, and adds the write at `at` to the event log. `ended` is the
+    /// version that the write replaced or deleted.
+    fn advance_and_log(
+        &mut self,
+        at: Revision,
+        key: &Bytes,
+        is_delete: bool,
+        ended: Option<Version>,
+    ) {
         self.sub += 1;
         if let Some(version) = &ended {
             self.totals.move_to_dead(key, version);
@@ -233,9 +246,9 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         if self.change.is_spilled {
             return;
         }
-        // An earlier write of this transaction may have written the key. No revision shows that
-        // version, so the event gets the version from before the transaction. The first event of
-        // the key has it.
+        // If this transaction has already written the key, `previous` is an intermediate version
+        // that is visible at no revision. The event then gets the version from before the
+        // transaction, which is taken from the key's first event.
         let events = &mut self.change.events;
         let previous = previous.and_then(|version| {
             if version.modified.main < at.main {

@@ -2,26 +2,36 @@
 //!
 //! Kubernetes enlarges an object before it deletes it, and a renewal may enlarge a Lease. Without
 //! an allowance, a full tenant could not clean up, and would lose its controllers.
+//!
+//! The *ceiling* is the size up to which the existing keys of a prefix may grow. It is normally the
+//! limit plus the allowance. A prefix can also exceed its limit without using the allowance, for
+//! example if the limit is lowered. The size that it has reached in this way is its *base*, and the
+//! ceiling is always at least half an allowance above the base.
 
 use super::amount::Amount;
 
 /// The allowance is a tenth of the limit, and at least 64 KiB.
 const LIMIT_DIVISOR: i64 = 10;
 const BYTES_MIN: i64 = 64 << 10;
-/// The writes in flight at one member may take a sixteenth of what remains. So large writes are
-/// refused long before small ones, and all members together stay below the ceiling.
+/// The writes in flight at one member may use a sixteenth of the space below the ceiling. Large
+/// writes are therefore refused long before small ones, and all members together stay below the
+/// ceiling.
 const REMAINDER_DIVISOR: i64 = 16;
 
-/// What a member has seen of a prefix since it passed its limit; `None` while it is within it.
+/// This member's observations of a prefix that exceeds its limit. It contains `None` while the
+/// prefix is within the limit.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Allowance(Option<Excess>);
 
 #[derive(Debug, Clone, Copy)]
 struct Excess {
+    /// The size of the prefix at the last observation.
     bytes: i64,
     /// The part of `bytes` that has not come from the allowance.
     base_bytes: i64,
+    /// The highest number of keys since the prefix exceeded its limit.
     most_keys: i64,
+    /// The sum of all decreases in size since the prefix exceeded its limit.
     freed_bytes: i64,
 }
 
@@ -33,7 +43,8 @@ pub struct Ceiling {
 }
 
 impl Allowance {
-    /// To be called after each change of the prefix, and before each decision.
+    /// Records the current size of the prefix, and returns its ceiling. It must be called after
+    /// each change of the prefix, and before each decision about a write.
     pub fn observe(&mut self, limit: i64, used: Amount) -> Ceiling {
         let Amount { keys, bytes } = used;
         if bytes <= limit {
@@ -50,17 +61,21 @@ impl Allowance {
 }
 
 impl Excess {
-    /// Writes that other members admitted below the limit may arrive at any later time. They raise
-    /// the base, and are recognised by what no write that was admitted above the limit can do.
+    /// The state after the prefix has changed to `used`.
+    ///
+    /// Writes that other members admitted while the prefix was below its limit may be applied at
+    /// any later time. This overshoot must not use up the allowance, so it raises the base. Growth
+    /// counts as overshoot if the allowance could not have admitted it.
     fn after(self, limit: i64, used: Amount) -> Self {
         let Amount { keys, bytes } = used;
         let growth = bytes - self.bytes;
         let freed_bytes = self.freed_bytes + (-growth).max(0);
-        // No such write adds a key. It can only create a deleted one again.
+        // The allowance admits no new key, although a racing put may recreate a deleted one. A new
+        // highest number of keys therefore proves an overshoot.
         let overshoot = if keys > self.most_keys { growth.max(0) } else { 0 };
         let mut base_bytes = (self.base_bytes + overshoot).min(bytes);
-        // No such write passes the ceiling, except by taking back what was freed meanwhile, or by
-        // the few bytes of a longer revision number.
+        // A write that the allowance has admitted can pass the ceiling only by reusing freed bytes,
+        // or by the few bytes of a longer revision number. Any other large step is an overshoot.
         let is_large = growth > allowance_bytes(limit) / REMAINDER_DIVISOR;
         if is_large && bytes - freed_bytes > Ceiling::above(limit, base_bytes).bytes {
             base_bytes = bytes;
@@ -77,6 +92,8 @@ impl Ceiling {
         Self { limit, bytes }
     }
 
+    /// Whether a prefix of `used` bytes may grow by `growth`. Only the part of the growth above the
+    /// limit counts, and that part may use a fraction of the remaining allowance.
     pub(super) fn allows(self, used: i64, growth: i64) -> bool {
         let from = used.max(self.limit);
         used + growth - from <= (self.bytes - from) / REMAINDER_DIVISOR
@@ -96,7 +113,7 @@ mod tests {
 
     const LIMIT: i64 = 1_000_000;
 
-    /// The ceiling after the prefix had these keys and bytes.
+    /// The ceiling after the prefix has gone through these sizes, each given as (keys, bytes).
     fn after(sizes: &[(i64, i64)]) -> i64 {
         let mut allowance = Allowance::default();
         let mut ceiling = 0;

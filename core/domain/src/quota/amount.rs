@@ -1,10 +1,10 @@
-//! The unit of quotas.
+//! The quantity that quotas limit: a number of keys and their bytes.
 
 use std::ops::{Add, AddAssign, Neg, SubAssign};
 
 use crate::{Mutation, RowRef};
 
-/// Live keys and their bytes, or a change of them.
+/// A number of live keys and their bytes, or a change in these numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amount {
     pub keys: i64,
@@ -18,8 +18,10 @@ impl Amount {
         Self { keys: 1, bytes: row.logical_bytes() }
     }
 
-    /// The key whose live version a mutation adds or ends, and that change. Every end has a row in
-    /// the event log, also in a large delete, which has no events for watchers.
+    /// If the mutation adds or ends a live version, returns its key and the change in usage.
+    ///
+    /// A replaced or deleted version is subtracted through its row in the event log. That row
+    /// always exists, even in a large delete that creates no events for watchers.
     pub fn of_mutation(mutation: &Mutation) -> Option<(&[u8], Self)> {
         if let Mutation::SetLive { key, version } = mutation {
             return Some((key, Self::of_row(version.as_row_of(key))));
@@ -29,7 +31,7 @@ impl Amount {
         Some((&event.key, -Self::of_row(ended)))
     }
 
-    /// The larger keys and the larger bytes of the two.
+    /// The maximum of each field.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         Self { keys: self.keys.max(other.keys), bytes: self.bytes.max(other.bytes) }

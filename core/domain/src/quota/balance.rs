@@ -1,10 +1,12 @@
-//! What a prefix contains, and whether a write fits.
+//! Decides whether a write fits into the quota of a prefix.
+//!
+//! A member reserves the growth of each write that it proposes, until the outcome is known.
 
 use super::allowance::Ceiling;
 use super::amount::Amount;
 use super::growth::Growth;
 
-/// `None`: no limit in that unit.
+/// The quota of a prefix. A field that is `None` is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit {
     pub keys: Option<i64>,
@@ -14,20 +16,22 @@ pub struct Limit {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Balance {
     pub used: Amount,
-    /// For this member's proposals that have no outcome yet.
+    /// The growth that is reserved for this member's proposals in flight.
     pub reserved: Amount,
 }
 
+/// The variants are ordered from the most to the least permissive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Fits,
-    /// It depends on the outcome of proposals in flight.
+    /// Whether the write fits depends on the outcome of proposals in flight.
     Wait,
     Full,
 }
 
 impl Limit {
-    /// Whether `growth` can be added to `used`. What does not grow is allowed above the limit, too.
+    /// Whether `growth` can be added to `used`. A quantity that does not grow is allowed even if it
+    /// already exceeds the limit.
     pub fn allows(&self, used: Amount, growth: Amount) -> bool {
         let allows = |limit: Option<i64>, used: i64, growth: i64| {
             growth <= 0 || limit.is_none_or(|limit| used + growth <= limit)
@@ -44,10 +48,12 @@ impl Balance {
         limit.allows(self.used, reserved + reserved)
     }
 
-    /// `ceiling` is that of the limit of bytes, if there is one. No new key may use it.
+    /// Decides on a write. It may proceed if it fits within `limit`, or if it creates no key and
+    /// fits below `ceiling`. The ceiling is the limit of bytes plus the allowance by which existing
+    /// keys may exceed it, and is `None` if the bytes are unlimited.
     pub fn verdict(&self, limit: Limit, ceiling: Option<Ceiling>, growth: Growth) -> Verdict {
-        // A concurrent write may take back what a transaction frees. Above the limit, freeing space
-        // therefore pays for no growth.
+        // Above the limit, the space that a transaction frees is not subtracted from its growth,
+        // because a concurrent write may take that space back.
         let is_above = limit.bytes.is_some_and(|limit| self.used.bytes > limit);
         let growth = if is_above { Growth { total: growth.added, ..growth } } else { growth };
         let within_limit = self.within_limit(limit, growth);
@@ -73,7 +79,8 @@ impl Balance {
         if !limit.allows(self.used, growth.total) {
             return Verdict::Full;
         }
-        // A proposal in flight may free the same space, so that counts only without reservations.
+        // A proposal in flight may free the same space as this write. For each quantity that has
+        // reservations, the write must therefore also fit without the space that it frees.
         let contested = Limit {
             keys: if self.reserved.keys > 0 { limit.keys } else { None },
             bytes: if self.reserved.bytes > 0 { limit.bytes } else { None },

@@ -1,4 +1,4 @@
-//! How much a command adds to each prefix.
+//! Computes how much a command adds to each prefix that has a quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -11,15 +11,16 @@ use crate::kv::version::varint_len;
 use crate::view::Detail;
 use crate::{Fault, View};
 
-/// The deleted keys that are read for one branch of a transaction.
+/// The maximum number of deleted keys that are read for one branch of a transaction. The space that
+/// further keys free is not credited.
 const DELETED_KEYS_MAX: usize = 1000;
 
-/// Of a transaction, the branch that adds more counts.
+/// The growth of one prefix. For a transaction, it is the maximum over both branches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Growth {
-    /// By new keys and by longer values.
+    /// The growth from new keys and longer values.
     pub added: Amount,
-    /// The same, less the shorter values and the deleted keys.
+    /// The net growth: `added`, minus the space that shorter values and deleted keys free.
     pub total: Amount,
 }
 
@@ -29,11 +30,12 @@ impl Growth {
     }
 }
 
-/// By the position of the prefix.
+/// A map whose keys are positions in [`Prefixes`].
 type ByPrefix<T> = BTreeMap<usize, T>;
 
-/// Visits an upper bound for each prefix of each put: as if its key were new, and all branches
-/// ran. The revisions that a standby copies have no puts: they are never refused.
+/// Calls `visit` with the position of each prefix of each put, and an upper bound of its growth.
+/// The bound assumes that the key is new and that all branches run. A revision that a standby
+/// copies from its source does not count as puts, so it is never refused.
 pub fn growth_at_most<T>(
     command: &Command,
     prefixes: &Prefixes<T>,
@@ -41,7 +43,7 @@ pub fn growth_at_most<T>(
 ) {
     command.visit_puts(&mut |put| {
         for position in prefixes.positions(&put.key) {
-            visit(position, of_new_key(put));
+            visit(position, growth_of_new_key(put));
         }
     });
 }
@@ -63,9 +65,12 @@ pub fn growth_in<T>(
     };
     let mut larger = ByPrefix::<Growth>::new();
     for branch in branches {
-        let added = of_puts(view, branch, prefixes)?;
-        let deleted =
-            if added.is_empty() { ByPrefix::new() } else { deleted(view, branch, prefixes)? };
+        let added = growth_of_puts(view, branch, prefixes)?;
+        let deleted = if added.is_empty() {
+            ByPrefix::new()
+        } else {
+            freed_by_deletes(view, branch, prefixes)?
+        };
         for (position, mut growth) in added {
             growth.total -= deleted.get(&position).copied().unwrap_or_default();
             let largest = larger.entry(position).or_default();
@@ -75,11 +80,11 @@ pub fn growth_in<T>(
     Ok(larger)
 }
 
-fn of_new_key(put: &Put) -> Amount {
+fn growth_of_new_key(put: &Put) -> Amount {
     Amount { keys: 1, bytes: new_row_bytes(&put.key, &put.value) }
 }
 
-fn of_puts<T>(
+fn growth_of_puts<T>(
     view: &impl View,
     branch: &[Operation],
     prefixes: &Prefixes<T>,
@@ -95,16 +100,17 @@ fn of_puts<T>(
             Operation::Put(put) => {
                 let mut positions = prefixes.positions(&put.key).peekable();
                 if positions.peek().is_some() {
-                    let total = of_put(view, put)?;
+                    let total = growth_of_put(view, put)?;
                     let growth = Growth { added: total.max(Amount::ZERO), total };
                     positions.for_each(|position| add(position, growth));
                 }
             }
             Operation::Txn(nested) => {
-                // It begins at zero, because a branch may leave the prefix as it is.
+                // A nested transaction counts with its larger branch. The maximum starts at zero,
+                // because one branch may leave the prefix unchanged.
                 let mut larger = ByPrefix::<Growth>::new();
                 for branch in [&nested.success, &nested.failure] {
-                    for (position, growth) in of_puts(view, branch, prefixes)? {
+                    for (position, growth) in growth_of_puts(view, branch, prefixes)? {
                         let largest = larger.entry(position).or_default();
                         *largest = largest.max(growth);
                     }
@@ -117,11 +123,12 @@ fn of_puts<T>(
     Ok(sums)
 }
 
-/// An overwrite compares only the values and the lease ids. The revisions in a row may take a byte
-/// more, which must not refuse a value of the same length.
-fn of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
+/// The growth from one put. For an overwrite, only the value and the lease id are compared. The
+/// row's revision numbers may need an additional byte, which is ignored so that a value of the same
+/// length is never refused.
+fn growth_of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
     let Some(old) = view.live(&put.key)? else {
-        return Ok(if put.ignore_value { Amount::ZERO } else { of_new_key(put) });
+        return Ok(if put.ignore_value { Amount::ZERO } else { growth_of_new_key(put) });
     };
     let old = old.fields();
     let old_len = old.apart.map_or(old.value.len(), |apart| apart.len);
@@ -131,22 +138,24 @@ fn of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
     Ok(Amount { keys: 0, bytes: of_value + of_lease })
 }
 
-/// The field's tag and its number.
+/// The encoded size of a row's lease field: a tag and a varint, or nothing without a lease.
 fn lease_bytes(lease: i64) -> i64 {
     if lease == 0 { 0 } else { 1 + varint_len(lease.cast_unsigned()) as i64 }
 }
 
-/// The keys that the branch deletes for certain, so not those of nested transactions.
-fn deleted<T>(
+/// The space that the deletes of a branch free. Nested transactions are ignored, because their
+/// deletes may not run.
+fn freed_by_deletes<T>(
     view: &impl View,
     branch: &[Operation],
     prefixes: &Prefixes<T>,
 ) -> Result<ByPrefix<Amount>, Fault> {
-    // Ranges may overlap. No two versions were written at the same position.
     let mut sums = ByPrefix::<Amount>::new();
+    // Ranges may overlap, so each version is counted once. Its main and sub revision identify it.
     let mut seen = BTreeSet::new();
     let mut left = DELETED_KEYS_MAX;
-    // As in etcd, a range without an end may contain a put. That is counted as an overwrite.
+    // As in etcd, a branch may put a key that is in an open-ended range that it deletes. That key
+    // counts as overwritten, and not as deleted.
     let mut written = BTreeSet::new();
     for operation in branch {
         operation.visit_puts(&mut |put| _ = written.insert(put.key.clone()));

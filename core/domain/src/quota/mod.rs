@@ -1,8 +1,8 @@
-//! The rules of quotas by key prefix (`docs/design/usage.md`). They decide whether a member
-//! proposes a command, and never what an entry does.
+//! The rules of quotas by key prefix (`docs/design/usage.md`). A member checks them before it
+//! proposes a command. They never affect how a committed entry is applied.
 //!
-//! `growth.rs` says how much a command adds to each prefix, and `balance.rs` whether that fits.
-//! `allowance.rs` lets existing keys grow a little above a limit of bytes.
+//! `growth.rs` computes how much a command adds to each prefix, and `balance.rs` decides whether
+//! that growth fits. `allowance.rs` lets existing keys grow a little above a limit of bytes.
 
 mod allowance;
 mod amount;

@@ -1,10 +1,10 @@
-//! Finds the prefixes of a key.
+//! A set of key prefixes, which finds all of its prefixes that a given key begins with.
 
 use std::iter::successors;
 
 use bytes::Bytes;
 
-/// Distinct prefixes, each with a value. One may begin with another.
+/// Distinct prefixes in sorted order, each with a value. Prefixes may be nested.
 #[derive(Debug)]
 pub struct Prefixes<T>(Vec<Entry<T>>);
 
@@ -19,7 +19,9 @@ struct Entry<T> {
 impl<T> Prefixes<T> {
     /// The prefixes that `key` begins with, longest first, as their positions in [`Self::values`].
     pub fn positions(&self, key: &[u8]) -> impl Iterator<Item = usize> {
-        // Whatever lies between a key and its prefix also begins with that prefix.
+        // Every string that sorts between a prefix of `key` and `key` itself begins with that
+        // prefix. So each match is the last entry that is not after `key`, or an ancestor of that
+        // entry.
         let last = self.0.partition_point(|entry| entry.prefix.as_ref() <= key).checked_sub(1);
         let candidates = successors(last, |at| self.0.get(*at)?.parent);
         candidates.filter(|at| self.0.get(*at).is_some_and(|entry| key.starts_with(&entry.prefix)))
@@ -34,7 +36,7 @@ impl<T> Prefixes<T> {
         self.get(self.0.binary_search_by(|entry| entry.prefix.as_ref().cmp(prefix)).ok()?)
     }
 
-    /// In the order of the prefixes.
+    /// The values, in the sort order of their prefixes.
     pub fn values(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|entry| &entry.value)
     }
@@ -72,7 +74,8 @@ mod tests {
     }
 
     proptest! {
-        /// The writer finds a key's prefixes in one way, and the scan in the other.
+        /// Writes are attributed to prefixes with `positions`, and scans use key ranges. Both
+        /// methods must agree.
         #[test]
         fn a_key_belongs_to_each_prefix_whose_range_contains_it(
             chosen in btree_set(key(), 0..40),

@@ -1,25 +1,30 @@
-//! The next step of a take-over from metastore, which is asked to hand over.
+//! Decides the next step of a take-over whose source is metastore.
+//!
+//! The standby's leader asks the source to *hand over*, which makes the source a read-only standby.
+//! Once the source reports that it has done so, this cluster may accept writes.
 
 use super::fence::Outcome;
 use crate::role::{Cause, Standing};
 
-/// What a leader remembers of the attempt that it carries out.
+/// The state of the leader's request for the hand-over. It is kept only in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Asking {
-    /// Only the leader that has begun asks: a later one may be far behind the source.
+    /// The request is still to be sent. Only the leader that began the attempt is ever in this
+    /// state, because a later leader may be far behind the source.
     NotYet,
+    /// The source has refused the request.
     Refused,
-    /// A call may have had its effect, or may still have it.
+    /// A request may have taken effect, or may still take effect.
     Asked,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskingFacts {
-    /// `None`: the source does not respond.
+    /// The role that the source reports, or `None` if it does not respond.
     pub source: Option<Standing>,
     /// The standby has stopped following.
     pub is_stopped: bool,
-    /// The deadline of every call has passed.
+    /// The deadline of every request has passed, so none can still take effect.
     pub is_overdue: bool,
 }
 

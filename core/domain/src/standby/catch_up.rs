@@ -1,8 +1,10 @@
-//! Plans the watches that fetch the revisions that a standby lacks, and groups their events.
+//! Plans the watches with which a standby fetches missing revisions from the cluster that it copies
+//! (the source), and groups their events by revision.
 //!
-//! etcd sends a lagging watcher 1,000 revisions in each pass. A pass reads all newer history under
-//! the lock that writes need, and serves all lagging watchers. So one watch would be slow and stall
-//! the source's writers, and many watches with staggered starts need few passes.
+//! etcd sends a lagging watcher 1,000 revisions in each pass. A pass reads all newer history while
+//! it holds the lock that writes need, and serves all lagging watchers. A single watch would need
+//! many passes, which is slow and stalls the source's writers. The standby therefore divides the
+//! missing revisions into *segments*, and opens one watch for each segment at the same time.
 
 use crate::command::KeyChange;
 
@@ -17,12 +19,12 @@ pub const BUFFER_BYTES: usize = 32 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Segment {
     pub first: i64,
-    /// `None`: the watch goes on with new revisions.
+    /// `None` if the watch stays open for new revisions.
     pub last: Option<i64>,
 }
 
-/// The watches to open together, for revisions from `next` on. `newest` is the source's revision,
-/// and `revision_bytes` an estimate of the memory of one.
+/// The watches to open together, for revisions from `next` on. `newest` is the source's revision.
+/// `revision_bytes` is the estimated size of one revision, which limits the number of watches.
 pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
     let segment_bytes = revision_bytes.max(1).saturating_mul(SEGMENT_REVISIONS as usize);
     let most = (BUFFER_BYTES / segment_bytes).clamp(SEGMENTS_MIN, SEGMENTS_MAX);
@@ -33,13 +35,13 @@ pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
     std::iter::successors(Some(from(next)), |prev| Some(from(prev.last? + 1))).take(most).collect()
 }
 
-/// Whether a watch without an end is to be replaced by new segments, because it has received
-/// `revision` when the source was at `newest`.
+/// Whether the open-ended watch lags so far that it should be replaced by new segments. It has
+/// received `revision`, while the source is at `newest`.
 pub const fn has_fallen_behind(revision: i64, newest: i64) -> bool {
     newest.saturating_sub(revision) > 4 * SEGMENT_REVISIONS
 }
 
-/// Changes of one revision. Most revisions are one part.
+/// Changes of one revision. A large revision is divided into several parts.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Part {
     pub revision: i64,
@@ -65,12 +67,12 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// A revision is divided after each `part_bytes`.
+    /// A new part begins whenever the changes of a revision have reached `part_bytes`.
     pub const fn new(first_revision: i64, part_bytes: usize) -> Self {
         Self { revision: first_revision, changes: Vec::new(), bytes: 0, part_bytes }
     }
 
-    /// Takes an event. Returns the part before it, if that is complete.
+    /// Adds an event. If the event begins a new part, returns the previous part.
     pub fn push(&mut self, revision: i64, change: KeyChange) -> Result<Option<Part>, Gap> {
         let expected = if self.changes.is_empty() { self.revision } else { self.revision + 1 };
         let part = if revision == self.revision {
@@ -85,7 +87,8 @@ impl Assembler {
         Ok(part)
     }
 
-    /// A response has ended. Without fragments, no revision continues in the next one.
+    /// Completes the current revision, and returns its last part. It may be called at the end of a
+    /// watch response, because a revision spans responses only if they are fragments.
     pub fn end(&mut self) -> Option<Part> {
         if self.changes.is_empty() {
             return None;

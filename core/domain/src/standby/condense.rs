@@ -1,7 +1,9 @@
-//! Describes a revision that is too large for one entry in terms of the standby's own keys.
+//! Shrinks a revision of a standby's source whose events are too large for one log entry.
 //!
-//! The request that has made it was small: it deletes ranges, ends a lease, or puts keys with
-//! `ignore_value`. So the events are compared with the keys before that revision, part by part.
+//! The request that caused such a revision was small: it deleted ranges, revoked a lease, or put
+//! keys with `ignore_value`. The standby has the keys as they were before the revision, so it can
+//! recover a short description. Deletes of adjacent keys become one range, deletes of a lease's
+//! keys become one change, and a put omits a value that has not changed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -16,32 +18,38 @@ use crate::{Fault, KeyRange, View};
 #[derive(Debug)]
 pub struct Condenser {
     bytes_left: usize,
-    /// This is `None` after the changes have become too large.
+    /// The condensed changes, or `None` once they have exceeded the size limit.
     changes: Option<Vec<KeyChange>>,
-    /// The keys of the puts among them, which the view lacks.
+    /// The keys that this revision has put so far. The view does not show these writes.
     written: BTreeSet<Bytes>,
-    leased: Leased,
+    lease_deletes: LeaseDeletes,
 }
 
 /// Whether all changes so far delete the first keys of one lease, in their order.
 #[derive(Debug)]
-enum Leased {
+enum LeaseDeletes {
     NoChangeYet,
-    Yes { lease: i64, count: i64, next: Bytes },
-    No,
+    /// The changes delete the first `count` keys of `lease`. Its remaining keys begin at `next`.
+    Matching {
+        lease: i64,
+        count: i64,
+        next: Bytes,
+    },
+    Mismatch,
 }
 
 impl Condenser {
     /// The result takes at most `bytes_max` of memory.
     pub fn new(bytes_max: usize) -> Self {
         let written = BTreeSet::new();
-        let leased = Leased::NoChangeYet;
-        Self { bytes_left: bytes_max, changes: Some(Vec::new()), written, leased }
+        let lease_deletes = LeaseDeletes::NoChangeYet;
+        Self { bytes_left: bytes_max, changes: Some(Vec::new()), written, lease_deletes }
     }
 
-    /// Adds the next puts and single deletes. `view` has the keys before the revision.
+    /// Adds the next puts and single deletes. `view` shows the keys as they were before the
+    /// revision.
     pub fn add(&mut self, view: &impl View, mut part: &[KeyChange]) -> Result<(), Fault> {
-        self.compare_with_lease(view, part)?;
+        self.track_lease_deletes(view, part)?;
         while self.changes.is_some()
             && let Some((change, rest)) = part.split_first()
         {
@@ -51,7 +59,7 @@ impl Condenser {
                 continue;
             }
             let change = match change {
-                KeyChange::Put(put) => KeyChange::Put(self.without_same_value(view, put)?),
+                KeyChange::Put(put) => KeyChange::Put(self.condense_put(view, put)?),
                 delete => delete.clone(),
             };
             match self.bytes_left.checked_sub(change.bytes()) {
@@ -68,44 +76,47 @@ impl Condenser {
 
     /// Returns `None` if the revision is still too large.
     pub fn finish(self) -> Option<Vec<KeyChange>> {
-        // The keys of a lease may form many short ranges, whose events would not be spilled.
-        match self.leased {
-            Leased::Yes { lease, count, .. } => {
+        // Prefer the lease to the ranges. Its keys may form many short ranges, and the events of
+        // short deletes are all kept in memory, whereas one large delete is written in parts.
+        match self.lease_deletes {
+            LeaseDeletes::Matching { lease, count, .. } => {
                 Some(vec![KeyChange::DeleteLeased { lease, count }])
             }
-            Leased::NoChangeYet | Leased::No => self.changes,
+            LeaseDeletes::NoChangeYet | LeaseDeletes::Mismatch => self.changes,
         }
     }
 
-    fn compare_with_lease(&mut self, view: &impl View, part: &[KeyChange]) -> Result<(), Fault> {
-        if let (Leased::NoChangeYet, Some(first)) = (&self.leased, part.first()) {
-            let version = match deleted(first) {
+    /// Updates `self.lease_deletes` with `part`. The first deleted key determines the lease.
+    fn track_lease_deletes(&mut self, view: &impl View, part: &[KeyChange]) -> Result<(), Fault> {
+        if let (LeaseDeletes::NoChangeYet, Some(first)) = (&self.lease_deletes, part.first()) {
+            let version = match deleted_key(first) {
                 Some(key) => view.live(key)?,
                 None => None,
             };
-            self.leased = match version.map_or(0, |version| version.fields().lease) {
-                0 => Leased::No,
-                lease => Leased::Yes { lease, count: 0, next: Bytes::new() },
+            self.lease_deletes = match version.map_or(0, |version| version.fields().lease) {
+                0 => LeaseDeletes::Mismatch,
+                lease => LeaseDeletes::Matching { lease, count: 0, next: Bytes::new() },
             };
         }
-        if let Leased::Yes { lease, count, next } = &mut self.leased
+        if let LeaseDeletes::Matching { lease, count, next } = &mut self.lease_deletes
             && !part.is_empty()
         {
             let (keys, _has_more) = view.lease_keys(*lease, next, part.len())?;
-            let deletes_these_keys = keys.iter().map(Some).eq(part.iter().map(deleted));
+            let deletes_these_keys = keys.iter().map(Some).eq(part.iter().map(deleted_key));
             match keys.last() {
                 Some(last) if deletes_these_keys => {
                     *count += keys.len() as i64;
                     *next = successor(last);
                 }
-                Some(_) | None => self.leased = Leased::No,
+                Some(_) | None => self.lease_deletes = LeaseDeletes::Mismatch,
             }
         }
         Ok(())
     }
 
-    /// If the last change is a delete, extends it by the first changes of `part` that delete the
-    /// next keys. Returns their number.
+    /// If the last condensed change is a delete, extends it into a range. The range absorbs the
+    /// leading changes of `part` for as long as they delete the store's next keys without a gap.
+    /// Returns the number of absorbed changes.
     fn extend_range(&mut self, view: &impl View, part: &[KeyChange]) -> Result<usize, Fault> {
         let Some([.., change]) = self.changes.as_deref_mut() else { return Ok(0) };
         let (first, last) = match &*change {
@@ -116,7 +127,7 @@ impl Condenser {
 
         // The range must end before the next key that this revision has put.
         let next_put = self.written.range::<Bytes, _>(last..).next();
-        let keys = part.iter().map_while(deleted);
+        let keys = part.iter().map_while(deleted_key);
         let mut keys = keys.take_while(|key| next_put.is_none_or(|put| *key < put)).peekable();
         let mut count = 0;
         let mut end = None;
@@ -143,14 +154,12 @@ impl Condenser {
         Ok(count)
     }
 
-    fn without_same_value(
-        &mut self,
-        view: &impl View,
-        put: &SourcePut,
-    ) -> Result<SourcePut, Fault> {
-        // After a delete in this revision the version is 1.
-        let is_first_write = self.written.insert(put.key.clone()) && put.version > 1;
-        let old = if is_first_write { view.live(&put.key)? } else { None };
+    /// Records the key as written, and returns the put, without its value if that is unchanged.
+    fn condense_put(&mut self, view: &impl View, put: &SourcePut) -> Result<SourcePut, Fault> {
+        let is_first_put = self.written.insert(put.key.clone());
+        // Version 1 means that the key is new, or was deleted earlier in this revision.
+        let replaces_stored_version = is_first_put && put.version > 1;
+        let old = if replaces_stored_version { view.live(&put.key)? } else { None };
         let old_value = match old {
             Some(version) => Some(view.whole(version)?.value()),
             None => None,
@@ -160,6 +169,6 @@ impl Condenser {
     }
 }
 
-const fn deleted(change: &KeyChange) -> Option<&Bytes> {
+const fn deleted_key(change: &KeyChange) -> Option<&Bytes> {
     if let KeyChange::Delete { key } = change { Some(key) } else { None }
 }

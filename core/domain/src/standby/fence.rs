@@ -1,7 +1,12 @@
-//! The next step of fencing the source, and what the reports of its members mean for a take-over.
+//! Decides each step with which a standby fences its source, an etcd cluster, in a take-over.
 //!
-//! Only the source and the phase are durable. A leader that finds an attempt under way derives the
-//! next step from the source alone, and every step may be repeated.
+//! The standby's leader raises the alarm CORRUPT in etcd, which stops writes, and copies the last
+//! revisions and the leases. It then removes all members except etcd's leader, and adds a voter
+//! that never starts. etcd is now *fenced*: it has lost its quorum for good, and the standby may
+//! accept writes. Until then, the attempt can be undone.
+//!
+//! Only the state of the source and the phase of the attempt are durable. A new leader that finds
+//! an attempt under way derives the next step from the source alone. Every step may be repeated.
 
 use crate::role::Cause;
 
@@ -10,25 +15,28 @@ use crate::role::Cause;
 pub struct Attempt {
     /// The standby's cluster id.
     own: u64,
-    /// Only the leader that has begun raises the alarm, and only once: an operator who clears it
-    /// wants the source back.
+    /// Whether the alarm may still be raised. Only the leader that began the attempt raises it, and
+    /// only once, because an operator who clears the alarm wants the source back.
     may_raise: bool,
-    /// This leader has begun, and has removed no member yet.
+    /// This leader began the attempt, and has not changed the source's members yet.
     is_intact: bool,
     /// The source's revision that was copied, and how.
     copied: Option<(i64, Copied)>,
+    /// The reason why the attempt is being undone.
     undoing: Option<Cause>,
+    /// The source has answered a request to clear the alarm.
     has_cleared: bool,
 }
 
 /// How far the revisions and the leases of the source are known to be copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Copied {
+    /// The copy was made while the alarm was raised, before the source was fenced.
     UnderAlarm,
     /// The copy was made under the alarm, and the fenced source has the same leases.
     Verified,
-    /// The copy was made from the fenced source, after that had given up its leadership.
-    Finally,
+    /// The copy was made from the fenced source, after its last member had stepped down.
+    AfterStepDown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +49,7 @@ pub struct Facts {
     pub is_overdue: bool,
 }
 
-/// Each call goes to the member that has reported the facts.
+/// The leader's next action. A call to the source goes to the member that reported the facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FenceStep {
     /// Raises CORRUPT, under which etcd refuses writes.
@@ -63,6 +71,7 @@ pub enum FenceStep {
     CopyRest {
         revision: i64,
     },
+    /// Makes the standby accept writes, continuing from the source's `revision`.
     Serve {
         revision: i64,
     },
@@ -84,7 +93,7 @@ pub enum Outcome {
     Done,
     /// The step has had no effect.
     Refused,
-    /// It may have had its effect, or may still have it.
+    /// The step may have taken effect, or may still take effect.
     Unknown,
 }
 
@@ -94,6 +103,7 @@ impl Attempt {
         Self { may_raise: true, is_intact: true, ..Self::resumed(own) }
     }
 
+    /// The state of a leader that finds an attempt already under way.
     pub const fn resumed(own: u64) -> Self {
         Self {
             own,
@@ -110,30 +120,34 @@ impl Attempt {
         !self.is_intact
     }
 
+    /// Chooses the next step. If there is a reason to undo the attempt, it is remembered, and later
+    /// calls continue the undo.
     pub fn next(&mut self, facts: &Facts) -> FenceStep {
         let Some(source) = &facts.source else { return FenceStep::Wait(Waiting::ForResponse) };
         match source.fenced_by() {
             Some(by) if by != self.own => return FenceStep::Undo(Cause::OtherTakeOver),
             Some(_) if facts.is_stopped => return FenceStep::Undo(Cause::Stopped),
-            // This holds even while the attempt is being undone: the source cannot serve again.
-            Some(_) => return self.finish(source),
+            // A fenced source can never serve again, so the attempt finishes even if an undo has
+            // begun.
+            Some(_) => return self.step_after_fence(source),
             None if source.leader == 0 => return FenceStep::Wait(Waiting::ForLeader),
             None => {}
         }
-        self.undoing = self.undoing.or_else(|| self.cause(source, facts));
+        self.undoing = self.undoing.or_else(|| self.cause_to_undo(source, facts));
         match self.undoing {
-            Some(cause) => self.undo(source, cause),
-            None => self.fence(source),
+            Some(cause) => self.step_to_undo(source, cause),
+            None => self.step_to_fence(source),
         }
     }
 
-    fn cause(&self, source: &SourceState, facts: &Facts) -> Option<Cause> {
-        // The report of another member may be old.
+    fn cause_to_undo(&self, source: &SourceState, facts: &Facts) -> Option<Cause> {
+        // Only the leader's report proves that the alarm is missing. A follower's may be outdated.
         let lacks_alarm = source.leader == source.reporter && !source.alarms.contains(&self.own);
         let causes = [
             (facts.is_stopped, Cause::Stopped),
             (source.other_standby(self.own).is_some(), Cause::OtherTakeOver),
-            // Of two standbys, the one that has seen only its own alarm goes on.
+            // If two standbys race, the one that began to copy before the other's alarm appeared
+            // continues.
             (source.has_other_alarm(self.own) && self.copied.is_none(), Cause::OtherAlarm),
             (lacks_alarm && !self.may_raise, Cause::NoAlarm),
             (facts.is_overdue, Cause::TimedOut),
@@ -141,7 +155,7 @@ impl Attempt {
         causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
     }
 
-    fn fence(&self, source: &SourceState) -> FenceStep {
+    fn step_to_fence(&self, source: &SourceState) -> FenceStep {
         if source.leader != source.reporter {
             FenceStep::Wait(Waiting::ForLeader)
         } else if !source.alarms.contains(&self.own) {
@@ -155,14 +169,16 @@ impl Attempt {
         }
     }
 
-    fn finish(&self, source: &SourceState) -> FenceStep {
+    fn step_after_fence(&self, source: &SourceState) -> FenceStep {
         let revision = source.revision;
         let copied = self.copied.filter(|(at, _)| *at == revision).map(|(_, copied)| copied);
-        // Without the alarm, a write may be committed that the member does not report yet.
+        // A copy made under the alarm is trusted only if the alarm is still raised. Otherwise a
+        // write may have been committed that the member does not report yet, so the leader waits
+        // until the member has stepped down, and copies again.
         let has_alarm = source.alarms.contains(&self.own);
         match copied {
             _ if !source.is_applied => FenceStep::Wait(Waiting::ForLastEntries),
-            Some(Copied::Finally) => FenceStep::Serve { revision },
+            Some(Copied::AfterStepDown) => FenceStep::Serve { revision },
             Some(Copied::Verified) if has_alarm => FenceStep::Serve { revision },
             Some(Copied::UnderAlarm) if has_alarm => FenceStep::Verify { revision },
             _ if source.leader != 0 => FenceStep::Wait(Waiting::ForLastEntries),
@@ -170,7 +186,7 @@ impl Attempt {
         }
     }
 
-    fn undo(&self, source: &SourceState, cause: Cause) -> FenceStep {
+    fn step_to_undo(&self, source: &SourceState, cause: Cause) -> FenceStep {
         if let Some(voter) = source.members.iter().find(|voter| voter.added_by == Some(self.own)) {
             FenceStep::Remove { member: voter.id }
         } else if !self.has_cleared || source.alarms.contains(&self.own) {
@@ -181,6 +197,8 @@ impl Attempt {
         }
     }
 
+    /// Records the outcome of a step. If the source refuses a step before its members were changed,
+    /// the attempt is undone.
     pub fn record(&mut self, step: FenceStep, outcome: Outcome) {
         let is_done = outcome == Outcome::Done;
         match step {
@@ -198,7 +216,7 @@ impl Attempt {
                 self.copied = is_done.then_some((revision, Copied::Verified));
             }
             FenceStep::CopyRest { revision } => {
-                self.copied = is_done.then_some((revision, Copied::Finally));
+                self.copied = is_done.then_some((revision, Copied::AfterStepDown));
             }
             FenceStep::ClearAlarm => self.has_cleared |= outcome != Outcome::Unknown,
             FenceStep::Serve { .. } | FenceStep::Undo(_) | FenceStep::Wait(_) => {}
@@ -213,10 +231,10 @@ pub struct SourceState {
     /// This is 0 if the reporter knows no leader.
     pub leader: u64,
     pub members: Vec<SourceMember>,
-    /// The ids in its alarms CORRUPT. A standby raises the alarm with its own cluster id.
+    /// The member ids in the source's CORRUPT alarms. A standby uses its own cluster id there.
     pub alarms: Vec<u64>,
     pub revision: i64,
-    /// It has applied every entry that it knows to be committed.
+    /// The reporter has applied every entry that it knows to be committed.
     pub is_applied: bool,
 }
 
@@ -234,7 +252,8 @@ pub struct SourceMember {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
     NoLeader,
-    /// If this voter is dead, the removal of another one could cost the quorum too early.
+    /// The voter with this id does not respond. If it is dead, removing another voter could cost
+    /// the source its quorum too early.
     Silent(u64),
     OtherAlarm,
     /// The cluster id of the other standby.
@@ -242,8 +261,9 @@ pub enum Obstacle {
 }
 
 impl SourceState {
-    /// The standby that has taken the source's quorum: the reporter and that standby's voter are
-    /// the only voters. No entry can be committed any more, so this never changes.
+    /// The cluster id of the standby that has fenced the source, if any. The source is fenced if
+    /// its only voters are the reporter and the voter that this standby has added. No entry can
+    /// then be committed, so the result never changes again.
     pub fn fenced_by(&self) -> Option<u64> {
         let voters = || self.members.iter().filter(|member| !member.is_learner);
         let mut others = voters().filter(|voter| voter.id != self.reporter);

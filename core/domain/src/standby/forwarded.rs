@@ -1,22 +1,27 @@
-//! Which of the source's recent revisions a member has caused by forwarding a write. The others are
-//! the work of other members, of expired leases, or of clients that have not moved yet.
+//! Records which of the source's recent revisions a member of a standby has caused, by forwarding a
+//! client's write to the source.
+//!
+//! Before a take-over, the records of all members are merged. A revision that no member has caused
+//! comes from an expired lease, or from a client that still writes directly to the source.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How far back a record reaches.
 const WINDOW_MS: i64 = 60_000;
-/// How many revisions a record covers at least, if that time has more.
+/// If the window contains more revisions than this, a record may be shortened to this many.
 const REVISIONS_MAX: i64 = 100_000;
-/// Twice that many bits are kept, for the writes that follow while the records are collected.
+/// The size of the bitmap, in 64-bit words. It covers twice `REVISIONS_MAX`, because writes
+/// continue while the members' records are collected.
 const WORDS_MAX: usize = 2 * REVISIONS_MAX as usize / 64;
-/// The keys of unanswered writes that are kept. With more, the record reaches back less far.
+/// The maximum number of key hashes that are kept for writes to which the source has not responded.
+/// When it is reached, the oldest samples are dropped, which shortens the record.
 const UNANSWERED_MAX: usize = 1 << 16;
 
 #[derive(Debug, Default)]
 pub struct Forwarded {
-    /// A bit for each forwarded revision, by the revision divided by 64.
+    /// A sparse bitmap of the forwarded revisions. Revision `r` is bit `r % 64` of word `r / 64`.
     words: BTreeMap<i64, u64>,
-    /// When the source had which revision, about once per second, oldest first.
+    /// The source's revision, sampled about once per second, oldest first.
     samples: VecDeque<Sample>,
 }
 
@@ -24,20 +29,21 @@ pub struct Forwarded {
 struct Sample {
     at_ms: i64,
     revision: i64,
-    /// The hashes of the keys of unanswered writes, until the next sample.
+    /// The key hashes of the writes that went unanswered between this sample and the next.
     unanswered: BTreeSet<u32>,
 }
 
 /// What one member has forwarded, or several together.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
-    /// It says nothing about this revision and earlier ones. 0: the source was never reached.
+    /// The record covers only the revisions after this one. It is 0 if the source was never
+    /// reached.
     pub after: i64,
     /// How long ago the source had that revision.
     pub age_ms: i64,
-    /// A bit for each revision, by the revision divided by 64.
+    /// A sparse bitmap of the forwarded revisions. Revision `r` is bit `r % 64` of word `r / 64`.
     pub words: BTreeMap<i64, u64>,
-    /// The hashes of the keys of writes with an unknown outcome, whose revisions have no bit.
+    /// The key hashes of writes with an unknown outcome. Their revisions are not in the bitmap.
     pub unanswered: BTreeSet<u32>,
 }
 
@@ -75,8 +81,10 @@ impl Forwarded {
         }
     }
 
+    /// Returns a copy of what this member has recorded.
     pub fn record(&self, now_ms: i64) -> Record {
         let Some(first) = self.samples.front() else { return Record::default() };
+        // A full bitmap may have dropped its oldest words, so the record must not cover them.
         let is_full = self.words.len() == WORDS_MAX;
         let dropped_until = match self.words.keys().next() {
             Some(first_word) if is_full => (first_word << 6) - 1,
@@ -93,6 +101,8 @@ impl Forwarded {
 }
 
 impl Record {
+    /// Combines two records. The result covers only the period that both cover, except that a
+    /// member that has never reached the source does not restrict the period.
     pub fn merge(mut self, other: Self) -> Self {
         if other.after != 0 {
             self.age_ms =
@@ -106,13 +116,13 @@ impl Record {
         self
     }
 
-    /// The revisions up to `last` that have no bit, oldest first.
+    /// The covered revisions up to `last` that were not forwarded, oldest first.
     pub fn others(&self, last: i64) -> impl Iterator<Item = i64> {
-        let has = |revision: i64| {
+        let was_forwarded = |revision: i64| {
             self.words.get(&(revision >> 6)).is_some_and(|bits| bits & (1 << (revision & 63)) != 0)
         };
         let after = if self.after == 0 { last } else { self.after.max(last - REVISIONS_MAX) };
-        (after.saturating_add(1)..=last).filter(move |revision| !has(*revision))
+        (after.saturating_add(1)..=last).filter(move |revision| !was_forwarded(*revision))
     }
 }
 

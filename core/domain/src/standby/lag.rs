@@ -1,15 +1,16 @@
-//! How far a member of a standby is behind the source. Times are milliseconds of its own clock.
+//! Measures how far a member of a standby is behind the cluster that it copies (the source). Times
+//! are in milliseconds of the member's own clock.
 
 use std::collections::VecDeque;
 
-/// The source counts as lost after this time without a response.
+/// If the source has not responded for longer than this, the silence counts as lag.
 const SILENCE_MS: i64 = 3000;
 /// Above this number, every second sample is dropped.
 const SAMPLES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Default)]
 pub struct Lag {
-    /// Times at which the source had a new revision, oldest first.
+    /// Pairs of (time, revision) for when the source first reported a revision, oldest first.
     samples: VecDeque<(i64, i64)>,
     responded_at: i64,
     source_revision: Option<i64>,
@@ -21,7 +22,8 @@ impl Lag {
         Self { responded_at: now_ms, ..Self::default() }
     }
 
-    /// The source has responded with its newest revision, and this member has `applied`.
+    /// Records that the source has reported `source_revision`, while this member is at the revision
+    /// `applied`.
     pub fn note(&mut self, now_ms: i64, source_revision: i64, applied: i64) {
         self.samples.retain(|(_, revision)| *revision > applied);
         if self.samples.back().map_or(applied, |(_, revision)| *revision) < source_revision {
@@ -39,8 +41,8 @@ impl Lag {
         self.source_revision
     }
 
-    /// For how long the source has had a revision that is not applied, or may have had one because
-    /// it does not respond.
+    /// The lag in milliseconds: the age of the oldest reported revision that is not applied. If all
+    /// are applied but the source is silent, it is the time since the last response.
     pub fn ms(&self, now_ms: i64, applied: i64) -> i64 {
         match self.samples.iter().find(|(_, revision)| *revision > applied) {
             Some((at, _)) => now_ms - at,

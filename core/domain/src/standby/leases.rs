@@ -1,7 +1,8 @@
-//! The leases of a standby. None expires there: its keys go with a revision of the source.
+//! Maintains the lease table of a standby, which is a live copy of another cluster (the source).
 //!
-//! Every lease that has a key is in the table. Otherwise the key would never expire after a
-//! promotion.
+//! No lease expires on a standby. When a lease expires at the source, the standby copies the
+//! revision that deletes its keys. Every lease that has a key must be in the table, or the key
+//! would never expire after the standby becomes writable.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,11 @@ use crate::command::{KeyChange, SourceRevision};
 use crate::lease::Leases;
 use crate::{Fault, Mutation, Overlay, View};
 
-/// The time to live, in seconds, of a lease until the source has been asked for it. It is that of
-/// a lock in etcd's client.
+/// The TTL, in seconds, that a lease has until the source has been asked for the real one. It
+/// equals the default TTL of a lock in etcd's client.
 pub const UNKNOWN_TTL: i64 = 60;
 
-/// Adds the leases that the puts of `revision` name.
+/// Adds the leases that the puts of `revision` refer to, unless they are already in the table.
 pub(crate) fn add_named(leases: &mut Leases, revision: &SourceRevision) -> Vec<Mutation> {
     let known: BTreeMap<_, _> = revision.leases.iter().copied().collect();
     let mut mutations = Vec::new();
@@ -29,6 +30,8 @@ pub(crate) fn add_named(leases: &mut Leases, revision: &SourceRevision) -> Vec<M
     mutations
 }
 
+/// Sets the `granted` pairs of lease id and TTL, and removes the `ended` leases. An ended lease
+/// stays in the table while it still has a key.
 pub(crate) fn update<V: View>(
     leases: &mut Leases,
     overlay: &Overlay<'_, V>,
@@ -46,8 +49,9 @@ pub(crate) fn update<V: View>(
     Ok(mutations)
 }
 
-/// Raises times to live at the end of a take-over. A lease may have been revoked and granted again
-/// since the source's snapshot, so none is added or shortened.
+/// Raises TTLs to those in `granted`, which come from the source's snapshot at the end of a
+/// take-over. A lease may have been revoked and granted again since that snapshot, so no lease is
+/// added or shortened.
 pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutation> {
     let raise = |&(id, ttl): &(i64, i64)| {
         let is_shorter = leases.ttl(id).is_some_and(|current| (1..ttl).contains(&current));
@@ -56,8 +60,9 @@ pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutatio
     granted.iter().filter_map(raise).collect()
 }
 
-/// Gives each lease twice its time, until its next renewal. A source that was frozen can renew a
-/// lease when it resumes, and the holder waits for that for at most one time to live.
+/// Gives each lease twice its TTL, until its next renewal. A source that was paused during a
+/// take-over can still renew a lease when it resumes. The holder waits at most one TTL for that
+/// response, and then relies on the lease for another TTL.
 pub(crate) fn double(leases: &mut Leases) -> Vec<Mutation> {
     let all: Vec<_> = leases.iter().collect();
     let double = |(id, ttl): (i64, i64)| {
@@ -67,7 +72,8 @@ pub(crate) fn double(leases: &mut Leases) -> Vec<Mutation> {
     all.into_iter().filter_map(double).collect()
 }
 
-/// A standby does not learn of renewals, so a checkpoint could end a lease too early.
+/// Resets the remaining time of each lease to its full TTL. A standby does not learn of renewals,
+/// so an old checkpoint could end a lease too early.
 pub(crate) fn clear_checkpoints(leases: &mut Leases) -> Vec<Mutation> {
     let ids: Vec<_> = leases.iter().map(|(id, _)| id).filter(|id| leases.left(*id) != 0).collect();
     let clear =
@@ -75,7 +81,8 @@ pub(crate) fn clear_checkpoints(leases: &mut Leases) -> Vec<Mutation> {
     ids.into_iter().filter_map(clear).collect()
 }
 
-/// The id 0 means "no lease", and a time to live of 0 would mean "being revoked".
+/// Adds a lease or changes its TTL, and returns the mutation if the table has changed. The id 0
+/// means "no lease", and is ignored. The TTL is at least 1, because 0 means "being revoked".
 fn set(leases: &mut Leases, id: i64, ttl: i64) -> Option<Mutation> {
     let ttl = ttl.clamp(1, Leases::TTL_MAX);
     (id != 0 && leases.set(id, ttl)).then_some(Mutation::SetLease { id, ttl })

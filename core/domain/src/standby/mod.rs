@@ -1,5 +1,6 @@
-//! The rules of a standby, and of its take-over. docs/design/standby.md and
-//! docs/design/take-over.md have the reasons, and `role.rs` has the replicated state.
+//! The rules of a standby, which is a live, read-only copy of another cluster (the source), and of
+//! the take-over, which makes the standby writable in place of its source. docs/design/standby.md
+//! and docs/design/take-over.md explain the design, and `role.rs` defines the replicated state.
 //!
 //! One revision of the source is one log entry. The leader plans the watches that fetch revisions
 //! and groups their events (`catch_up.rs`), and condenses a large revision (`condense.rs`). Every

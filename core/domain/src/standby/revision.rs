@@ -1,4 +1,5 @@
-//! Checks a revision of the source against the standby's keys, and writes it.
+//! Checks and writes a revision that a standby has copied from the cluster that it follows (the
+//! source).
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,9 @@ use crate::kv::spans::Spans;
 use crate::mvcc::{self, Writer};
 use crate::{Fault, KeyRange, View};
 
-/// Whether the source can have made `revision` of the keys in `view`. Then it changes at least one
-/// key. This comes before the first write, because a write cannot be taken back.
+/// Whether `revision` is a valid successor of the state in `view`: it changes at least one key, it
+/// deletes only existing keys, and its puts have the expected create revision and version. The
+/// whole revision is checked before the first write, because a write cannot be rolled back.
 pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<bool, Fault> {
     if let [KeyChange::DeleteLeased { lease, count }] = revision.changes[..] {
         let (mut keys, _has_more) = view.lease_keys(lease, &[], 1)?;
@@ -21,7 +23,8 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
         };
     }
 
-    // The revision of creation and the version of the keys that earlier changes have written.
+    // The effect of the earlier changes of this revision: (create revision, version) for a key that
+    // was put, and `None` for a key that was deleted.
     let mut written = BTreeMap::new();
     let mut removed = Spans::default();
     for change in &revision.changes {
@@ -36,6 +39,7 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
             KeyChange::Put(SourcePut { key, value, create, version, .. }) => {
                 let expected = match live(key)? {
                     Some((create, version)) => (create, version + 1),
+                    // A put without a value keeps the old value, so it cannot create a key.
                     None if value.is_some() && !key.is_empty() => (revision.number, 1),
                     None => return Ok(false),
                 };
@@ -45,6 +49,7 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
                 written.insert(key, Some(expected));
             }
             KeyChange::Delete { key } if live(key)?.is_some() => _ = written.insert(key, None),
+            // A range must begin at an existing key, and contain no key that this revision has put.
             KeyChange::DeleteRange { first, last }
                 if first <= last
                     && live(first)?.is_some()
@@ -58,7 +63,8 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
     Ok(!revision.changes.is_empty())
 }
 
-/// Writes changes that [`follows`] has accepted, as the client's requests would be written.
+/// Writes changes that [`follows`] has accepted, with the same code that executes a client's puts
+/// and deletes.
 pub(crate) fn write<V: View>(
     writer: &mut Writer<'_, '_, V>,
     changes: Vec<KeyChange>,

@@ -1,4 +1,4 @@
-//! One condition of a transaction.
+//! Evaluates the conditions (etcd's `Compare`) of a transaction, and estimates their cost.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -10,7 +10,8 @@ use crate::{At, Fault, Order, Timeline, View};
 
 /// Starting the scan of a range takes about as long as reading 64 rows.
 const RANGE_ROWS: i64 = 64;
-/// Reading 256 bytes of a value that lies apart takes about as long as reading a row.
+/// Reading 256 bytes of a large value, which is stored apart from its row, takes about as long as
+/// reading a row.
 const ROW_BYTES: usize = 256;
 
 /// Whether the condition holds for the key, or for every key of the range.
@@ -26,47 +27,51 @@ pub fn holds(view: &impl View, compare: &Compare) -> Result<bool, Fault> {
         };
         return Ok(holds_for(compare, version.as_ref().map(|version| version.fields())));
     }
-    let mut any = false;
-    let mut all = true;
+    let mut has_keys = false;
+    let mut all_hold = true;
     if !compare.range.is_empty() {
         let detail = match compare.operand {
             Operand::Value(_) => Detail::Whole,
             _ => Detail::Heads,
         };
         view.scan(&compare.range, detail, &mut |row| {
-            any = true;
-            all = holds_for(compare, Some(row.fields()));
-            if all && !compare.is_alike_for_all() {
+            has_keys = true;
+            all_hold = holds_for(compare, Some(row.fields()));
+            // Some conditions, such as `version > 0`, have the same result for every existing key.
+            // The first key then decides.
+            if all_hold && !compare.is_alike_for_all() {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
         })?;
     }
-    Ok(if any { all } else { holds_for(compare, None) })
+    Ok(if has_keys { all_hold } else { holds_for(compare, None) })
 }
 
-/// The number of rows that the conditions may read. Counting stops when it is more than `most`.
+/// Estimates the cost of the conditions, as a number of rows to read. Counting stops once the cost
+/// exceeds `most`.
 pub fn rows(view: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64, Fault> {
-    let mut seen = 0;
+    let mut cost = 0;
     for compare in compares {
-        if seen > most {
+        if cost > most {
             break;
         }
-        seen += RANGE_ROWS;
+        cost += RANGE_ROWS;
         if !matches!(compare.operand, Operand::Value(_)) {
-            seen += view.count(&compare.range, At::Now)?;
+            cost += view.count(&compare.range, At::Now)?;
             continue;
         }
         view.scan_at(Order::Ascending, &compare.range, At::Now, Detail::Heads, &mut |row| {
             let apart_bytes = row.fields().apart.map_or(0, |apart| apart.len);
-            seen += 1 + (apart_bytes / ROW_BYTES) as i64;
-            if seen > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            cost += 1 + (apart_bytes / ROW_BYTES) as i64;
+            if cost > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
-    Ok(seen)
+    Ok(cost)
 }
 
+/// Evaluates the condition for one key. `fields` is `None` if the key does not exist.
 fn holds_for(compare: &Compare, fields: Option<Fields<'_>>) -> bool {
     let missing = fields.is_none();
     let fields = fields.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A transaction: chooses the branches, checks them, then executes them.
+//! Runs a transaction: chooses its branches, checks their operations, and then executes them.
 
 use crate::command::{DeleteRange, Operation, Put, Range, Txn};
 use crate::effects::{OperationOutcome, OperationResponse, RangeAt, TxnResponse};
@@ -8,7 +8,7 @@ use crate::{Fault, Rejection, Revision, View};
 
 use super::compare;
 
-/// What a transaction is checked against, beside the rows.
+/// The state, other than the rows, against which a transaction is checked.
 #[derive(Debug)]
 pub struct Context<'c> {
     pub leases: &'c Leases,
@@ -47,6 +47,7 @@ pub fn run<V: View>(
     }
 }
 
+/// Evaluates the conditions, including nested ones, and adds their number to `reads`.
 fn choose(view: &impl View, txn: Txn, reads: &mut u32) -> Result<Chosen, Fault> {
     let mut succeeded = true;
     for condition in &txn.compare {
@@ -69,6 +70,8 @@ fn choose(view: &impl View, txn: Txn, reads: &mut u32) -> Result<Chosen, Fault> 
     Ok(Chosen { succeeded, steps })
 }
 
+/// Returns the first rejection among the chosen operations, and adds the keys that it reads to
+/// `reads`. The outer error is a fault of the store.
 fn check(
     view: &impl View,
     context: &Context<'_>,
@@ -77,7 +80,7 @@ fn check(
 ) -> Result<Result<(), Rejection>, Fault> {
     for step in &chosen.steps {
         let verdict = match step {
-            TxnStep::Range(range) => readable(context, range),
+            TxnStep::Range(range) => check_readable(context, range),
             TxnStep::Put(it) => {
                 *reads += u32::from(put::reads_previous(it));
                 put::check(view, context.leases, it)?
@@ -94,7 +97,7 @@ fn check(
 
 /// Refuses a range at a revision that cannot be read. A negative revision counts as compacted here,
 /// while in a range outside a transaction it means the newest. Both are as in etcd.
-fn readable(context: &Context<'_>, range: &Range) -> Result<(), Rejection> {
+fn check_readable(context: &Context<'_>, range: &Range) -> Result<(), Rejection> {
     let asked = range.revision;
     let compacted = context.compacted;
     if asked < 0 {

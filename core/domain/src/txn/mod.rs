@@ -1,5 +1,5 @@
-//! Transactions: compares choose a branch (`compare.rs`), and its operations happen at one revision
-//! (`evaluate.rs`).
+//! Transactions. The conditions choose a branch (`compare.rs`), and all operations of that branch
+//! are executed at one revision (`evaluate.rs`).
 
 pub mod compare;
 pub mod evaluate;

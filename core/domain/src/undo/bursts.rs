@@ -1,7 +1,9 @@
-//! Groups the deletions of a history into bursts, in bounded memory.
+//! Groups the deletions in the history into *bursts*, which are series of deletions without a long
+//! pause. `undo --list` shows them, so that an operator can find the revision before an accident.
 //!
-//! A Kubernetes object counts as deleted from the write that sets its `deletionTimestamp`. Only a
-//! revision before that write brings it back for good.
+//! A Kubernetes object counts as deleted from the write that *marks* it with a `deletionTimestamp`,
+//! because only an earlier revision restores it permanently. Between the mark and the removal of
+//! its key, the object is *terminating*.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,20 +12,21 @@ use bytes::Bytes;
 use super::page::{KEY_BYTES, resource};
 use crate::usage::names::shown;
 
-/// The keys that a burst names.
+/// The number of keys that a burst lists as examples.
 const KEYS_NAMED: usize = 5;
 /// The pause that ends a burst.
 const PAUSE: Pause = Pause { ms: 2000, revisions: 100 };
-/// The same while an object of the burst is terminating. Kubernetes waits 5 s before it empties a
-/// namespace, and usually gives a pod 30 s.
+/// The pause that ends a burst while one of its objects is terminating. Kubernetes waits 5 s before
+/// it empties a namespace, and usually gives a pod 30 s.
 const PAUSE_WHILE_TERMINATING: Pause = Pause { ms: 60_000, revisions: 20_000 };
-/// The memory for terminating objects. One that is forgotten is listed again when it is deleted.
+/// Above this amount of memory, all terminating objects are forgotten. A forgotten object is
+/// counted a second time when its key is removed.
 const TERMINATING_BYTES_MAX: usize = 16 << 20;
 
-/// The resources whose objects take others with them.
+/// The resources for which deleting an object also deletes the objects that it contains.
 const CONTAINERS: [&[u8]; 2] = [b"namespaces", b"customresourcedefinitions"];
 
-/// Revisions count only where the times are not exact.
+/// The longest gap within a burst. `revisions` applies only if the times are unknown or inexact.
 struct Pause {
     ms: u64,
     revisions: i64,
@@ -59,7 +62,7 @@ pub struct Burst {
     pub count: u64,
     /// The first keys, as text.
     pub keys: Vec<String>,
-    /// Its objects that are marked, and not yet deleted.
+    /// The number of objects that were marked in this burst, and are not yet removed.
     terminating: u64,
 }
 
@@ -67,17 +70,18 @@ pub struct Burst {
 pub struct Bursts {
     limit: usize,
     include_leased: bool,
-    /// How much earlier than its deletion a time may be.
+    /// The time that is given for a deletion may be too early by up to this much.
     time_error_ms: u64,
-    /// The newest ones, oldest first. The last one is kept even if the limit is 0.
+    /// The newest bursts, oldest first. The last one is kept even if `limit` is 0.
     newest: VecDeque<Burst>,
     /// The number of all bursts.
     pub count: u64,
-    /// The keys that were skipped because they had a lease.
+    /// The number of deletions that were skipped because the key had a lease.
     pub leased: u64,
     /// The revision at which each terminating object was marked.
     terminating: BTreeMap<Bytes, i64>,
     terminating_bytes: usize,
+    /// Whether the last counted deletion marked an object of one of the `CONTAINERS`.
     was_container_last: bool,
 }
 
@@ -101,7 +105,7 @@ impl Bursts {
         *self = Self::new(self.limit, self.include_leased, self.time_error_ms);
     }
 
-    /// Revisions must not decrease.
+    /// Adds a deletion to the last burst, or begins a new burst. Revisions must not decrease.
     pub fn add(&mut self, deletion: &Deletion, time_ms: Option<i64>) {
         let Deletion { ref key, revision, kind, has_lease } = *deletion;
         if has_lease && !self.include_leased {
@@ -113,7 +117,8 @@ impl Bursts {
 
         let moment = Moment { revision, time_ms };
         let is_continued = self.newest.back().is_some_and(|last| self.continues(last, moment));
-        let marked_at = self.forget(key);
+        // If the object was marked in the last burst, that burst no longer waits for it.
+        let marked_at = self.untrack_terminating(key);
         if let Some(last) = self.newest.back_mut()
             && marked_at.is_some_and(|marked_at| marked_at >= last.first.revision)
         {
@@ -122,18 +127,20 @@ impl Bursts {
                 last.last = moment;
             }
         }
+        // The object was already counted when it was marked.
         if kind == DeletionKind::Finalized && marked_at.is_some() {
             return;
         }
 
-        // Pods are deleted all the time, and would hide the start of an accident in their burst.
+        // Deleting a namespace or a CRD begins a new burst, unless it follows another such
+        // deletion. Otherwise the routine deletions of pods would hide the start of an accident.
         let is_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource(key));
         if !is_continued || (is_container && !self.was_container_last) {
             self.begin(moment);
         }
         self.was_container_last = is_container;
         if kind == DeletionKind::Marked {
-            self.remember(key, revision);
+            self.track_terminating(key, revision);
         }
 
         let Some(burst) = self.newest.back_mut() else { return };
@@ -172,17 +179,18 @@ impl Bursts {
         self.count += 1;
     }
 
-    fn remember(&mut self, key: &[u8], revision: i64) {
+    fn track_terminating(&mut self, key: &[u8], revision: i64) {
         if self.terminating_bytes > TERMINATING_BYTES_MAX {
             self.terminating.clear();
             self.terminating_bytes = 0;
         }
-        // A copy, because the key may share the memory of its whole page.
+        // Copy the key, which may be a slice that keeps a much larger buffer alive.
         self.terminating.insert(Bytes::copy_from_slice(key), revision);
         self.terminating_bytes += key.len() + KEY_BYTES;
     }
 
-    fn forget(&mut self, key: &[u8]) -> Option<i64> {
+    /// Removes an object from the terminating ones, and returns the revision of its mark.
+    fn untrack_terminating(&mut self, key: &[u8]) -> Option<i64> {
         let marked_at = self.terminating.remove(key)?;
         self.terminating_bytes -= key.len() + KEY_BYTES;
         Some(marked_at)

@@ -1,4 +1,5 @@
-//! How a key differs from its earlier state, and the guarded write that puts it back.
+//! Compares a key with its state at an earlier revision, and builds the conditional write with
+//! which `undo` restores that state.
 
 use bytes::Bytes;
 
@@ -6,7 +7,7 @@ use super::page::Key;
 use crate::KeyRange;
 use crate::command::{Command, Compare, DeleteRange, Operand, Operation, Put, Relation, Txn};
 
-/// The most writes that are sent to core together.
+/// The maximum number of writes that `undo` sends to the server in one batch.
 pub const BATCH_KEYS: usize = 1000;
 
 /// What has happened to a key since the earlier state.
@@ -15,14 +16,17 @@ pub enum Difference {
     Deleted,
     Changed,
     Created,
-    /// One of the others, of a key that had or has a lease, unless such keys are included.
+    /// The key differs, but is skipped because it had or has a lease. This is not reported if
+    /// [`Selection::include_leased`] is set.
     Leased,
 }
 
-/// Which differences are undone beside deletes.
+/// Selects the differences to undo. Deleted keys are restored without any option.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Selection {
+    /// Restore the earlier values of changed keys.
     pub overwrite: bool,
+    /// Delete the keys that were created since.
     pub delete: bool,
     pub include_leased: bool,
 }
@@ -38,13 +42,13 @@ impl Selection {
     }
 }
 
-/// A put or a delete that requires its key to be as it was compared.
+/// A put or a delete that takes effect only if the key has not changed since the comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
     pub key: Bytes,
-    /// `None`: a delete.
+    /// The value to put, or `None` to delete the key.
     pub value: Option<Bytes>,
-    /// 0: the key does not exist.
+    /// The `mod_revision` that the key must have, or 0 if the key must not exist.
     pub modified: i64,
 }
 
@@ -53,8 +57,9 @@ pub struct Write {
 pub struct Finding {
     pub difference: Difference,
     pub write: Write,
-    /// Writes are made in ascending order: deletes, which are negative, and then the keys as
-    /// they were created. Kubernetes deletes an object that is restored before its owner.
+    /// The sort key of the write. For a delete it is the negated create revision, so deletes come
+    /// first. Puts follow in the order in which their keys were created, because Kubernetes deletes
+    /// an object that is restored before its owner.
     pub order: i64,
 }
 
@@ -82,8 +87,8 @@ pub fn compare(then: Option<Key>, now: Option<Key>, selection: Selection) -> Opt
 }
 
 impl From<Write> for Command {
-    /// One revision for each key: a Kubernetes client that resumes a watch, or lists, in the middle
-    /// of a revision never receives the rest of it.
+    /// Each key gets its own transaction, and so its own revision. A Kubernetes client that resumes
+    /// a watch, or lists, in the middle of a revision would never receive the rest of it.
     fn from(Write { key, value, modified }: Write) -> Self {
         let range = KeyRange::single(key.clone());
         let operand = Operand::Modified(modified);

@@ -1,7 +1,8 @@
-//! The rules of `undo` (`docs/design/usage.md`).
+//! The rules of the command `undo`, which restores keys to their state at an earlier revision with
+//! ordinary writes (`docs/design/usage.md`).
 //!
-//! `page.rs` selects the keys, and `difference.rs` compares two states of one. `bursts.rs` groups
-//! the deletions of a history.
+//! `page.rs` selects the keys, and `difference.rs` compares the earlier and the current state of a
+//! key. `bursts.rs` groups past deletions, which helps an operator to find the revision.
 
 mod bursts;
 mod difference;

@@ -1,4 +1,5 @@
-//! The keys that an undo concerns, in pages of a bounded size.
+//! Selects the keys that `undo` compares with an earlier revision, and collects them in pages of a
+//! bounded size.
 
 use std::ops::ControlFlow;
 
@@ -7,15 +8,17 @@ use bytes::Bytes;
 use crate::kv::key::successor;
 use crate::{KeyRange, RowRef};
 
-/// A page reads about 2 MiB, where each key counts 256 bytes more.
+/// A page ends once this many bytes were read for it.
 pub const PAGE_BYTES: usize = 2 << 20;
+/// The overhead that is counted for each key, in addition to its own bytes.
 pub const KEY_BYTES: usize = 256;
 
-/// The keys with a prefix, of which the segment is a whole part between slashes.
+/// Selects the keys that begin with `prefix`, and have `segment` as one of their slash-separated
+/// parts. For example, `/registry/` and `shop` select `/registry/pods/shop/a`.
 #[derive(Debug, Clone)]
 pub struct Scope {
     pub prefix: Bytes,
-    /// Empty: all keys with the prefix.
+    /// If this is empty, all keys with the prefix are selected.
     pub segment: Bytes,
 }
 
@@ -25,7 +28,8 @@ impl Scope {
         KeyRange::with_prefix(self.prefix.clone()).starting_at(from.max(self.prefix.clone()))
     }
 
-    /// A part that ends within the prefix does not count, because all keys would have it.
+    /// Whether the key is selected. A part that ends within the prefix is not compared with the
+    /// segment, because it would match in every key.
     pub fn contains(&self, key: &[u8]) -> bool {
         let mut start = 0;
         let is_segment = |part: &[u8]| {
@@ -38,7 +42,8 @@ impl Scope {
     }
 }
 
-/// The last part but one of a key: the resource of a Kubernetes object that has no namespace.
+/// The second-to-last part of a key. For a Kubernetes object without a namespace, this is its
+/// resource: `namespaces` in `/registry/namespaces/shop`.
 pub fn resource(key: &[u8]) -> &[u8] {
     key.rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default()
 }
@@ -67,7 +72,8 @@ impl Page {
         Self { keys, next, read_bytes: 0 }
     }
 
-    /// Adds a whole row if it is in the scope.
+    /// Adds a row, which must include its value, if it is in the scope. Returns `Break` when the
+    /// page is full. Rows outside the scope also count toward the size, which bounds the scan.
     pub fn add(&mut self, row: RowRef<'_>, scope: &Scope) -> ControlFlow<()> {
         if scope.contains(row.key) {
             let fields = row.fields();

@@ -1,4 +1,6 @@
-//! Finds the heaviest prefixes of each level, and the heaviest keys, in one pass over the rows.
+//! A *census* finds the prefixes and the keys that occupy the most bytes (the *heaviest* ones), in
+//! one pass over the rows. Prefixes are ranked by level: `/a/` is on the first level, and `/a/b/`
+//! on the second.
 //!
 //! Live rows come in the order of their keys, so the rows of a prefix are adjacent and their sum
 //! is exact. History comes in the order of revisions, and is added up in a [`Sketch`].
@@ -10,12 +12,12 @@ use bytes::Bytes;
 
 use super::names::{DEPTH_MAX, prefixes, shortened};
 
-/// What a census counts, and how much of it it reports.
+/// Selects the keys of a census, and limits the size of its report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    /// Selects the keys that begin with it. Levels count from its end.
+    /// Only keys with this prefix are counted. The first level begins after it.
     pub prefix: Bytes,
-    /// The number of prefixes on each level, and of keys.
+    /// The maximum number of reported keys, and of reported prefixes on each level.
     pub limit: usize,
 }
 
@@ -25,13 +27,13 @@ impl Default for Query {
     }
 }
 
-/// Bytes are those that count toward the quota.
+/// The size of a group of keys. Bytes are counted in the same way as for the quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
     pub keys: u64,
     pub live_bytes: u64,
     pub history_bytes: u64,
-    /// The most bytes that `history_bytes` may lack.
+    /// `history_bytes` may be too low by up to this much.
     pub history_error: u64,
 }
 
@@ -45,10 +47,10 @@ pub struct Group {
 /// The result of a census.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// That of the query.
+    /// The prefix of the query.
     pub prefix: Bytes,
     pub total: Size,
-    /// A tree: each prefix is followed by those of the next level within it, the heaviest first.
+    /// A tree in depth-first order: each prefix is followed by its children, the heaviest first.
     pub prefixes: Vec<Group>,
     /// The heaviest first.
     pub keys: Vec<Group>,
@@ -56,7 +58,7 @@ pub struct Sizes {
     pub omitted: [u64; DEPTH_MAX],
 }
 
-/// Takes all history, and then all live rows.
+/// A census in progress. All history must be added before the first live row.
 #[derive(Debug, Default)]
 pub struct Census {
     query: Query,
@@ -68,7 +70,7 @@ pub struct Census {
 #[derive(Debug, Default)]
 struct Level {
     history: Sketch,
-    /// The group of the last live row.
+    /// The group that contains the last live row, and may still grow.
     open: Group,
     heaviest: Heaviest,
 }
@@ -76,6 +78,7 @@ struct Level {
 #[derive(Debug, Default)]
 struct Heaviest {
     groups: Vec<Group>,
+    /// The number of all candidates, including those that were too light to be kept.
     offered: u64,
 }
 
@@ -104,6 +107,7 @@ impl Census {
         self.groups(key).for_each(|(level, name)| level.add_live(name, bytes, limit));
     }
 
+    /// Pairs each level with the name under which it counts `key`.
     fn groups<'k>(&mut self, key: &'k [u8]) -> impl Iterator<Item = (&mut Level, &'k [u8])> {
         let names = prefixes(key, &self.query.prefix);
         self.levels.iter_mut().zip(names).chain([(&mut self.keys, shortened(key))])
@@ -136,6 +140,8 @@ impl Census {
 /// The groups of the next level within each prefix, the heaviest first.
 type Children<'g> = HashMap<&'g [u8], Vec<&'g Group>>;
 
+/// Appends the descendants of `parent` to `tree`, depth first. `omitted` has one counter for each
+/// remaining level, which is decremented for each appended group.
 fn append_within(
     parent: &[u8],
     children: &Children<'_>,
@@ -170,6 +176,7 @@ impl Level {
 
     fn finish(mut self, limit: usize) -> Heaviest {
         self.close(limit);
+        // The names that remain in the sketch have history, but no live keys.
         for (name, sum) in self.history.into_sums() {
             self.heaviest.offer(&name, Size::default().with_history(sum), limit);
         }
@@ -199,7 +206,8 @@ impl Size {
     }
 }
 
-/// No sum lacks more than 2 / `CAPACITY` of all weight.
+/// The number of names in a [`Sketch`]. No sum is too low by more than 2 / `CAPACITY` of the total
+/// weight.
 pub(super) const CAPACITY: usize = 1024;
 
 /// The true sum is from `counted` to `counted + error`.

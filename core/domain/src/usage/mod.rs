@@ -1,4 +1,4 @@
-//! What occupies the store, by key prefix, in bounded memory (`docs/design/usage.md`).
+//! Measures which key prefixes occupy the store, in bounded memory (`docs/design/usage.md`).
 //!
 //! `names.rs` divides a key into prefixes. A [`Census`] adds up the sizes of all rows, and a
 //! [`WriteSample`] estimates how often keys are written.

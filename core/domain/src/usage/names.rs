@@ -1,16 +1,17 @@
-//! The prefixes of a key, and keys as text.
+//! Divides a key into prefixes, and formats keys as printable text.
 
 use std::fmt::Write;
 
-/// The most levels of prefixes.
+/// The maximum number of prefixes into which a key is divided.
 pub const DEPTH_MAX: usize = 6;
-/// The longest prefix, and the part of a key that is shown.
+/// The maximum length of a prefix, and of the part of a key that is shown.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The prefixes of `key` that are longer than `below`, shortest first: `/registry/` and
-/// `/registry/pods/` for `/registry/pods/a`. A prefix ends with the first `/` or `:` after other
-/// bytes. That depends only on its own bytes, so it is a prefix of the same level for all keys that
-/// begin with it.
+/// `/registry/pods/` for `/registry/pods/a`.
+///
+/// A prefix ends at each `/` or `:` that follows a byte other than these two. The rule does not
+/// look ahead, so a prefix has the same level in all keys that begin with it.
 pub fn prefixes<'k>(key: &'k [u8], below: &[u8]) -> impl Iterator<Item = &'k [u8]> + use<'k> {
     let is_separator = |byte: &u8| matches!(byte, b'/' | b':');
     let pairs = key.windows(2).take(NAME_BYTES_MAX - 1).enumerate();
@@ -20,7 +21,8 @@ pub fn prefixes<'k>(key: &'k [u8], below: &[u8]) -> impl Iterator<Item = &'k [u8
     ends.filter_map(|(at, _)| key.get(..at + 2)).take(DEPTH_MAX)
 }
 
-/// The part of a key by which it is counted. Its last byte tells [`shown`] that the key is longer.
+/// Truncates a long key to the name under which it is counted. It keeps one byte more than
+/// [`shown`] prints, so that `shown` can tell that the key was truncated.
 pub fn shortened(key: &[u8]) -> &[u8] {
     key.get(..=NAME_BYTES_MAX).unwrap_or(key)
 }
@@ -33,12 +35,12 @@ pub fn shown(key: &[u8]) -> String {
     }
 }
 
-/// Visible characters stay, a backslash is doubled, and every other byte becomes `\xNN`. Different
-/// bytes give different texts.
+/// Formats bytes as text. Visible characters stay, a backslash is doubled, and every other byte
+/// becomes `\xNN`. Different inputs give different texts.
 pub fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let escape = |text: &mut String, bytes: &[u8]| {
-        // A string accepts all writes.
+        // Writing to a `String` cannot fail.
         bytes.iter().for_each(|byte| _ = write!(text, "\\x{byte:02x}"));
     };
     for chunk in bytes.utf8_chunks() {
@@ -46,6 +48,7 @@ pub fn escaped(bytes: &[u8]) -> String {
             match letter {
                 '\\' => text.push_str("\\\\"),
                 '"' | '\'' => text.push(letter),
+                // Apart from the quotes above, `escape_debug` leaves visible characters unchanged.
                 _ if letter.escape_debug().len() == 1 => text.push(letter),
                 _ => escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes()),
             }

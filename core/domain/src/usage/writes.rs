@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use super::names::shortened;
 
-/// Each period has its own reservoir, so that old writes can be dropped.
+/// Each period of this length has its own reservoir sample, so that old writes can be dropped.
 const PERIOD_MS: i64 = 10_000;
 /// The periods that are kept before the present one.
 const PERIODS: i64 = 6;
-/// The keys in a reservoir. Up to 100 writes a second, the sample is complete.
+/// The number of keys in a reservoir. Up to 100 writes per second, every write is in the sample.
 const CAPACITY: usize = 1024;
 
 /// An estimate of writes per second.
@@ -25,13 +25,14 @@ pub struct Rate {
 pub struct WriteSample {
     /// When the sample began.
     since_ms: i64,
-    /// Oldest first, without the periods in which nothing was written.
+    /// One reservoir for each period in which something was written, oldest first.
     reservoirs: VecDeque<Reservoir>,
 }
 
 #[derive(Debug, Clone)]
 struct Reservoir {
     period: i64,
+    /// The number of all writes in the period, of which `keys` is a sample.
     writes: u64,
     keys: Vec<Arc<[u8]>>,
 }
@@ -50,6 +51,8 @@ impl WriteSample {
         }
         let Some(Reservoir { writes, keys, .. }) = self.reservoirs.back_mut() else { return };
         *writes += 1;
+        // Reservoir sampling: once the reservoir is full, the key replaces a random one with the
+        // probability `CAPACITY / writes`.
         if keys.len() < CAPACITY {
             keys.push(shortened(key).into());
         } else if let Some(slot) =
@@ -65,7 +68,7 @@ impl WriteSample {
         (now_ms - self.since_ms.max(oldest_period_ms)).max(1000)
     }
 
-    fn current(&self, now_ms: i64) -> impl Iterator<Item = &Reservoir> {
+    fn reservoirs_in_window(&self, now_ms: i64) -> impl Iterator<Item = &Reservoir> {
         self.reservoirs.iter().filter(move |it| it.period >= now_ms / PERIOD_MS - PERIODS)
     }
 
@@ -73,7 +76,7 @@ impl WriteSample {
     pub fn rate(&self, now_ms: i64, test: impl Fn(&[u8]) -> bool) -> Rate {
         let mut writes = 0.0;
         let mut variance = 0.0;
-        for reservoir in self.current(now_ms) {
+        for reservoir in self.reservoirs_in_window(now_ms) {
             let hits = reservoir.keys.iter().filter(|key| test(key)).count() as f64;
             let weight = reservoir.weight();
             writes += hits * weight;
@@ -89,11 +92,11 @@ impl WriteSample {
         Rate { error: 0.0, ..self.rate(now_ms, |_| true) }
     }
 
-    /// The keys with a prefix that are written most often, without those that may be in the sample
-    /// by chance.
+    /// The most frequently written keys that begin with `prefix`, at most `most` of them. A key is
+    /// omitted unless its rate exceeds the error, because it may have been sampled by chance.
     pub fn hottest(&self, now_ms: i64, prefix: &[u8], most: usize) -> Vec<(&[u8], Rate)> {
         let mut writes = BTreeMap::<&[u8], f64>::new();
-        for reservoir in self.current(now_ms) {
+        for reservoir in self.reservoirs_in_window(now_ms) {
             for key in reservoir.keys.iter().filter(|key| key.starts_with(prefix)) {
                 *writes.entry(key).or_default() += reservoir.weight();
             }

@@ -1,7 +1,8 @@
-//! The revision that each lagging watcher needs next.
+//! Tracks the revision that each lagging watcher needs next. A lagging watcher reads its events
+//! from the store, in passes over the event log.
 //!
-//! The watchers of one stream that need the same revision form a cohort, which moves as one. So a
-//! pass takes time for each stream, not for each watcher.
+//! The watchers of one stream that need the same revision form a *cohort*, which advances as a
+//! unit. The cost of advancing therefore depends on the number of streams, and not of watchers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
@@ -18,7 +19,7 @@ struct Cohort {
     watchers: BTreeSet<WatcherId>,
 }
 
-/// Watchers that need events from the store. It has no empty cohort, and no stream without one.
+/// The lagging watchers. Empty cohorts, and streams without a cohort, are removed at once.
 #[derive(Debug, Default)]
 pub struct Backlog {
     /// The cohorts of each stream, by their next revision.
@@ -80,8 +81,9 @@ impl Backlog {
         cohorts.flat_map(|cohort| cohort.watchers.iter().copied()).collect()
     }
 
-    /// The watchers of `stream` that needed a revision from `from` to `next` now need `next`. Their
-    /// cohorts merge into the largest one, so a watcher moves a logarithmic number of times.
+    /// Advances to `next` all watchers of `stream` whose next revision is in `from..=next`. Their
+    /// cohorts are merged, always the smaller into the larger, so a watcher changes its cohort only
+    /// a logarithmic number of times.
     pub fn advance(&mut self, stream: StreamId, from: i64, next: i64) {
         let Some(by_next) = self.streams.get_mut(&stream) else { return };
         let mut merged: Option<(CohortId, Cohort)> = None;

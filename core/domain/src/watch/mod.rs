@@ -1,9 +1,9 @@
-//! Which watchers get an event.
+//! Decides which watchers receive an event, and in which order.
 //!
-//! `spec.rs` has the rule for one watcher: its keys and its filters. `registry.rs` finds the
-//! watchers of a key with the ranges of `range_index.rs`. `backlog.rs` knows where lagging watchers
-//! are, and `scan.rs` divides old events among them. `order.rs` orders the events of a stream. The
-//! streams to the clients are in `api/etcd/watch`.
+//! `spec.rs` defines the keys and the filters of one watcher. `registry.rs` finds the watchers of a
+//! key, using the interval tree in `range_index.rs`. `backlog.rs` tracks the positions of lagging
+//! watchers, and `scan.rs` distributes stored events among them. `order.rs` orders the events of a
+//! stream. The gRPC streams themselves are in `api/etcd/watch`.
 
 mod backlog;
 mod order;

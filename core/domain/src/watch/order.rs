@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use crate::effects::Event;
 
-/// About the bytes of a response's header, or of the fields around an event.
+/// The approximate size of a response's header, or of the fields that enclose an event.
 pub const OVERHEAD_BYTES: usize = 64;
 
 /// The events that a watcher needs next, in order.
@@ -20,13 +20,14 @@ pub struct Pending<'e> {
 }
 
 impl Pending<'_> {
-    /// Takes whole revisions from the index `from` on, up to the revision `until`, while `space`
-    /// is not used up. Returns the index after them.
+    /// Selects events from the index `from` on, and subtracts their size from `space`. It stops
+    /// after the revision `until`, or when `space` is used up, but never within a revision. Returns
+    /// the index after the last selected event.
     pub fn take(&self, from: usize, until: i64, space: &mut usize) -> usize {
         let mut current = None;
         for (index, event) in self.events.iter().enumerate().skip(from) {
-            let is_new = current.replace(event.at.main) != Some(event.at.main);
-            if is_new && (*space == 0 || event.at.main > until) {
+            let begins_revision = current.replace(event.at.main) != Some(event.at.main);
+            if begins_revision && (*space == 0 || event.at.main > until) {
                 return index;
             }
             *space = space.saturating_sub(self.bytes(event));
@@ -34,7 +35,8 @@ impl Pending<'_> {
         self.events.len()
     }
 
-    /// Includes a previous value that has not been read from the store yet.
+    /// The approximate size of an event in a response. The previous value is counted even if it has
+    /// not been read from the store yet.
     fn bytes(&self, event: &Event) -> usize {
         let written = event.version.as_ref().map_or(0, |version| version.fields.len());
         let previous = match &event.previous {
@@ -52,9 +54,9 @@ impl Pending<'_> {
 /// Whole revisions that one watcher gets without another watcher's response in between.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
-    /// An index into the watchers.
+    /// An index into the slice that was passed to [`interleave`].
     pub watcher: usize,
-    /// Indexes into its events.
+    /// Indexes into that watcher's pending events.
     pub events: Range<usize>,
 }
 
@@ -66,7 +68,8 @@ struct Head {
     index: usize,
 }
 
-/// Orders the events of `watchers` by revision, and stops when `space` is used up.
+/// Merges the events of `watchers` in revision order. It subtracts their size from the byte budget
+/// `space`, and stops when the budget is used up.
 pub fn interleave(watchers: &[Pending<'_>], space: &mut usize) -> Vec<Run> {
     let head = |watcher: usize, index| {
         let revision = watchers.get(watcher)?.revision_at(index)?;

@@ -1,7 +1,7 @@
 //! Finds the ranges that contain a key (an interval tree).
 //!
-//! It is an AVL tree, sorted by the start of the ranges. Each node has the greatest end below it.
-//! So a change takes logarithmic time, and a query takes logarithmic time for each match.
+//! It is an AVL tree, sorted by the start of the ranges. Each node stores the greatest end in its
+//! subtree. A change takes logarithmic time, and a query takes logarithmic time for each match.
 
 use std::cmp::Ordering;
 
@@ -88,7 +88,7 @@ impl RangeIndex {
         self.0.as_deref().map_or(0, skew)
     }
 
-    /// To be called after a change in a subtree.
+    /// Restores the balance, the height and the greatest end after a change in a subtree.
     fn balance(&mut self) {
         let skew = self.skew();
         let Some(node) = &mut self.0 else { return };
@@ -107,7 +107,7 @@ impl RangeIndex {
         }
     }
 
-    /// Makes the child on the side `rising` the root.
+    /// Makes the child on the side `rising` the root. `other` must be the opposite side.
     fn rotate(&mut self, rising: Side, other: Side) {
         let Some(mut child) = self.0.as_mut().and_then(|root| rising(root).0.take()) else {
             return;
@@ -122,6 +122,7 @@ impl RangeIndex {
     }
 }
 
+/// Selects the left or the right child, so that one function performs both rotations.
 type Side = fn(&mut Node) -> &mut RangeIndex;
 
 fn left(node: &mut Node) -> &mut RangeIndex {
@@ -133,6 +134,7 @@ fn right(node: &mut Node) -> &mut RangeIndex {
 }
 
 impl Node {
+    /// Recomputes `height` and `greatest_end` from the children.
     fn update(&mut self) {
         self.height = 1 + self.left.height().max(self.right.height());
         let mut greatest = self.range.end();

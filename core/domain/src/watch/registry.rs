@@ -14,8 +14,11 @@ use crate::KeyRange;
 #[derive(Debug, Default)]
 pub struct Registry {
     groups: Slab<Group>,
-    /// The groups of a key differ only in their filters, so there are at most 8.
+    /// The groups that watch a single key. Those of one key differ only in the three flags of their
+    /// [`Spec`], so there are at most 8.
     by_key: HashMap<Bytes, Vec<GroupId>>,
+    /// The groups of each range. This finds the group of a new watcher, while `ranges` finds the
+    /// groups for a key.
     by_range: HashMap<KeyRange, Vec<GroupId>>,
     ranges: RangeIndex,
 }
@@ -27,7 +30,8 @@ struct Group {
 }
 
 impl Registry {
-    /// Returns the group of the watcher.
+    /// Adds a watcher to the group with this `spec`, which is created if necessary. Returns the
+    /// group.
     pub fn add(&mut self, spec: &Spec, watcher: WatcherId) -> GroupId {
         let Self { groups, by_key, by_range, ranges } = self;
         let siblings = match spec.range.as_single() {
@@ -95,6 +99,7 @@ impl Registry {
     }
 }
 
+/// Removes a group from the list of its key or range, and removes the list if it becomes empty.
 fn unlist<K>(siblings: Entry<'_, K, Vec<GroupId>>, id: GroupId) {
     if let Entry::Occupied(mut siblings) = siblings {
         siblings.get_mut().retain(|other| *other != id);

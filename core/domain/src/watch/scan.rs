@@ -1,4 +1,7 @@
-//! One scan of the event log for lagging watchers: how far it goes, and who gets each event.
+//! Decides how far a scan of the event log goes, and which lagging watchers get each event.
+//!
+//! A scan consists of *passes*, each of which reads the next few revisions. Watchers with the same
+//! range and filters form a *group*, and the events of a pass for one group are its *share*.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,15 +9,16 @@ use super::registry::Registry;
 use super::spec::{GroupId, Spec, WatcherId};
 use crate::effects::Event;
 
-/// A scan only moves forward. A watcher joins it when it reaches the watcher's next revision. A
-/// watcher that it has passed waits for the next scan: if the scan went back for each new watcher,
-/// the earlier ones would starve.
+/// A scan only moves forward. A watcher joins when the scan reaches the watcher's next revision. A
+/// watcher that needs an earlier revision waits for the next scan: if the scan went back for each
+/// new watcher, the other watchers would starve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scan {
     /// The first revision that has not been read.
     pub next: i64,
-    /// The newest revision when the scan began or was extended, and the distance to it then.
+    /// The store's newest revision when the scan began or was last extended.
     goal: i64,
+    /// The number of revisions that remained to be read at that time.
     distance: i64,
 }
 
@@ -23,9 +27,9 @@ impl Scan {
         Self { next, goal: newest, distance: newest - next + 1 }
     }
 
-    /// The scan after a pass up to `reached`; `None` if it is over. At its goal it is extended to
-    /// the `newest` revision if that is at most half as far. So it ends even if the writes are
-    /// faster than it is.
+    /// The scan after a pass has read up to `reached`, or `None` if the scan is over. At its goal,
+    /// the scan is extended to the `newest` revision if the new distance is at most half of the
+    /// previous one. A scan therefore ends even if writes outpace it.
     pub fn after(self, reached: i64, newest: i64) -> Option<Self> {
         if reached < self.goal {
             return Some(Self { next: reached + 1, ..self });
@@ -41,7 +45,8 @@ pub struct Share {
     pub spec: Spec,
     /// Indexes into the events of the pass.
     pub events: Vec<usize>,
-    /// The watchers, by the number of `events` that they have already. Each gets at least one.
+    /// The watchers, keyed by the number of leading `events` that they skip because those precede
+    /// their next revision. Each watcher gets at least one event.
     pub watchers: BTreeMap<usize, Vec<WatcherId>>,
 }
 
@@ -53,6 +58,7 @@ pub struct Sharing<'r> {
     next_of: &'r dyn Fn(WatcherId) -> Option<i64>,
     /// The watchers of each group that take part, sorted by their next revision.
     members: HashMap<GroupId, Vec<(i64, WatcherId)>>,
+    /// A buffer that `groups` reuses.
     found: Vec<GroupId>,
 }
 
@@ -89,8 +95,8 @@ impl<'r> Sharing<'r> {
         found.iter().filter_map(move |group| Some((*group, registry.spec(*group)?)))
     }
 
-    /// Divides the events among the groups. The share with the oldest event comes first: a stream
-    /// that takes only some shares must not leave the same watcher behind each time.
+    /// Divides the events among the groups. The shares are ordered by their oldest event, so that a
+    /// stream with room for only some shares does not skip the same watcher each time.
     pub fn shares(mut self, events: &[Event]) -> Vec<Share> {
         let mut shares = Vec::new();
         let mut places = HashMap::new();

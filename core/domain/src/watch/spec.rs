@@ -1,16 +1,17 @@
-//! What a watch asks for, and how watchers and their groups are named.
+//! The range and the filters of a watch, and the ids of watchers, streams and groups.
 
 use crate::KeyRange;
 
-/// Names a watcher on one serving thread; never reused there.
+/// Identifies a watcher within one worker thread, which never reuses an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatcherId(pub u64);
 
-/// Names a stream to a client. Its watchers wait together while it is full.
+/// Identifies a client's watch stream. While its buffer is full, all of its watchers wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub usize);
 
-/// Names a group of watchers with one [`Spec`], until the last of them has left.
+/// Identifies a group of watchers with the same [`Spec`]. The id may be reused once the group is
+/// empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub(super) usize);
 

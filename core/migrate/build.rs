@@ -1,5 +1,5 @@
-//! Lets a program that links core's library find a shared RocksDB at run time, as core's own does
-//! (`core/build.rs`). `tests/integration` uses this script too.
+//! Passes on the linker argument from `core/build.rs`, so that a program that links core's library
+//! finds a shared RocksDB at run time. `tests/integration` uses this script too.
 
 fn main() {
     println!("cargo::rerun-if-env-changed=DEP_METASTORE_CORE_LINK_ARG");

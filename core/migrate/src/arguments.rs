@@ -1,4 +1,5 @@
-//! The command line. The doc comments of its types are the text of `--help`.
+//! Defines the command line, and converts a step's arguments to a [`Request`]. The doc comments of
+//! the clap types are the text of `--help`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -59,7 +60,8 @@ impl Command {
         !matches!(self, Self::Completions { .. })
     }
 
-    /// The others change nothing, or must also work beside a step that waits.
+    /// Whether the command takes the lock that excludes other commands. The exceptions either
+    /// change nothing, or must also work while another step is waiting.
     pub(crate) fn needs_lock(&self) -> bool {
         !matches!(
             self,

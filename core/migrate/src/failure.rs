@@ -1,4 +1,4 @@
-//! Why a command ends with code 1.
+//! The error type of all commands, and helpers that create errors. An error gives the exit code 1.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -7,7 +7,7 @@ use metastore_domain::Fault;
 
 use crate::rules::Refusal;
 
-/// A sentence for the operator, and the commands that continue from there.
+/// The error, a [`Refusal`], contains a message for the operator and the commands to run next.
 pub(crate) type Result<T, E = Refusal> = std::result::Result<T, E>;
 
 impl From<Fault> for Refusal {
@@ -16,7 +16,7 @@ impl From<Fault> for Refusal {
     }
 }
 
-/// Returns from the function with a message.
+/// Returns an error with a formatted message from the calling function.
 macro_rules! fail {
     ($($message:tt)*) => {
         return Err($crate::rules::Refusal::new(format!($($message)*)))
@@ -25,7 +25,7 @@ macro_rules! fail {
 pub(crate) use fail;
 
 pub(crate) trait OnPath<T> {
-    /// Words an error as "cannot VERB PATH: cause".
+    /// Converts an error to the message "cannot VERB PATH: cause".
     fn on(self, verb: &str, path: impl AsRef<Path>) -> Result<T>;
 }
 

@@ -1,7 +1,9 @@
-//! The program `metastore-migrate` (docs/reference/metastore-migrate.md).
+//! `metastore-migrate` moves a host from etcd to metastore, and back
+//! (docs/reference/metastore-migrate.md). The operator runs a series of steps on each host.
 //!
-//! A step gathers facts from [`host`] and [`cluster`], lets the pure functions of [`rules`] decide,
-//! and then performs their actions. [`steps`] does both, and has the commands that stand alone.
+//! For each step, [`steps`] gathers facts from [`host`] and [`cluster`], lets the pure functions of
+//! [`rules`] decide, and performs the resulting actions. It also contains the commands that are not
+//! part of that series.
 
 mod arguments;
 mod cluster;
@@ -25,6 +27,7 @@ use crate::steps::{drop_in, kubeadm, parts, purge};
 const EX_USAGE: u8 = 64;
 
 fn main() -> ExitCode {
+    // The program runs itself with this hidden command to read a systemd unit's expanded settings.
     if std::env::args_os().nth(1).is_some_and(|word| word == Invocation::COMMAND) {
         let written = serde_json::to_writer(stdout(), &Invocation::of_this_process());
         return if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
@@ -37,6 +40,7 @@ fn main() -> ExitCode {
         }
     };
     let Err(refusal) = execute(command) else { return ExitCode::SUCCESS };
+    // The record only adds options to the suggested commands, so an unreadable record is ignored.
     output::complain(&refusal, records::load().unwrap_or_default().as_ref());
     ExitCode::FAILURE
 }

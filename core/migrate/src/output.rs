@@ -1,4 +1,5 @@
-//! What the program prints. A closed stream is no error, because the exit code has the result.
+//! Prints messages for the operator. Write errors are ignored, because the exit code reports the
+//! result.
 
 use std::io::{Write, stderr, stdout};
 
@@ -7,7 +8,7 @@ use metastore_settings::harmless;
 
 use crate::rules::{Advice, Direction, EXPORT_FILE, Hosts, Record, Refusal, Route, Step, Task};
 
-/// The text may contain names and errors that other hosts have chosen.
+/// Makes each line safe for a terminal. The text may contain names and errors from other hosts.
 fn printable(text: &str) -> String {
     text.lines().map(harmless).collect::<Vec<_>>().join("\n")
 }
@@ -20,6 +21,7 @@ pub(crate) fn complain(refusal: &Refusal, record: Option<&Record>) {
     drop(writeln!(stderr(), "metastore-migrate: {}", printable(&explained(refusal, record))));
 }
 
+/// The reason for a refusal, followed by one line for each thing that the operator does next.
 pub(crate) fn explained(refusal: &Refusal, record: Option<&Record>) -> String {
     let next = refusal.next.iter().map(|advice| format!("\n{}", advice_line(advice, record)));
     format!("{}{}", refusal.reason, next.collect::<String>())
@@ -40,7 +42,7 @@ pub(crate) fn advice_line(Advice { hosts, task }: &Advice, record: Option<&Recor
     }
 }
 
-/// The options with which this host was prepared before.
+/// The options to append to a suggested `move-in prepare`, so that it repeats the recorded choice.
 fn options(step: Step, record: &Record) -> String {
     match (step, record.route, &record.details.image) {
         (Step::Prepare(Direction::In), Route::EtcdUnit, _) => " --in-place".to_owned(),

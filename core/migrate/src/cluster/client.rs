@@ -1,5 +1,5 @@
-//! The client of this host's member. It takes the URLs and the certificates from the member's own
-//! settings, unless etcdctl's variables give others.
+//! An etcd API client for the member on this host, which may be etcd or metastore. The URLs and the
+//! certificates come from the member's own settings, unless `ETCDCTL_*` variables give others.
 
 use std::fs::File;
 use std::path::Path;
@@ -27,19 +27,21 @@ pub(crate) struct Client {
 impl From<SourceError> for Refusal {
     fn from(error: SourceError) -> Self {
         match error {
-            SourceError::Refused(_) => Self::new(format!("{}\n{VARIABLES}", worded(&error))),
-            _ => Self::new(worded(&error)),
+            SourceError::Refused(_) => Self::new(format!("{}\n{VARIABLES}", error_text(&error))),
+            _ => Self::new(error_text(&error)),
         }
     }
 }
 
-/// Core's client calls the other side "the source", which is unclear on the way out.
-fn worded(error: &SourceError) -> String {
+/// Rewords an error of core's client, which calls the server "the source". That term would confuse
+/// an operator who is moving from metastore to etcd.
+fn error_text(error: &SourceError) -> String {
     error.to_string().replace("the source ", "the member at ")
 }
 
 impl Client {
-    /// The first URL at which the member with the service's name responds.
+    /// Tries each URL with each choice of TLS files, and returns the first connection at which the
+    /// member with the service's name responds. The error lists the first failure of each URL.
     pub(crate) fn connect(service: &Service) -> Result<Self> {
         let runtime = runtime()?;
         let name = &service.settings.member.name;
@@ -61,13 +63,15 @@ impl Client {
         fail!("cannot connect to the member {name}:\n  {}\n{VARIABLES}", causes.join("\n  "))
     }
 
+    /// The URLs to try, in order and without duplicates: etcdctl's endpoints, the listen URLs, and
+    /// the advertised URLs.
     fn urls(service: &Service) -> Vec<String> {
-        let has_tls = variable("CACERT").or(variable("CERT")).is_some();
+        let has_tls = etcdctl_variable("CACERT").or(etcdctl_variable("CERT")).is_some();
         let scheme = if has_tls { "https" } else { "http" };
         let with_scheme = |url: &str| {
             if url.contains("://") { url.to_owned() } else { format!("{scheme}://{url}") }
         };
-        let given = variable("ENDPOINTS").unwrap_or_default();
+        let given = etcdctl_variable("ENDPOINTS").unwrap_or_default();
         let mut urls: Vec<_> = given.split_terminator(',').map(with_scheme).collect();
         urls.extend(Self::own_urls(service));
         urls.extend(service.settings.member.advertise_client_urls.iter().cloned());
@@ -89,7 +93,7 @@ impl Client {
         service.settings.listen.client_urls.iter().filter_map(dialled).collect()
     }
 
-    /// The members as this one knows them. That requires no quorum.
+    /// The member list as this member knows it. The call does not require a quorum.
     pub(crate) fn members(&self) -> Result<View> {
         let listed = self.runtime.block_on(self.client.report())?.members;
         let name = |member: &pb::Member| match member.name.as_str() {
@@ -105,9 +109,9 @@ impl Client {
         Ok(View { members, not_voting: not_voting.map(name).collect() })
     }
 
-    /// A linearizable read, and then the members.
+    /// Makes a linearizable read, and then returns the member list, which is therefore up to date.
     pub(crate) fn view(&self) -> Result<View> {
-        // The stop of a leader causes an election, during which a read may fail.
+        // Try three times: stopping a leader causes an election, during which a read may fail.
         let read = || self.runtime.block_on(self.client.revision());
         read().or_else(|_error| read()).or_else(|_error| read())?;
         self.members()
@@ -122,11 +126,12 @@ impl Client {
         self.runtime.block_on(self.client.may_have_v2_keys())
     }
 
-    /// Returns the size of the file.
+    /// Downloads a snapshot to the new file `path`, and returns its size.
     pub(crate) fn save_snapshot(&self, path: &Path) -> Result<u64> {
         self.runtime.block_on(async {
             let download = self.client.snapshot().await?;
-            // The running member needs its disk, and a restore follows.
+            // Require space for the snapshot and for its restore, so that the running member's disk
+            // does not fill up.
             check_space(path.parent().unwrap_or(path), download.bytes.saturating_mul(2))?;
             let file = File::create_new(path).on("create", path)?;
             Ok(download.save(&file, path, &|_done| {}).await?)
@@ -135,21 +140,21 @@ impl Client {
 }
 
 async fn connect_to(name: &str, url: &str, access: &Access) -> Result<SourceClient, String> {
-    let client = SourceClient::connect(url, access).await.map_err(|error| worded(&error))?;
-    let members = client.report().await.map_err(|error| worded(&error))?.members;
+    let client = SourceClient::connect(url, access).await.map_err(|error| error_text(&error))?;
+    let members = client.report().await.map_err(|error| error_text(&error))?.members;
     if !members.iter().any(|member| member.id == client.member_id && member.name == name) {
         return Err(format!("another member responds at {url}"));
     }
     Ok(client)
 }
 
-fn variable(name: &str) -> Option<String> {
+fn etcdctl_variable(name: &str) -> Option<String> {
     std::env::var(format!("ETCDCTL_{name}")).ok().filter(|value| !value.is_empty())
 }
 
 fn login() -> Result<Option<Login>> {
-    let Some(given) = variable("USER") else { return Ok(None) };
-    let (user, password) = match (variable("PASSWORD"), given.split_once(':')) {
+    let Some(given) = etcdctl_variable("USER") else { return Ok(None) };
+    let (user, password) = match (etcdctl_variable("PASSWORD"), given.split_once(':')) {
         (Some(password), _) => (given.as_str(), password),
         (None, Some((user, password))) => (user, password.to_owned()),
         (None, None) => fail!("ETCDCTL_USER has no password; export ETCDCTL_PASSWORD"),
@@ -157,17 +162,19 @@ fn login() -> Result<Option<Login>> {
     Ok(Some(Login { user: user.to_owned(), password: Password::Text(password.into()) }))
 }
 
-/// The files to try. A member's certificates often are valid for clients too.
+/// The combinations of CA and client certificate to try for `url`. Unless etcdctl's variables name
+/// files, these are the member's own certificates, which are often valid for clients too.
 fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
     if !url.starts_with("https://") {
         return vec![PortTlsSettings::default()];
     }
     let tls = &service.settings.tls;
-    let given =
-        |name, label| variable(name).map(|path| TlsFile { variable: label, path: path.into() });
+    let given = |name, label| {
+        etcdctl_variable(name).map(|path| TlsFile { variable: label, path: path.into() })
+    };
     let own = |file: &Option<TlsFile>| service.absolute_tls_file(file.as_ref());
     let skips_verification = tls.client.auto_tls
-        || variable("INSECURE_SKIP_TLS_VERIFY")
+        || etcdctl_variable("INSECURE_SKIP_TLS_VERIFY")
             .is_some_and(|value| value == "true" || value == "1");
 
     let mut authorities = match given("CACERT", "ETCDCTL_CACERT") {

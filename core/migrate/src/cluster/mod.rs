@@ -1,4 +1,5 @@
-//! Calls over the network: `client.rs` reaches this host's member, and `probe.rs` the others.
+//! Calls over the network. `client.rs` calls the etcd API of this host's member, and `probe.rs`
+//! finds out which server runs at a member's ports.
 
 mod client;
 mod probe;

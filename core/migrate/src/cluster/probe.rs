@@ -1,5 +1,7 @@
-//! Finds out what runs at the peer URL of a member. That requires neither a quorum nor a login, and
-//! a member opens its peer port before it serves clients.
+//! Finds out whether etcd, metastore or nothing runs at the peer URL of a member.
+//!
+//! The peer port is used because probing it requires neither a quorum nor a login, and because a
+//! member opens it before it serves clients.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
@@ -25,18 +27,19 @@ enum Response {
     Metastore,
 }
 
-/// The member whose peer URL is asked.
+/// The host to which a probed URL belongs. Another host's URL must not be a loopback address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Owner {
     ThisHost,
     OtherHost,
 }
 
-/// `services` have the certificates with which this host calls its peers.
+/// Probes the peer URLs of `members` in parallel. `services` are the settings of this host's etcd
+/// and metastore, which provide the peer certificates.
 pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec<Other> {
     let look = |member: &Member| {
         let all: Vec<_> =
-            member.peer_urls.iter().map(|url| ask(url, services, Owner::OtherHost)).collect();
+            member.peer_urls.iter().map(|url| probe(url, services, Owner::OtherHost)).collect();
         Other { name: member.name.clone(), seen: verdict(all) }
     };
     std::thread::scope(|threads| {
@@ -46,8 +49,9 @@ pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec
     })
 }
 
-/// Core keeps its peer port closed while it is the only member. The host is that of the peer URL,
-/// because a client URL may be that of a load balancer.
+/// Checks whether a member whose peer port is closed is really stopped, by connecting to its client
+/// ports. This is needed because metastore keeps its peer port closed while it is the only member.
+/// The host name is taken from the peer URL, because a client URL may lead to a load balancer.
 pub(crate) fn look_at_client_ports(member: &Member) -> Seen {
     for url in &member.peer_urls {
         for port in &member.client_ports {
@@ -68,7 +72,7 @@ pub(crate) fn look_at_client_ports(member: &Member) -> Seen {
 
 /// What responds at this host's own peer URLs.
 pub(crate) fn look_at_self(member: &Member, service: &Service) -> Seen {
-    verdict(member.peer_urls.iter().map(|url| ask(url, &[service], Owner::ThisHost)).collect())
+    verdict(member.peer_urls.iter().map(|url| probe(url, &[service], Owner::ThisHost)).collect())
 }
 
 /// A member is stopped only if all of its URLs refuse the connection.
@@ -87,7 +91,7 @@ fn verdict(responses: Vec<Result<Response, String>>) -> Seen {
 
 /// The cluster ids of those `members` at which etcd responds.
 pub(crate) fn etcd_cluster_ids(members: &[&Member], services: &[&Service]) -> Vec<u64> {
-    let id = |url: &String| match ask(url, services, Owner::OtherHost) {
+    let id = |url: &String| match probe(url, services, Owner::OtherHost) {
         Ok(Response::Etcd { cluster_id }) => Some(cluster_id),
         _ => None,
     };
@@ -115,7 +119,9 @@ fn addresses(url: &str) -> Result<(Url, Vec<SocketAddr>), String> {
     Ok((parsed, found.map_err(|error| format!("{url} does not resolve: {error}"))?))
 }
 
-/// `None` if the host refuses the connection at every address that this host can use.
+/// Connects to the first address that accepts. Returns `None` if every address that is reachable
+/// from this host refuses the connection. Any other failure, such as a timeout, is an error,
+/// because the server may still be running.
 fn connect(addresses: &[SocketAddr]) -> Result<Option<TcpStream>, String> {
     let mut is_refused = false;
     let mut unusable = None;
@@ -139,7 +145,8 @@ fn connect(addresses: &[SocketAddr]) -> Result<Option<TcpStream>, String> {
     }
 }
 
-fn ask(url: &str, services: &[&Service], owner: Owner) -> Result<Response, String> {
+/// Connects to a peer URL, and identifies the server that responds.
+fn probe(url: &str, services: &[&Service], owner: Owner) -> Result<Response, String> {
     let (parsed, addresses) = addresses(url)?;
     let is_loopback = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
     if owner == Owner::OtherHost && addresses.iter().any(is_loopback) {
@@ -153,6 +160,9 @@ fn ask(url: &str, services: &[&Service], owner: Owner) -> Result<Response, Strin
             identified.await.unwrap_or_else(|_late| Err("timeout".to_owned()))
         })
     };
+    // There are at most two services: this host's etcd and its metastore. The peer may accept the
+    // certificates of either, so a failure over TLS is retried with the second service. If both
+    // fail, the first error is reported.
     let mut outcome = attempt(services.first().copied());
     if parsed.scheme() == "https" && outcome.is_err() && services.len() > 1 {
         outcome = attempt(services.last().copied()).or(outcome);
@@ -176,6 +186,7 @@ fn peer_tls(service: Option<&Service>) -> Result<Outgoing, String> {
     Outgoing::load(&files, &service.settings.tls).map_err(|error| error.to_string())
 }
 
+/// Sends an HTTP/1.1 request, and recognises the server by the beginning of its response.
 async fn identify(stream: TcpStream, url: &Url, tls: Option<Outgoing>) -> Result<Response, String> {
     let failed = |error: std::io::Error| reason(&error);
     let address = stream.peer_addr().map_err(failed)?;
@@ -197,7 +208,10 @@ async fn identify(stream: TcpStream, url: &Url, tls: Option<Outgoing>) -> Result
     Err("it responds neither like etcd nor like metastore".to_owned())
 }
 
+/// metastore responds with an HTTP/2 SETTINGS frame, and etcd with a header that contains its
+/// cluster id. Returns `None` if `head` contains neither so far.
 fn recognised(head: &[u8]) -> Option<Response> {
+    // The frame header: length (3 bytes), type, flags, and the stream id 0 (4 bytes).
     if let [0, _, _, SETTINGS_FRAME, _, 0, 0, 0, 0, ..] = head {
         return Some(Response::Metastore);
     }
@@ -222,7 +236,7 @@ mod tests {
             assert!(stream.read(&mut [0; 512]).unwrap() > 0);
             stream.write_all(reply).unwrap();
         });
-        verdict(vec![ask(&url, &[], Owner::ThisHost)])
+        verdict(vec![probe(&url, &[], Owner::ThisHost)])
     }
 
     #[test]
@@ -240,7 +254,7 @@ mod tests {
         let refused = || Ok(Response::Refused);
         assert_eq!(verdict(vec![refused(), refused()]), Seen::Stopped);
         assert!(matches!(verdict(vec![Err("timeout".to_owned()), refused()]), Seen::Unknown(_)));
-        let response = ask("http://127.0.0.1:1", &[], Owner::OtherHost);
+        let response = probe("http://127.0.0.1:1", &[], Owner::OtherHost);
         assert!(matches!(verdict(vec![response]), Seen::Unknown(_)));
     }
 }

@@ -1,4 +1,5 @@
-//! The program waits for one call at a time.
+//! Builds the Tokio runtime for network calls. It is single-threaded, because each caller blocks on
+//! one call at a time.
 
 use tokio::runtime::{Builder, Runtime};
 

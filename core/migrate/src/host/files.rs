@@ -1,4 +1,8 @@
-//! Changes of files that survive a kill and a power cut, and questions about the real files.
+//! File operations that survive a kill or a power cut, and checks of data directories.
+//!
+//! *Core* is metastore's server. Its *store* consists of several entries in a data directory, and
+//! counts as present if the file `IDENTITY` exists. Data that is replaced is never deleted, but
+//! *set aside* in a subdirectory.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -13,16 +17,18 @@ use sha2::{Digest, Sha256};
 use crate::failure::{OnPath, Result, fail};
 use crate::output::say;
 
-/// etcd's directory `member` while core uses the same data directory.
+/// The name to which etcd's directory `member` is renamed while core uses the same data directory.
 pub(crate) const OLD_MEMBER: &str = "member.old";
-/// This program's temporary copies, in a data directory. They never are the only copy.
+/// The subdirectory for this program's temporary copies. It never contains the only copy of data.
 const SCRATCH: &str = "metastore-migrate.scratch";
+/// The subdirectory that [`set_aside`] fills, and renames when it has finished.
 const SETTING_ASIDE: &str = "left.part";
 
 pub(crate) fn has_store(directory: &Path) -> bool {
     directory.join(Name::Identity).exists()
 }
 
+/// Whether `member`, a member directory of etcd, contains a database.
 pub(crate) fn has_database(member: &Path) -> bool {
     member.join("snap/db").is_file()
 }
@@ -43,7 +49,7 @@ pub(crate) fn sync_volume(path: &Path) -> Result<()> {
     File::open(path).and_then(|file| Ok(rustix::fs::syncfs(file)?)).on("sync", path)
 }
 
-/// Replaces a file at once. It keeps the owner and the mode of an existing one.
+/// Replaces a file atomically. An existing file keeps its owner and mode; a new one gets `mode`.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
     let path = &path.canonicalize().unwrap_or_else(|_missing| path.to_owned());
     let parent = path.parent().unwrap_or(Path::new("/"));
@@ -71,7 +77,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
     sync_parent(to)
 }
 
-/// Returns whether the file existed.
+/// Removes a file durably, and returns whether it existed.
 pub(crate) fn remove(path: &Path) -> Result<bool> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
@@ -108,7 +114,8 @@ pub(crate) fn remove_scratch(directory: &Path) -> Result<()> {
     }
 }
 
-/// An empty directory on the volume of `directory`, which may be a mount point.
+/// Creates an empty scratch directory. It is inside `directory`, which may be a mount point, so
+/// that its contents can later be renamed into place.
 pub(crate) fn new_scratch(directory: &Path) -> Result<PathBuf> {
     remove_scratch(directory)?;
     let path = scratch(directory);
@@ -117,9 +124,11 @@ pub(crate) fn new_scratch(directory: &Path) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Moves the chosen entries to `left.*/old`, and returns that directory if there were any. It is
-/// two levels deep, because core refuses to create a store beside another one. A repeated call
-/// completes an interrupted one.
+/// Moves the chosen entries to a new subdirectory `left.*/old`, and returns its path, or `None` if
+/// there was nothing to move. A repeated call completes an interrupted one.
+///
+/// The destination is two levels deep, because core refuses to create a store in a directory whose
+/// direct subdirectory contains another store.
 pub(crate) fn set_aside(
     directory: &Path,
     is_chosen: impl Fn(&OsStr) -> bool,
@@ -168,6 +177,7 @@ pub(crate) fn move_store(
     for path in entries {
         rename(&path, &directory.join(path.file_name().unwrap_or_default()))?;
     }
+    // This fails if other entries remain, which is not an error.
     drop(fs::remove_dir(from));
     Ok(())
 }
@@ -183,12 +193,12 @@ pub(crate) fn id(file: &Metadata) -> FileId {
     FileId { device: file.dev(), inode: file.ino() }
 }
 
-/// `path` and all below it. Links are not followed.
+/// The metadata of `path` and of everything below it. Links are not followed.
 pub(crate) fn tree(path: &Path) -> Result<Vec<Metadata>> {
     let mut found = Vec::new();
     let mut pending = vec![path.to_owned()];
     while let Some(path) = pending.pop() {
-        // A running server removes files.
+        // Skip a file that a running server has removed since it was listed.
         let Ok(file) = path.symlink_metadata() else { continue };
         if file.is_dir() {
             pending.extend(entries(&path)?);
@@ -198,7 +208,7 @@ pub(crate) fn tree(path: &Path) -> Result<Vec<Metadata>> {
     Ok(found)
 }
 
-/// Whether any process, also in a container, has one of these files or one below them open.
+/// Whether any process, including one in a container, has a file at or below these paths open.
 pub(crate) fn is_in_use(paths: &[PathBuf]) -> Result<bool> {
     let mut ids = BTreeSet::new();
     for path in paths {

@@ -1,4 +1,5 @@
-//! The manifests of kubeadm's static Pods. A stopped Pod has its manifest one directory higher.
+//! Reads and edits the manifests of kubeadm's static Pods. A Pod is stopped by moving its manifest
+//! from the kubelet's directory to the parent directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use crate::failure::{OnPath, Result, fail};
 
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const API_SERVER: &str = "kube-apiserver";
-/// etcd's manifest as it was before the move in.
+/// The copy of etcd's manifest from before the migration to metastore.
 pub(crate) const ETCD_BEFORE: &str = "/etc/kubernetes/etcd.yaml.before";
 
 pub(crate) fn active_path(pod: &str) -> PathBuf {
@@ -20,6 +21,7 @@ pub(crate) fn stopped_path(pod: &str) -> PathBuf {
     format!("/etc/kubernetes/{pod}.yaml").into()
 }
 
+/// The current location of a Pod's manifest, whether the Pod is active or stopped.
 pub(crate) fn path(pod: &str) -> Option<PathBuf> {
     [active_path(pod), stopped_path(pod)].into_iter().find(|path| path.exists())
 }
@@ -79,6 +81,7 @@ impl Manifest {
         self.container.command.iter().chain(&self.container.args).skip(1).cloned().collect()
     }
 
+    /// The value of the last `--name=VALUE` argument.
     pub(crate) fn flag(&self, name: &str) -> Option<String> {
         let start = format!("--{name}=");
         self.arguments().iter().rev().find_map(|word| word.strip_prefix(&start).map(str::to_owned))
@@ -102,7 +105,8 @@ impl Manifest {
         Ok(changed)
     }
 
-    /// Edits the text, so that comments and unknown fields stay.
+    /// Replaces the last occurrence of `old` in each chosen line. The text is edited directly, so
+    /// that comments and unknown fields are preserved.
     fn replacing(&self, is_chosen: impl Fn(&str) -> bool, old: &str, new: &str) -> Result<Self> {
         let edited = |line: &str| match line.rsplit_once(old) {
             Some((before, after)) if is_chosen(line) => format!("{before}{new}{after}"),

@@ -1,8 +1,9 @@
-//! This host: its files, its programs, and whatever supervises its servers.
+//! Access to this host: its files, its programs, and systemd or the kubelet, which run its servers.
 //!
 //! `service.rs` reads the settings of a server from a unit (`systemd.rs`) or from the manifest of a
-//! static Pod (`manifest.rs`). `servers.rs` finds out which servers run, and stops and starts them,
-//! on a kubeadm node through `pods.rs`. `records.rs` stores the record of the migration.
+//! static Pod (`manifest.rs`). `servers.rs` finds out which servers run, and stops and starts them.
+//! On a kubeadm node, it uses `pods.rs` for that. `records.rs` stores the progress of the
+//! migration.
 
 pub(crate) mod files;
 pub(crate) mod manifest;

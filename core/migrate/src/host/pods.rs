@@ -7,7 +7,8 @@ use super::manifest::{self, API_SERVER, Manifest};
 use super::programs::{self, Progress, output, output_of, wait_until};
 use crate::failure::{Result, fail};
 
-/// The ids of the Pod's sandboxes that are ready.
+/// The ids of the Pod's sandboxes that are ready, one per line. The text is empty if there are
+/// none.
 pub(crate) fn sandboxes(pod: &str) -> Result<String> {
     let component = format!("component={pod}");
     let ready = ["pods", "--quiet", "--state=ready", "--namespace=kube-system"];
@@ -15,13 +16,14 @@ pub(crate) fn sandboxes(pod: &str) -> Result<String> {
     Ok(output_of("crictl", &[ready, labels].concat())?.trim().to_owned())
 }
 
-/// A Pod that the kubelet is about to start counts.
+/// Whether the Pod runs, or has a manifest from which the kubelet is about to start it.
 pub(crate) fn is_running(pod: &str) -> Result<bool> {
     Ok(manifest::active_path(pod).exists() || !sandboxes(pod)?.is_empty())
 }
 
+/// Moves the Pod's manifest out of the kubelet's directory, and waits until the Pod has stopped.
 pub(crate) fn stop(pod: &str) -> Result<()> {
-    // Nothing moves if crictl does not work.
+    // Check that crictl works before the manifest is moved, because the wait below needs it.
     sandboxes(pod)?;
     let active = manifest::active_path(pod);
     let stopped = manifest::stopped_path(pod);
@@ -47,6 +49,7 @@ pub(crate) fn start(pod: &str) -> Result<()> {
     files::rename(&manifest::stopped_path(pod), &active)
 }
 
+/// Pulls an image, unless the node already has it.
 pub(crate) fn pull(image: &str) -> Result<()> {
     programs::find("crictl")?;
     if output_of("crictl", &["inspecti", image]).is_err()

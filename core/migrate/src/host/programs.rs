@@ -14,7 +14,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The file of a program, given by its path or by its name in `PATH`.
+/// Finds an executable, which is given by its absolute path or by its name in `PATH`.
 pub(crate) fn find(name: &str) -> Result<PathBuf> {
     let directories = std::env::var_os("PATH").unwrap_or_default();
     let is_executable = |path: &PathBuf| {
@@ -30,7 +30,7 @@ pub(crate) fn command(name: &str, arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs a command whose messages go to the operator.
+/// Runs a command that must succeed. Its output goes directly to the operator's terminal.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().on("run", command.get_program())?;
     if !status.success() {
@@ -42,26 +42,27 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 /// The standard output of a command that must succeed.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let ended = command.output().on("run", command.get_program())?;
-    checked(command, &ended)
+    stdout_if_successful(command, &ended)
 }
 
 pub(crate) fn output_of(name: &str, arguments: &[&str]) -> Result<String> {
     output(&mut command(name, arguments)?)
 }
 
-/// The input must fit into a pipe's buffer, or be read before the command prints much.
+/// Like [`output`], but first writes `input` to the command's standard input. To avoid a deadlock,
+/// the input must fit into a pipe's buffer, or the command must read it before it prints much.
 pub(crate) fn output_with_input(command: &mut Command, input: &str) -> Result<String> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().on("run", command.get_program())?;
     if let Some(mut pipe) = child.stdin.take() {
-        // The command's own error explains why it has not read its input.
+        // A write error is ignored. If the command has exited early, its own error is more useful.
         drop(pipe.write_all(input.as_bytes()));
     }
     let ended = child.wait_with_output().on("run", command.get_program())?;
-    checked(command, &ended)
+    stdout_if_successful(command, &ended)
 }
 
-fn checked(command: &Command, ended: &Output) -> Result<String> {
+fn stdout_if_successful(command: &Command, ended: &Output) -> Result<String> {
     if !ended.status.success() {
         let errors = String::from_utf8_lossy(&ended.stderr);
         let program = command.get_program().display();
@@ -77,6 +78,7 @@ pub(crate) enum Progress {
 }
 
 impl Progress {
+    /// Treats a failed attempt as a reason to keep waiting.
     pub(crate) fn of<T>(attempt: Result<T>) -> Self {
         match attempt {
             Ok(_) => Self::Done,
@@ -85,7 +87,8 @@ impl Progress {
     }
 }
 
-/// An error of `check` ends the wait.
+/// Polls `check` until it returns `Done`, and regularly prints why the wait continues. Fails if
+/// `check` fails, or after `WAIT_TIMEOUT`.
 pub(crate) fn wait_until(mut check: impl FnMut() -> Result<Progress>) -> Result<()> {
     let began = Instant::now();
     let mut reported = began;

@@ -1,4 +1,4 @@
-//! Stores the record of the migration, and keeps two commands from running at once.
+//! Stores this host's progress in the migration, and prevents two commands from running at once.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -29,12 +29,14 @@ pub(crate) fn forget() -> Result<()> {
     files::remove(Path::new(RECORD_FILE)).map(drop)
 }
 
-/// The programs that this one starts inherit the lock, because they may outlive a kill.
+/// Takes the lock, which is held while the returned file is open. Child processes inherit it,
+/// because they may keep running after this program is killed.
 pub(crate) fn lock() -> Result<File> {
     let file = File::create(LOCK_FILE).on("create", LOCK_FILE)?;
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         fail!("another command of metastore-migrate is running; wait until it has ended");
     }
+    // Clear close-on-exec.
     rustix::io::fcntl_setfd(&file, rustix::io::FdFlags::empty()).on("lock", LOCK_FILE)?;
     Ok(file)
 }

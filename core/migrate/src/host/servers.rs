@@ -1,4 +1,7 @@
-//! Which servers run on this host, and how each route stops and starts them.
+//! Finds out whether etcd or metastore runs on this host, and stops and starts them.
+//!
+//! The [`Route`] determines how metastore's server, *core*, runs: in its own systemd units, in
+//! `etcd.service` through a drop-in, or in kubeadm's static Pod for etcd.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -12,10 +15,10 @@ use super::systemd::{self, CORE, DROP_IN, ETCD, RETIRED, SIDECAR, Unit, systemct
 use crate::failure::{Result, fail};
 use crate::rules::{Local, Record, Route, Server};
 
-/// It reads the settings of each server once, when they are first needed.
+/// The servers of this host. The settings of each are read once, when they are first needed.
 pub(crate) struct Host {
     pub route: Route,
-    /// Core's image, if the record names one.
+    /// Core's container image, if the record of the migration names one.
     image: Option<String>,
     etcd: OnceCell<Result<Service>>,
     own_units: OnceCell<Result<Service>>,
@@ -26,13 +29,15 @@ impl Host {
         Self { route, image, etcd: OnceCell::new(), own_units: OnceCell::new() }
     }
 
-    /// A finished record may be outdated, because a host can also move without this program.
+    /// Determines the route. The record decides while a migration is under way. Otherwise the state
+    /// of the host takes precedence, because a host can also be migrated without this program.
     pub(crate) fn detect(record: Option<&Record>) -> Self {
         let image = record.and_then(|record| record.details.image.clone());
         if let Some(record) = record.filter(|record| record.is_under_way()) {
             return Self::new(record.route, image);
         }
         let own = Self::new(Route::OwnUnits, image.clone());
+        // If systemd cannot be asked, metastore is assumed not to run in its own units.
         let local = own.local(Server::Metastore).unwrap_or_default();
         if local.runs {
             own
@@ -49,7 +54,8 @@ impl Host {
         }
     }
 
-    /// Both servers have the same service, unless metastore runs in its own units.
+    /// The settings of a server. etcd and metastore share one unit or manifest, unless metastore
+    /// runs in its own units. In that case the sidecar's unit must also be installed.
     pub(crate) fn service(&self, server: Server) -> Result<&Service> {
         let read = match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => self
@@ -63,12 +69,15 @@ impl Host {
         read.as_ref().map_err(Clone::clone)
     }
 
-    /// The services whose certificates may be valid at the other members.
+    /// The readable settings of etcd and of metastore, in that order. The other members may accept
+    /// the certificates of either.
     pub(crate) fn services(&self) -> Vec<&Service> {
         let both = [Server::Etcd, Server::Metastore].into_iter();
         both.filter_map(|server| self.service(server).ok()).collect()
     }
 
+    /// Whether a manifest runs core rather than etcd. An image with an unknown name counts as core
+    /// if the manifest is the active one, and the data directory contains metastore's store.
     pub(crate) fn is_cores(&self, manifest: &Manifest) -> bool {
         let image = &manifest.container.image;
         let name = image.rsplit('/').next().unwrap_or_default();
@@ -80,7 +89,8 @@ impl Host {
         has_data && manifest.path == manifest::active_path(manifest::ETCD)
     }
 
-    /// A server whose settings cannot be read has no known data.
+    /// The state of a server on this host. If its settings cannot be read, it counts as having no
+    /// data.
     pub(crate) fn local(&self, server: Server) -> Result<Local> {
         let has_data = self.service(server).is_ok_and(|service| match server {
             Server::Metastore => has_store(&service.data),
@@ -90,6 +100,7 @@ impl Host {
                         && has_database(&service.data.join(OLD_MEMBER)))
             }
         });
+        // This drop-in prevents `etcd.service` from starting.
         let is_retired = Path::new(RETIRED).exists();
         let (runs, may_start) = match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => {
@@ -105,7 +116,7 @@ impl Host {
         Ok(Local { runs, may_start, has_data })
     }
 
-    /// If both run in their own units, metastore counts.
+    /// The server that runs on this host. If both run, it is metastore.
     pub(crate) fn running_server(&self) -> Result<Option<Server>> {
         for server in [Server::Metastore, Server::Etcd] {
             if self.local(server)?.runs {
@@ -120,7 +131,8 @@ impl Host {
         let is_core = if self.route == Route::Kubeadm {
             self.is_cores(&Manifest::of(manifest::ETCD)?)
         } else {
-            // The drop-in may have been saved while etcd runs.
+            // The running program takes precedence, because the drop-in may have been written while
+            // etcd was still running.
             match fs::read_link(format!("/proc/{}/exe", systemd::property(ETCD, "MainPID")?)) {
                 Ok(program) if program.to_string_lossy().contains("metastore-core") => true,
                 Ok(program) if program.to_string_lossy().contains("etcd") => false,
@@ -130,7 +142,7 @@ impl Host {
         Ok(if is_core { Server::Metastore } else { Server::Etcd })
     }
 
-    /// Also keeps the server from starting again.
+    /// Stops a server, and prevents it from starting again.
     pub(crate) fn stop(&self, server: Server) -> Result<()> {
         match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => {
@@ -153,7 +165,8 @@ impl Host {
         }
     }
 
-    /// Writes no file. Returns `false` on a kubeadm node, where a stop requires that.
+    /// Stops metastore without writing any file. On a kubeadm node that is impossible, so it does
+    /// nothing and returns `false`.
     pub(crate) fn stop_metastore_until_next_boot(&self) -> Result<bool> {
         match self.route {
             Route::OwnUnits => systemctl(&["stop", SIDECAR, CORE])?,
@@ -163,7 +176,7 @@ impl Host {
         Ok(true)
     }
 
-    /// It does not wait, because a member is not ready without the others.
+    /// Starts a server. It does not wait for readiness, which requires the other members.
     pub(crate) fn start(&self, server: Server) -> Result<()> {
         match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => {
@@ -181,7 +194,7 @@ impl Host {
         }
     }
 
-    /// Fails if the server has ended since its start.
+    /// Fails if the server's unit has exited since it was started. A static Pod is not checked.
     pub(crate) fn require_running(&self, server: Server) -> Result<()> {
         let unit = match (self.route, server) {
             (Route::Kubeadm, _) => return Ok(()),

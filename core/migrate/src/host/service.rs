@@ -1,4 +1,5 @@
-//! The settings of a server, as its unit or its manifest gives them to it.
+//! Reads the settings of etcd or of metastore's server (*core*) from its systemd unit or its Pod
+//! manifest, and runs core in the same environment.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,8 @@ use crate::failure::{OnPath, Result, fail};
 
 const DATA_DIR: &str = "METASTORE_DATA_DIR";
 
-/// What a process is started with. It has no `Debug`, because a value may be a secret.
+/// The arguments, environment and working directory of a process. It does not implement `Debug`,
+/// because a value may be a secret.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Invocation {
     arguments: Vec<OsString>,
@@ -24,8 +26,8 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
-    /// The hidden command with which a unit's arguments and variables are read. systemd itself
-    /// expands them.
+    /// A hidden subcommand that prints its own invocation as JSON. This program runs it with the
+    /// settings of a unit, so that systemd itself expands the unit's arguments and variables.
     pub(crate) const COMMAND: &str = "print-invocation";
 
     pub(crate) fn of_this_process() -> Self {
@@ -45,7 +47,8 @@ pub(crate) struct Validation {
 }
 
 impl Validation {
-    /// The errors that remain when the data is in place.
+    /// The errors in the settings alone. Errors that depend on the contents of the data directory
+    /// are left out, because the data may not be in place yet.
     pub(crate) fn errors_of_settings(&self) -> impl Iterator<Item = &Finding> {
         self.errors.iter().filter(|error| {
             error.variable != DATA_DIR && error.variable != "METASTORE_INITIAL_CLUSTER_STATE"
@@ -57,14 +60,16 @@ impl Validation {
     }
 }
 
+/// A server's configuration on this host.
 pub(crate) struct Service {
     /// The name of the unit, or the path of the manifest.
     pub label: String,
     pub unit: Option<Unit>,
     pub settings: Settings,
-    /// The errors and the warnings that the text of the settings has.
+    /// The errors and the warnings from parsing the settings.
     pub errors: Vec<Finding>,
     pub warnings: Vec<Finding>,
+    /// The absolute path of the data directory.
     pub data: PathBuf,
     invocation: Invocation,
 }
@@ -105,10 +110,10 @@ impl Service {
         };
         let Review { settings, errors, warnings } =
             input.review(|path| read_file(&invocation.directory.join(path)));
-        let is_about_the_place = |error: &&Finding| {
+        let affects_data_dir = |error: &&Finding| {
             ["METASTORE_CONFIG_FILE", "METASTORE_ENV_FILE", DATA_DIR].contains(&&*error.variable)
         };
-        if let Some(error) = errors.iter().find(is_about_the_place) {
+        if let Some(error) = errors.iter().find(affects_data_dir) {
             fail!("cannot determine the data directory of {label}: {error}");
         }
         let data = invocation.directory.join(&settings.member.data_dir);
@@ -128,16 +133,17 @@ impl Service {
         self.data.join(Name::EtcdMember)
     }
 
-    /// The directory of etcd's log, unless that is in `member`.
+    /// etcd's `--wal-dir`, or `None` if the log is in its default place, `member/wal`.
     pub(crate) fn wal_dir(&self) -> Option<PathBuf> {
         let path = self.absolute(self.settings.etcd_wal_dir.as_ref()?);
-        // The usual place moves with `member`. The directory itself may be gone by now.
+        // An explicit `member/wal` counts as the default, because it moves together with `member`.
+        // Only the data directory is resolved, since `member` may already have been renamed.
         let data = path.ancestors().nth(2).and_then(|data| data.canonicalize().ok());
         let is_usual = path.ends_with("member/wal") && data.as_ref() == Some(&self.data);
         (!is_usual).then_some(path)
     }
 
-    /// Runs core with this service's user and variables, and in its sandbox.
+    /// Builds a command that runs core with this service's user, variables and sandbox.
     pub(crate) fn core(&self) -> Result<Command> {
         let core = programs::find("metastore-core")?;
         if let Some(unit) = &self.unit {
@@ -156,7 +162,8 @@ impl Service {
             Some(unit) => command.args(&unit.arguments),
             None => command.args(&self.invocation.arguments),
         };
-        // An error about the data is normal here, so the report decides and not the exit code.
+        // The exit code is ignored, because errors about the data are expected before the
+        // migration. Only a missing report is a failure.
         let ended = command.output().on("run", "metastore-core")?;
         let Ok(validation) = serde_json::from_slice(&ended.stdout) else {
             let errors = String::from_utf8_lossy(&ended.stderr);

@@ -12,10 +12,11 @@ use crate::failure::{Result, fail};
 pub(crate) const ETCD: &str = "etcd.service";
 pub(crate) const CORE: &str = "metastore-core.service";
 pub(crate) const SIDECAR: &str = "metastore-sidecar.service";
+/// The drop-in that prevents etcd's unit from starting; see [`retire_etcd`].
 pub(crate) const RETIRED: &str = "/etc/systemd/system/etcd.service.d/retired.conf";
 
-/// The beginnings of the directives that decide what a unit's process may do. RHEL 8's
-/// `systemd-run` refuses `LockPersonality` and `RestrictSUIDSGID`, which affect no check.
+/// The name prefixes of the directives that restrict a unit's process. `LockPersonality` and
+/// `RestrictSUIDSGID` are left out: RHEL 8's `systemd-run` refuses them, and no check needs them.
 const SANDBOX: [&str; 18] = [
     "AmbientCapabilities",
     "Bind",
@@ -50,7 +51,7 @@ pub(crate) fn is_loaded(unit: &str) -> Result<bool> {
     Ok(property(unit, "LoadState")? == "loaded")
 }
 
-/// A unit that is about to start counts.
+/// Whether the unit is active, or has a queued job that may start it.
 pub(crate) fn is_running(unit: &str) -> Result<bool> {
     let state = property(unit, "ActiveState")?;
     let is_active = state != "inactive" && state != "failed";
@@ -61,8 +62,9 @@ pub(crate) fn is_enabled(unit: &str) -> Result<bool> {
     Ok(property(unit, "UnitFileState")?.starts_with("enabled"))
 }
 
-/// A disabled unit still starts as a dependency, or when its package is installed again. A masked
-/// one cannot be read.
+/// Prevents `etcd.service` from starting, with a drop-in whose condition always fails. Disabling
+/// the unit is not enough, because it would still start as a dependency, or when its package is
+/// reinstalled. Masking it would make its settings unreadable.
 pub(crate) fn retire_etcd() -> Result<()> {
     let text = format!(
         "# Written by metastore-migrate. etcd.service does not start while this file exists.\n\
@@ -84,7 +86,7 @@ pub(crate) enum Sandbox {
 pub(crate) struct Unit {
     pub name: &'static str,
     pub program: PathBuf,
-    /// Variables in them are not expanded yet.
+    /// The arguments of `ExecStart=`, with their variables not yet expanded.
     pub arguments: Vec<String>,
     pub user: String,
 }
@@ -99,12 +101,13 @@ impl Unit {
             fail!("{name} has changed; run systemctl daemon-reload");
         }
 
-        // `systemctl show` does not tell where an argument ends.
+        // Read `ExecStart=` over D-Bus, because `systemctl show` does not delimit the arguments.
         let escaped = name.replace('-', "_2d").replace('.', "_2e");
         let object = format!("/org/freedesktop/systemd1/unit/{escaped}");
         let bus = "org.freedesktop.systemd1";
         let query = ["get-property", bus, &object, "org.freedesktop.systemd1.Service", "ExecStart"];
         let mut words = quoted_words(&output_of("busctl", &query)?).into_iter();
+        // The strings are the path of the program, `argv[0]`, and then the arguments.
         let program = words.next().unwrap_or_default();
         let Ok(path) = programs::find(&program) else {
             fail!("{name} runs {program}, which is missing; install it");
@@ -118,12 +121,12 @@ impl Unit {
         Ok(Self { name, program: path, arguments: words.skip(1).collect(), user })
     }
 
-    /// Runs `program` with the user, the variables and the working directory of this unit.
+    /// Builds a command that runs `program` with this unit's user, variables and working directory.
     pub(crate) fn command(&self, program: &Path, restrictions: Sandbox) -> Result<Command> {
         let mut properties = vec![format!("Environment={}", property(self.name, "Environment")?)];
         let directory = property(self.name, "WorkingDirectory")?;
         if !directory.is_empty() {
-            // `systemctl show` marks a directory that may be missing with `!`.
+            // `systemctl show` marks an optional directory with `!`, but the directive uses `-`.
             properties.push(format!("WorkingDirectory={}", directory.replacen('!', "-", 1)));
         }
         for line in property(self.name, "EnvironmentFiles")?.lines() {
@@ -142,7 +145,7 @@ impl Unit {
         Ok(command)
     }
 
-    /// The drop-in that gives this unit's arguments to `core`.
+    /// The text of a drop-in that makes this unit run the program `core` with the same arguments.
     pub(crate) fn drop_in(&self, core: &Path) -> String {
         let words = [core.display().to_string()].into_iter().chain(self.arguments.iter().cloned());
         let line = words.map(|word| unit_quoted(&word)).collect::<Vec<_>>().join(" ");
@@ -153,11 +156,14 @@ impl Unit {
     }
 }
 
-/// The sandbox directives in the files of a unit. `systemd-run` does not expand specifiers. It also
-/// fails on a directive that is not among the `known` properties, which a unit would ignore.
+/// Extracts the sandbox directives from `files`, the output of `systemctl cat`. It skips those that
+/// `systemd-run` cannot handle: values with `%` specifiers, and directives that are missing from
+/// `known`, the output of `systemctl show`. A unit ignores an unknown directive, but `systemd-run`
+/// fails.
 fn sandbox(files: &str, known: &str) -> Vec<String> {
     let is_known = |name: &str| {
-        // systemd accepts the older names, but does not list them.
+        // systemd accepts old names such as `ReadWriteDirectories`, but lists only
+        // `ReadWritePaths`.
         let start = format!("{}=", name.replace("Directories", "Paths"));
         known.lines().any(|line| line.starts_with(&start))
     };
@@ -186,6 +192,7 @@ fn quoted_words(text: &str) -> Vec<String> {
     words
 }
 
+/// Decodes the escape sequence that follows a backslash.
 fn unescaped(rest: &mut impl Iterator<Item = u8>) -> u8 {
     match rest.next().unwrap_or(b'\\') {
         b'n' => b'\n',
@@ -198,7 +205,7 @@ fn unescaped(rest: &mut impl Iterator<Item = u8>) -> u8 {
     }
 }
 
-/// One argument of `ExecStart=`. A variable in it stays a variable.
+/// Quotes one argument for `ExecStart=`. `$` is not escaped, so systemd still expands variables.
 fn unit_quoted(word: &str) -> String {
     let word = word.replace('%', "%%");
     let is_special = |letter: char| letter.is_whitespace() || "\"'\\;".contains(letter);

@@ -1,23 +1,29 @@
-//! What a step does on its host.
+//! The actions of which a migration step consists. The rules choose them, and `steps` performs
+//! them.
+//!
+//! The *source* is the server that is being replaced, and the *target* replaces it. The *converter*
+//! is the one member whose data is converted or exported.
 
 use super::record::{Direction, Server, Stage};
 use super::step::Refusal;
 
-/// Each action can be repeated, also if it was interrupted.
+/// Each action can be repeated, even after it was interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
+    /// Saves the stage in this host's record of the migration.
     Record(Stage),
+    /// Saves in the record that `undo stop` has run.
     RecordHalt,
-    /// Looks for all that would stop a later step, and then writes a new record.
+    /// Checks for anything that would make a later step fail, and then writes a new record.
     Rehearse(Direction),
-    /// Fails unless the server's settings name the data that it uses.
+    /// Fails unless the server really uses the data directory that its settings name.
     CheckDirectory(Server),
-    /// Also keeps the server from starting.
+    /// Stops the server, and prevents it from starting again.
     Stop(Server),
     Start(Server),
     /// Converts etcd's data to metastore's, or exports metastore's data as a snapshot.
     Convert(Direction),
-    /// Restores the exported snapshot beside etcd's data, if the converter has the same one.
+    /// Restores the exported snapshot beside etcd's data. Fails if it differs from the converter's.
     RestoreExport,
     SetExportAside,
     /// Puts the target's data and configuration in place.
@@ -32,4 +38,5 @@ pub(crate) enum Action {
     StartApiServer,
 }
 
+/// The actions of a step in order, or the reason why the step is refused.
 pub(super) type Decision = Result<Vec<Action>, Refusal>;

@@ -1,4 +1,4 @@
-//! Finds what the operator runs next, from the facts of one host.
+//! Determines which migration step the operator should run next, from the facts of one host.
 
 use super::decide::decide;
 use super::facts::{Facts, Seen, names, not_running};
@@ -6,14 +6,15 @@ use super::progress::{Expected, expected_server, pending_step};
 use super::record::Record;
 use super::step::{Advice, Hosts, Refusal, Step};
 
-/// The list is empty if all members serve. The error says why the next step would be refused.
+/// Returns the next steps, or an empty list if all members serve. If this host's next step would be
+/// refused, returns that refusal.
 pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refusal> {
     if record.awaits_undo() || record.is_under_way() {
-        return on_this_host(pending_step(record), facts);
+        return advise_if_allowed(pending_step(record), facts);
     }
     let Expected { server, start_step, others } = expected_server(record, facts);
     if !facts.local(server).runs {
-        return on_this_host(start_step, facts);
+        return advise_if_allowed(start_step, facts);
     }
     let waiting = not_running(others, server);
     if !waiting.is_empty() {
@@ -26,6 +27,7 @@ pub(crate) fn advice(record: &Record, facts: &Facts) -> Result<Vec<Advice>, Refu
     Ok(Vec::new())
 }
 
-fn on_this_host(step: Step, facts: &Facts) -> Result<Vec<Advice>, Refusal> {
+/// Advises running `step` on this host, unless the rules would refuse it.
+fn advise_if_allowed(step: Step, facts: &Facts) -> Result<Vec<Advice>, Refusal> {
     decide(step, facts).map(|_actions| vec![Advice::run(step, Hosts::This)])
 }

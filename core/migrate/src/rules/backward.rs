@@ -1,4 +1,8 @@
-//! The steps that abandon a move: `move-out cancel`, and the undo of a move in.
+//! The rules of the steps that abandon a migration.
+//!
+//! `move-out cancel` returns to metastore during a *move out* to etcd. `undo stop` and `undo start`
+//! return to etcd's old data during or after a *move in* to metastore. The *converter* is the one
+//! member whose data is converted or exported; `order.rs` describes how it is chosen.
 
 use super::action::{Action, Decision};
 use super::facts::{Facts, running};
@@ -7,11 +11,14 @@ use super::progress::{pending_step, require_known, require_not_undone};
 use super::record::{Direction, Record, Route, Server, Stage};
 use super::step::{Hosts, Refusal, Step};
 
-/// A write that etcd has acknowledged is stored on a quorum. Those hosts refuse, so metastore
-/// cannot get a quorum without that write.
+/// Decides `move-out cancel`, which starts metastore again.
+///
+/// A host refuses if its etcd has stored an entry since the restore. A write that etcd has
+/// acknowledged is stored on a quorum of hosts, so metastore cannot regain a quorum and lose it.
 pub(super) fn cancel(facts: &Facts) -> Decision {
     let start = Action::Start(Server::Metastore);
-    // Other hosts may have begun without this one.
+    // A host that still has the record of its finished move in may cancel too, because the other
+    // hosts may have begun to move out without it.
     let may_cancel = |record: &&Record| {
         record.direction == Direction::Out
             || (record.stage == Stage::Started && facts.metastore.has_data)
@@ -48,7 +55,8 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
     Ok(actions)
 }
 
-/// For a host that cannot know why etcd runs. It may be after an undo.
+/// Refuses unless etcd is known not to run on any other member. It is for a host that cannot tell
+/// whether a running etcd belongs to the move out, or was started by an undo.
 fn require_no_etcd(facts: &Facts) -> Result<(), Refusal> {
     let with_etcd = facts.others_with_etcd();
     if !with_etcd.is_empty() {
@@ -59,8 +67,8 @@ fn require_no_etcd(facts: &Facts) -> Result<(), Refusal> {
     require_known(&facts.targets)
 }
 
-/// The converter cancels first, so that the hosts do not go in different directions. A host whose
-/// etcd waits for a quorum need not wait too, because the converter may be waiting for it.
+/// Requires the converter to cancel first, so that the hosts do not go in different directions. A
+/// host that has already switched to etcd is exempt, because the converter may be waiting for it.
 fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     let converter = Order::of(&record.sources).converter;
     let has_switched = record.direction == Direction::Out && record.stage >= Stage::Switching;
@@ -71,7 +79,7 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
     {
         return Ok(());
     }
-    // The converter would have noticed an undo.
+    // Normally the converter detects an undo on another host. If it is lost, this host must check.
     if facts.assumed_stopped.contains(&converter) {
         return require_no_etcd(facts);
     }
@@ -83,6 +91,7 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
     .then(Step::Cancel, Hosts::Named(vec![converter])))
 }
 
+/// Decides `undo stop`, which stops metastore, and is never refused.
 pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
     if !facts.metastore.runs && !facts.metastore.may_start {
         return if facts.etcd.runs { Vec::new() } else { vec![Action::RecordHalt] };
@@ -97,6 +106,7 @@ pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
     actions
 }
 
+/// Decides `undo start`, which sets metastore's data aside, and starts etcd on its old data.
 pub(super) fn undo_start(facts: &Facts) -> Decision {
     let Some(record) = &facts.record else {
         return if facts.etcd.runs {
@@ -129,7 +139,8 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
         Direction::In => Step::Start(Direction::In),
         Direction::Out => Step::Cancel,
     };
-    // An added member must not be led back to the store that the others have discarded.
+    // This host may have been added after the move in. The refusal suggests no next step, because
+    // restarting its metastore would revive the store that the other hosts have discarded.
     if !facts.etcd.has_data {
         return Err(Refusal::new(format!(
             "this host has no data of etcd. If it was added after the move, leave it stopped. If \
@@ -152,7 +163,10 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
     Ok(actions)
 }
 
-/// Only the converter knows that a running etcd is not the one of this move out.
+/// Whether this host, which is moving out, may instead join an undo that another host has begun.
+///
+/// The converter starts etcd first in a move out, so for the converter any other running etcd
+/// proves an undo. The other hosts must compare that etcd's cluster id with their old data.
 fn may_follow_an_undo(record: &Record, facts: &Facts) -> bool {
     let is_undone = match own_position(record) {
         Position::Converter => !facts.others_with_etcd().is_empty(),
@@ -161,7 +175,8 @@ fn may_follow_an_undo(record: &Record, facts: &Facts) -> bool {
     is_undone && record.stage < Stage::Switching
 }
 
-/// The others may have moved out without this host. Its old data would be a second store.
+/// Refuses if other members run an etcd cluster to which this host's old data does not belong. They
+/// may have moved out without this host, whose old data would then form a second store.
 fn require_same_etcd(facts: &Facts) -> Result<(), Refusal> {
     let with_etcd = facts.others_with_etcd().join(", ");
     if with_etcd.is_empty() || facts.is_undone_elsewhere == Some(true) || facts.etcd.runs {
@@ -183,8 +198,11 @@ fn require_same_etcd(facts: &Facts) -> Result<(), Refusal> {
         .then(Step::Prepare(Direction::Out), Hosts::This))
 }
 
-/// The converted member serves while the others still copy its data, so they cannot tell whether
-/// it has accepted writes. A member on which etcd runs again has already passed this check.
+/// Refuses if metastore may have accepted writes, which the undo would lose.
+///
+/// The converter serves clients while the other members still copy its data, so a host that is
+/// still copying cannot tell. It may continue once etcd runs on another member, because that member
+/// has passed this check.
 fn require_no_writes(record: &Record, facts: &Facts, resume: Step) -> Result<(), Refusal> {
     if facts.has_served {
         return Err(Refusal::new(
@@ -204,7 +222,8 @@ fn require_no_writes(record: &Record, facts: &Facts, resume: Step) -> Result<(),
          on the host whose data was converted. If that data is lost, add --discard-writes",
     );
     let converter = Order::of(&record.sources).converter;
-    // A move without this program may have converted the data of any member.
+    // Name the converter only if this program has started the member. A migration without this
+    // program may have converted the data of any member.
     if has_started && converter != record.name {
         return Err(refusal.then(Step::UndoStart, Hosts::Named(vec![converter])));
     }

@@ -1,4 +1,5 @@
-//! Turns a step into its actions, or refuses it. A step that is complete has no actions.
+//! Decides whether a migration step may run on this host, and returns its actions or a refusal. A
+//! step that is already complete has no actions.
 
 use super::action::{Action, Decision};
 use super::backward::{cancel, undo_start, undo_stop};
@@ -9,7 +10,8 @@ use super::progress::{Expected, expected_server, prepared, unfinished};
 use super::record::{Direction, Record, Route, Stage};
 use super::step::{Hosts, Refusal, Step};
 
-/// Whether the step needs [`Facts::view`]. The last members stop without a quorum.
+/// Whether the step needs [`Facts::view`], which requires a linearizable read. The members that
+/// stop last have no quorum by then, so they stop without that read.
 pub(crate) fn reads_cluster(step: Step, facts: &Facts) -> bool {
     let (Step::Prepare(direction) | Step::Stop(direction)) = step else { return false };
     let Some(record) = &facts.record else { return false };
@@ -34,7 +36,9 @@ pub(crate) fn decide(step: Step, facts: &Facts) -> Decision {
     }
 }
 
-/// Other hosts, which know of no move out, advise `move-in start` for a stopped member.
+/// Whether metastore is stopped on a host that has at most prepared a move out to etcd. Other hosts
+/// may not know of that move, and advise `move-in start` for the stopped member. That command then
+/// acts as `move-out cancel`, which starts metastore again.
 fn has_only_prepared_to_leave(facts: &Facts) -> bool {
     let has_not_begun = |record: &Record| record.direction == Direction::Out && !record.has_begun();
     !facts.metastore.runs && facts.record.as_ref().is_some_and(has_not_begun)

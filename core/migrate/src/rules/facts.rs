@@ -1,4 +1,7 @@
-//! What a host can observe before a step.
+//! What a host observes before a migration step. These facts are the only input of the rules.
+//!
+//! A *move in* replaces etcd with metastore, and a *move out* does the opposite. An *undo* returns
+//! to etcd's data from before the move in.
 
 use super::record::{Member, Record, Route, Server};
 
@@ -10,17 +13,18 @@ pub(crate) struct Facts {
     pub metastore: Local,
     /// metastore's data may contain writes that etcd's data lacks.
     pub has_served: bool,
-    /// Core has run on this host, but has no store yet.
+    /// metastore has run on this host, but has not yet received the data from another member.
     pub has_begun_to_join: bool,
     /// etcd has stored an entry since a move out restored its data.
     pub has_etcd_served: bool,
-    /// Whether another member runs the etcd cluster to which this host's data of etcd belongs.
-    /// `None` unless both cluster ids were read.
+    /// Whether another member runs etcd with the cluster id of this host's etcd data, which proves
+    /// an undo there. It is `None` unless both cluster ids were read.
     pub is_undone_elsewhere: Option<bool>,
     /// The exported snapshot is on this host.
     pub has_export: bool,
-    /// The other members of the record's `sources` and `targets`.
+    /// The other members of the cluster that is being replaced.
     pub sources: Vec<Other>,
+    /// The other members of the cluster that replaces it.
     pub targets: Vec<Other>,
     /// The API servers of all control plane nodes. A running one is seen as [`Seen::Open`].
     pub api_servers: Vec<Other>,
@@ -33,7 +37,7 @@ pub(crate) struct Facts {
     pub assumed_stopped: Vec<String>,
 }
 
-/// A server on this host.
+/// The state of etcd or of metastore on this host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Local {
     pub runs: bool,
@@ -42,6 +46,7 @@ pub(crate) struct Local {
     pub has_data: bool,
 }
 
+/// Another member, and what was seen at its port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Other {
     pub name: String,
@@ -54,13 +59,15 @@ pub(crate) enum Seen {
     /// The host refuses the connection, or the operator has confirmed that it is stopped.
     Stopped,
     Runs(Server),
-    /// It accepts the connection, and was not asked what it is.
+    /// The port accepts connections. The server behind it was not identified.
     Open,
-    /// A timeout, or an error of TLS, proves nothing. This is the cause.
+    /// The probe has failed for this reason, such as a timeout or a TLS error. A server may be
+    /// running.
     Unknown(String),
 }
 
-/// The cluster after a linearizable read: this member has applied all that was committed before.
+/// The member list after a linearizable read. The read also proves that this member has applied all
+/// entries that were committed before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct View {
     /// Sorted by name.
@@ -85,7 +92,7 @@ impl Facts {
     }
 }
 
-/// The names of those among `others` that run `server`.
+/// The names of the members in `others` that run `server`.
 pub(super) fn running(others: &[Other], server: Server) -> Vec<String> {
     names(others, |seen| *seen == Seen::Runs(server))
 }
@@ -94,6 +101,6 @@ pub(super) fn not_running(others: &[Other], server: Server) -> Vec<String> {
     names(others, |seen| *seen != Seen::Runs(server))
 }
 
-pub(super) fn names(others: &[Other], is_wanted: impl Fn(&Seen) -> bool) -> Vec<String> {
-    others.iter().filter(|other| is_wanted(&other.seen)).map(|other| other.name.clone()).collect()
+pub(super) fn names(others: &[Other], is_selected: impl Fn(&Seen) -> bool) -> Vec<String> {
+    others.iter().filter(|other| is_selected(&other.seen)).map(|other| other.name.clone()).collect()
 }

@@ -1,4 +1,9 @@
-//! The four steps of a move in either direction: prepare, stop, convert and start.
+//! The rules of the four steps of a migration: prepare, stop, convert and start.
+//!
+//! A *move in* replaces etcd with metastore, and a *move out* does the opposite. The *source* is
+//! the server that is replaced by the *target*. The members stop in a fixed order (`order.rs`): the
+//! *first* ones until exactly a quorum remains, then the *converter*, which therefore has every
+//! write and whose data is converted, and then the *last* ones.
 
 use super::action::{Action, Decision};
 use super::facts::{Facts, Other, Seen, View, names, not_running, running};
@@ -7,6 +12,7 @@ use super::progress::{begin_again, pending_step, require_known, require_not_undo
 use super::record::{Direction, Record, Route, Server, Stage};
 use super::step::{Advice, Hosts, Refusal, Step, Task};
 
+/// Decides `prepare`, which rehearses the migration while the source still serves.
 pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
     let source = direction.source();
     let mut actions = Vec::new();
@@ -23,16 +29,20 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
         }
     }
 
-    // The others may have moved out without a host that was skipped, and was then stopped by hand.
-    // The converter cannot be skipped, but the members may have changed since the record.
+    // A host is left behind if the others have moved out without it, and its metastore has lost its
+    // quorum. It may then prepare although its metastore is stopped. The others cannot skip the
+    // converter, unless the members have changed since its record was written. A different cluster
+    // id of the running etcd shows that.
     let may_be_skipped = |record: &Record| {
         own_position(record) != Position::Converter || facts.is_undone_elsewhere == Some(false)
     };
+    let running_members = running(&facts.sources, source).len() + 1;
+    let lacks_quorum = running_members < quorum(facts.sources.len() + 1);
     let is_left_behind = direction == Direction::Out
         && facts.metastore.has_data
         && facts.record.as_ref().is_some_and(may_be_skipped)
         && !running(&facts.sources, Server::Etcd).is_empty()
-        && running(&facts.sources, source).len() + 1 < quorum(facts.sources.len() + 1);
+        && lacks_quorum;
     if is_left_behind && facts.metastore.runs {
         return Err(Refusal::new("the other members already run etcd")
             .then(Step::UndoStop, Hosts::This)
@@ -106,7 +116,8 @@ pub(super) fn stop(record: &Record, facts: &Facts) -> Decision {
         actions.push(Action::CheckDirectory(source));
     }
     actions.extend([Action::Record(Stage::Stopping), Action::Stop(source)]);
-    // Its unit must not start before it has the data. Debian starts an empty etcd when it installs.
+    // The target's unit must not run before it has the data, and it may be running already: Debian
+    // starts an empty etcd when the package is installed.
     if facts.route == Route::OwnUnits {
         actions.push(Action::Stop(direction.target()));
     }
@@ -123,18 +134,23 @@ fn require_stopped_api_servers(facts: &Facts) -> Result<(), Refusal> {
     require_known(&facts.api_servers)
 }
 
-/// A first member also checks that the converter still runs. If that one has stopped, it may have
-/// taken a restart of this member for its stop, and missed the writes since.
+/// Refuses unless it is this host's turn to stop.
+///
+/// A first member also requires that the converter and the last members still run. If the converter
+/// has stopped, it may have mistaken a restart of this member for its final stop, and so may lack
+/// the writes that were committed after the restart.
 fn require_turn(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     require_known(&facts.sources)?;
     let direction = record.direction;
     let source = direction.source();
     let order = Order::of(&record.sources);
     let position = own_position(record);
-    let mut early = not_running(&facts.sources, source);
-    early.retain(|name| position != Position::Last && order.position(name) != Position::First);
-    if !early.is_empty() {
-        let reason = format!("{source} has stopped on {} before this host", early.join(", "));
+    let mut stopped_early = not_running(&facts.sources, source);
+    stopped_early
+        .retain(|name| position != Position::Last && order.position(name) != Position::First);
+    if !stopped_early.is_empty() {
+        let reason =
+            format!("{source} has stopped on {} before this host", stopped_early.join(", "));
         return Err(begin_again(direction, &reason));
     }
     let mut still_running = running(&facts.sources, source);
@@ -147,6 +163,8 @@ fn require_turn(record: &Record, facts: &Facts) -> Result<(), Refusal> {
         .then(Step::Stop(direction), Hosts::Named(next)))
 }
 
+/// Checks the linearizable read that precedes a stop. On the converter, that read is mandatory,
+/// because it proves that the member has every committed entry.
 fn require_every_entry(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     let direction = record.direction;
     let source = direction.source();
@@ -191,8 +209,8 @@ pub(super) fn convert(record: &Record, facts: &Facts) -> Decision {
         return Err(Refusal::new(format!("only {converter} is certain to have every write"))
             .then(Step::Convert(direction), Hosts::Named(vec![converter])));
     }
-    let is_lost = direction == Direction::Out && !facts.has_export;
-    if record.stage > Stage::Converted || (record.stage == Stage::Converted && !is_lost) {
+    let is_export_missing = direction == Direction::Out && !facts.has_export;
+    if record.stage > Stage::Converted || (record.stage == Stage::Converted && !is_export_missing) {
         return Ok(Vec::new());
     }
     require_stopped_sources(record, facts)?;
@@ -224,7 +242,8 @@ pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     Ok(actions)
 }
 
-/// The converter starts first. The others then know that the data is ready.
+/// Refuses to start the target unless its data is ready. The converter starts first, which tells
+/// the other hosts that the conversion has finished.
 fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     let direction = record.direction;
     let target = direction.target();
@@ -254,8 +273,9 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
             .then(Step::Start(direction), Hosts::Named(vec![converter])));
     }
 
-    // Unlike metastore, etcd does not wait for all members. It must not get a quorum without the
-    // first ones, which start only if their stop was in order.
+    // Unlike metastore, etcd serves as soon as it has a quorum. The last members therefore wait for
+    // the first members, which can start only if they stopped in the right order. Otherwise etcd
+    // could serve an outdated export.
     let started = running(&facts.sources, target);
     let is_early = running(&facts.targets, target).len() <= first.len()
         && !first.iter().all(|name| started.contains(name));

@@ -1,10 +1,10 @@
-//! Which step may run on a host, and what it then does. These are pure functions of [`Facts`].
-//! docs/design/migration.md explains why the order loses no write.
+//! Decides which migration step may run on a host, and which actions it performs. The rules are
+//! pure functions of [`Facts`]. docs/design/migration.md explains why no write is lost.
 //!
-//! `record.rs` has what a host remembers between steps, and `facts.rs` what it observes.
-//! `order.rs` gives each member its position, `decide.rs` turns a [`Step`] into actions or a
-//! [`Refusal`], with the rules in `forward.rs` and `backward.rs`. `advice.rs` finds the command
-//! that comes next.
+//! `record.rs` defines what a host remembers between steps, and `facts.rs` what it observes.
+//! `order.rs` determines the order in which the members stop. `decide.rs` turns a [`Step`] into
+//! actions or a [`Refusal`], using the rules in `forward.rs` and `backward.rs`. `advice.rs` finds
+//! the command to run next.
 
 mod action;
 mod advice;

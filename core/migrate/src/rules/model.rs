@@ -1,7 +1,8 @@
-//! A cluster of hosts in memory, on which the tests run the rules.
+//! An in-memory model of a cluster, on which the tests run the rules of a migration.
 //!
-//! The data of a member is the number of writes that it has. Clients write whenever a quorum runs,
-//! and each write reaches as few members as possible, so that a wrong choice of data is noticed.
+//! A member's data is modelled as the number of writes that it contains. Clients write whenever a
+//! quorum runs. Each write reaches only a quorum, and if possible not the *converter*, the member
+//! whose data is converted. Converting outdated data therefore fails an assertion.
 
 use super::*;
 
@@ -40,6 +41,7 @@ impl Host {
         *self.clone().store(server)
     }
 
+    /// Whether etcd runs on its data from before the migration, and not on a restored export.
     fn runs_old_etcd(&self) -> bool {
         self.etcd.runs && self.set_aside.is_none()
     }
@@ -57,8 +59,9 @@ const MESSAGES_MAX: usize = 80;
 pub(super) struct Cluster {
     route: Route,
     hosts: Vec<Host>,
-    /// Restored data serves only after all members have started once.
+    /// Whether all members of metastore have run at once. Converted data is served only after that.
     has_formed: bool,
+    /// The number of writes that clients have made.
     acknowledged: u32,
     assumed_stopped: Vec<String>,
     /// What has happened, for the message of a failed test.
@@ -119,7 +122,7 @@ impl Cluster {
         self.running(server).iter().filter_map(|host| self.hosts[*host].get(server).writes).max()
     }
 
-    /// Checks the store that serves, and makes one write.
+    /// Asserts that a serving store has every acknowledged write, and then makes one more write.
     fn let_clients_write(&mut self) {
         if !self.has_formed && self.running(Server::Metastore).len() == self.size() {
             self.has_formed = true;
@@ -137,6 +140,7 @@ impl Cluster {
             assert_eq!(self.newest(server), Some(self.acknowledged), "{server}:\n{history}");
             self.acknowledged += 1;
             let mut running = self.running(server);
+            // Sort the converter last, so that it misses the write if the others form a quorum.
             running.sort_by_key(|host| *host == self.converter());
             for host in running.into_iter().take(quorum(self.size())) {
                 self.hosts[host].store(server).writes = Some(self.acknowledged);
@@ -151,8 +155,8 @@ impl Cluster {
         others.map(|other| Other { name: name(other), seen: self.hosts[other].seen() }).collect()
     }
 
-    /// A linearizable read.
-    fn view(&mut self, host: usize, server: Server) -> Result<View, String> {
+    /// Models a linearizable read, which makes the host's member catch up.
+    fn read_linearizably(&mut self, host: usize, server: Server) -> Result<View, String> {
         if !self.serves(server) {
             return Err("no leader".to_owned());
         }
@@ -160,10 +164,12 @@ impl Cluster {
         Ok(View { members: self.members(), not_voting: Vec::new() })
     }
 
+    /// Gathers the facts for a step. Like the real program, it may also create or correct the
+    /// host's record, and make a linearizable read.
     pub(super) fn facts(&mut self, host: usize, step: Step) -> Facts {
-        // As for a host on which etcd was stopped before any step.
+        // A host whose etcd was stopped before any step gets an idle record.
         if self.hosts[host].record.is_none() && !self.hosts[host].etcd.runs {
-            self.hosts[host].record = Some(self.record(host, Direction::In, Stage::Idle));
+            self.hosts[host].record = Some(self.new_record(host, Direction::In, Stage::Idle));
         }
         let is_serving = self.hosts[host].metastore.runs;
         self.hosts[host].record.iter_mut().for_each(|record| record.is_halted &= !is_serving);
@@ -198,12 +204,12 @@ impl Cluster {
         if let Step::Prepare(direction) | Step::Stop(direction) = step
             && reads_cluster(step, &facts)
         {
-            facts.view = Some(self.view(host, direction.source()));
+            facts.view = Some(self.read_linearizably(host, direction.source()));
         }
         facts
     }
 
-    fn record(&self, host: usize, direction: Direction, stage: Stage) -> Record {
+    fn new_record(&self, host: usize, direction: Direction, stage: Stage) -> Record {
         Record {
             direction,
             route: self.route,
@@ -230,7 +236,7 @@ impl Cluster {
                 {
                     return Err(first);
                 }
-                self.hosts[host].record = Some(self.record(host, direction, Stage::Prepared));
+                self.hosts[host].record = Some(self.new_record(host, direction, Stage::Prepared));
                 self.hosts[host].export = None;
             }
             Action::Stop(server) => {
@@ -278,7 +284,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs a step, which is killed after `actions_max` actions. Returns the number that it has.
+    /// Runs a step, and kills it after `actions_max` actions. Returns the number of actions of the
+    /// complete step.
     pub(super) fn run(
         &mut self,
         host: usize,
@@ -303,7 +310,8 @@ impl Cluster {
         outcome
     }
 
-    /// As if the members had stopped while the others were copying the converter's data.
+    /// Removes metastore's data from all hosts but the converter, as if they had been stopped while
+    /// they were still copying it.
     pub(super) fn drop_copies(&mut self) {
         let converter = self.converter();
         for host in (0..self.size()).filter(|host| *host != converter) {
@@ -360,7 +368,8 @@ impl Cluster {
         self.running(direction.target()).len() == self.size() && self.hosts.iter().all(has_finished)
     }
 
-    /// Begins with the status of `host`, and then does only what the last message says.
+    /// Acts as an operator who runs `status` on `host`, and then always does what the last message
+    /// says. Asserts that this completes the move in `direction`.
     pub(super) fn follow_messages(&mut self, mut host: usize, direction: Direction) {
         let mut next = self.status(host, direction);
         for _message in 0..MESSAGES_MAX {
@@ -376,7 +385,7 @@ impl Cluster {
         unreachable!("the messages lead in a circle:\n{}", self.history.join("\n"));
     }
 
-    /// Leaves `host` at the host of the last command.
+    /// Carries out the advice, and sets `host` to the host on which the last command ran.
     fn follow(&mut self, next: &[Advice], host: &mut usize) -> Result<(), Refusal> {
         let here = *host;
         for Advice { hosts, task } in next {

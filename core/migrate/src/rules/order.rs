@@ -1,9 +1,9 @@
-//! The order in which the members stop, and the one whose data is converted.
+//! Determines the order in which the members stop in a migration, and whose data is converted.
 //!
-//! The members are sorted by name. The first ones stop until exactly a quorum remains. From then
+//! The members are sorted by name. The *first* ones stop until exactly a quorum remains. From then
 //! on, an entry is committed only if every remaining member has stored it. The next member, the
 //! *converter*, makes a linearizable read to catch up, and stops. Its log therefore has every
-//! committed entry, whichever member was the leader, and the last members can commit no more.
+//! committed entry, whichever member was the leader, and the *last* members have no quorum.
 
 use std::fmt;
 
@@ -28,6 +28,7 @@ pub(crate) struct Order {
 }
 
 impl Order {
+    /// `members` must be sorted by name.
     pub(crate) fn of(members: &[Member]) -> Self {
         let mut names = members.iter().map(|member| member.name.clone());
         let spare = members.len().saturating_sub(quorum(members.len()));
@@ -48,7 +49,7 @@ impl Order {
         }
     }
 
-    /// Those of `running` whose turn it is to stop.
+    /// The members in `running` that must stop next: those with the earliest position.
     pub(super) fn next_to_stop(&self, running: &[String]) -> Vec<String> {
         let at = |position| {
             let names = running.iter().filter(|name| self.position(name) == position);

@@ -1,11 +1,15 @@
-//! Where a host is in its migration, and the refusals that several steps share.
+//! Determines how far a host is in its migration, and builds the refusals that several steps share.
+//!
+//! A *move in* replaces etcd with metastore, and a *move out* does the opposite. The *converter* is
+//! the one member whose data is converted. An *undo* returns to etcd's data from before the move
+//! in.
 
 use super::facts::{Facts, Other, Seen, names};
 use super::order::{Position, own_position};
 use super::record::{Direction, Record, Server, Stage};
 use super::step::{Hosts, Refusal, Step};
 
-/// The step that continues from the stage of this host, whatever the other hosts do.
+/// The next step according to this host's record alone, regardless of the other hosts.
 pub(crate) fn pending_step(record: &Record) -> Step {
     let direction = record.direction;
     let converts = own_position(record) == Position::Converter;
@@ -20,11 +24,12 @@ pub(crate) fn pending_step(record: &Record) -> Step {
     }
 }
 
-/// The server that all hosts should run outside the outage.
+/// The server that all hosts should run before the migration stops them, or after it has finished.
 pub(super) struct Expected<'f> {
     pub server: Server,
+    /// The step that starts this server.
     pub start_step: Step,
-    /// Its members on the other hosts.
+    /// The server's members on the other hosts.
     pub others: &'f [Other],
 }
 
@@ -44,18 +49,23 @@ pub(super) fn expected_server<'f>(record: &Record, facts: &'f Facts) -> Expected
     }
 }
 
+/// Builds the refusal that tells the operator to complete this host's pending step.
 pub(super) fn unfinished(record: &Record) -> Refusal {
     let step = pending_step(record);
     Refusal::new(format!("`{}` has not finished on this host", step.command()))
         .then(step, Hosts::This)
 }
 
+/// Builds the refusal that tells the operator to abandon the migration on all hosts, and start
+/// over.
 pub(super) fn begin_again(direction: Direction, reason: &str) -> Refusal {
     let source = direction.source();
     Refusal::new(format!("{reason}; start {source} on every host, and begin again"))
         .then(Step::abandon(direction), Hosts::All)
 }
 
+/// Returns the record if this host is prepared for a move in `direction`. Refuses otherwise, and
+/// also if the old server was started again after the migration had stopped it.
 pub(super) fn prepared(direction: Direction, facts: &Facts) -> Result<&Record, Refusal> {
     let source = direction.source();
     match &facts.record {
@@ -80,6 +90,7 @@ pub(super) fn prepared(direction: Direction, facts: &Facts) -> Result<&Record, R
     }
 }
 
+/// Refuses if any of the members could not be probed, because it may still be running.
 pub(super) fn require_known(others: &[Other]) -> Result<(), Refusal> {
     let unknown = names(others, |seen| matches!(seen, Seen::Unknown(_)));
     if unknown.is_empty() {
@@ -97,8 +108,10 @@ pub(super) fn require_known(others: &[Other]) -> Result<(), Refusal> {
     )))
 }
 
-/// etcd on another member proves an undo there, if this move cannot have started it: after a move
-/// in, and before the converter has switched in a move out. That etcd may have accepted writes.
+/// Refuses if another host has undone the migration, because its etcd may have accepted writes.
+///
+/// A running etcd proves an undo if this migration cannot have started it. That is so after a move
+/// in has finished, and during a move out until the converter has switched to etcd.
 pub(super) fn require_not_undone(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     let is_unexpected = match record.direction {
         Direction::In => record.stage == Stage::Started,

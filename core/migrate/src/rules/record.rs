@@ -1,4 +1,5 @@
-//! What a host remembers of a migration. It is stored as JSON, so the names must not change.
+//! The record in which a host keeps the progress of its migration between commands. It is stored as
+//! JSON, so the names of fields and variants must not change.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,6 +27,7 @@ impl fmt::Display for Server {
 pub(crate) enum Direction {
     /// From etcd to metastore.
     In,
+    /// From metastore to etcd.
     Out,
 }
 
@@ -49,13 +51,17 @@ impl Direction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Route {
+    /// In its own systemd units.
     OwnUnits,
+    /// In `etcd.service`, through a drop-in.
     EtcdUnit,
+    /// In kubeadm's static Pod for etcd.
     Kubeadm,
 }
 
-/// How far a host has come. A stage that ends in "-ing" is recorded before the change begins, so
-/// that the same command can complete it after a kill.
+/// How far a host has come. The rules compare stages, so their order matters. A stage that ends in
+/// "-ing" is recorded before the change begins, so that the same command can complete it after a
+/// kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Stage {
@@ -64,7 +70,8 @@ pub(crate) enum Stage {
     Undoing,
     Cancelling,
     Prepared,
-    /// On the member that converts, this stage is the proof that it has every committed entry.
+    /// On the member whose data will be converted, this stage is recorded only after a linearizable
+    /// read has proved that the member has every committed entry.
     Stopping,
     Stopped,
     Converting,
@@ -77,7 +84,8 @@ pub(crate) enum Stage {
 pub(crate) struct Member {
     pub name: String,
     pub peer_urls: Vec<String>,
-    /// A member without peers opens only these.
+    /// The member's client ports. A single member of metastore does not open its peer port, so only
+    /// these show that it runs.
     pub client_ports: Vec<u16>,
 }
 
@@ -111,7 +119,8 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn set_stage(&mut self, stage: Stage) {
-        // An undo reverts the move in, also if a move out has been prepared since.
+        // An undo always reverts the move in. If a move out has been prepared since, the record is
+        // turned back into a record of the move in.
         if stage == Stage::Undoing && self.direction == Direction::Out {
             self.direction = Direction::In;
             std::mem::swap(&mut self.sources, &mut self.targets);
@@ -142,11 +151,11 @@ impl Record {
     }
 }
 
-/// What later actions require, and no rule reads.
+/// Values that later actions need. The rules do not read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Details {
-    /// Core's image for kubeadm's manifest.
+    /// The image of metastore's server for kubeadm's manifest.
     pub image: Option<String>,
     /// kubeadm's `etcd.local.imageRepository` and `imageTag` before the migration.
     pub etcd_image_repository: Option<String>,
@@ -158,8 +167,9 @@ pub(crate) struct Details {
     pub export_checksum: Option<String>,
     /// The last entry in the log that the restore has written for etcd.
     pub restored_index: Option<u64>,
-    /// To cancel a move out: the inode of the store's `IDENTITY`, which tells it from older copies,
-    /// and the text of core's drop-in or manifest.
+    /// The inode of the store's file `IDENTITY`. `move-out cancel` uses it to tell the store that
+    /// was set aside from older copies.
     pub identity_inode: Option<u64>,
+    /// The text of metastore's drop-in or manifest, which `move-out cancel` puts back.
     pub cores_configuration: Option<String>,
 }

@@ -1,8 +1,8 @@
-//! The steps that an operator runs, and what the program responds if it refuses one.
+//! The steps of a migration that an operator runs, and the program's response if it refuses a step.
 
 use super::record::Direction;
 
-/// The snapshot of a move out, on every host.
+/// The path, on every host, of the snapshot that carries the data from metastore back to etcd.
 pub(crate) const EXPORT_FILE: &str = "/var/lib/metastore.db";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// The step that starts the source of a migration again.
+    /// The step that abandons a migration, and starts the previous server again.
     pub(crate) fn abandon(direction: Direction) -> Self {
         match direction {
             Direction::In => Self::UndoStart,
@@ -80,7 +80,7 @@ impl Advice {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub reason: String,
-    /// It is empty if the reason itself says how to continue.
+    /// What to do next, in order. It is empty if `reason` itself says how to continue.
     pub next: Vec<Advice>,
 }
 
@@ -89,6 +89,7 @@ impl Refusal {
         Self { reason: reason.into(), next: Vec::new() }
     }
 
+    /// Appends the advice to run `step` on `hosts`.
     pub(crate) fn then(mut self, step: Step, hosts: Hosts) -> Self {
         self.next.push(Advice::run(step, hosts));
         self

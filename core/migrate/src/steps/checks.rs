@@ -1,4 +1,5 @@
-//! The checks that the rehearsal shares with the commands that stand alone.
+//! Checks of this host's data and settings. The rehearsal of a migration (`prepare`) shares them
+//! with the commands that run outside a migration's steps.
 
 use std::path::Path;
 
@@ -12,14 +13,16 @@ use crate::host::systemd::{self, CORE};
 use crate::host::{Host, SETTINGS_FILE, Service, files};
 use crate::rules::{EXPORT_FILE, Refusal, Server};
 
-/// The settings may name a stale copy, while the running server still uses the real data.
+/// Fails unless the directory in the server's settings contains its data and, if the server runs,
+/// is the directory that it has open. Edited settings could otherwise name a stale copy.
 pub(super) fn require_data_in_use(host: &Host, server: Server) -> Result<()> {
     let service = host.service(server)?;
     let is_running = host.local(server)?.runs;
     if server == Server::Etcd {
         return etcd_data::require_convertible(service, is_running);
     }
-    // This fails if the member runs a newer version than this host's programs.
+    // Reading the identity also fails if the store was written by a newer version than this
+    // program.
     if identity(&service.data)?.is_none() {
         return Err(lacks_store(service));
     }
@@ -33,6 +36,7 @@ pub(super) fn require_data_in_use(host: &Host, server: Server) -> Result<()> {
     Ok(())
 }
 
+/// Builds the error for a data directory that contains no store of metastore.
 pub(super) fn lacks_store(metastore: &Service) -> Refusal {
     let data = metastore.data.display();
     Refusal::new(format!(
@@ -79,6 +83,7 @@ pub(super) fn require_no_export() -> Result<()> {
     Ok(())
 }
 
+/// Fails with a list of `errors`, if there are any. `place` names where the operator corrects them.
 pub(super) fn require_no_errors<'f>(
     errors: impl Iterator<Item = &'f Finding>,
     place: &str,

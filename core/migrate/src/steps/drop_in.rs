@@ -1,7 +1,8 @@
-//! Moves a member from etcd's unit to metastore's own units, while the other members serve.
+//! The command `leave-drop-in`. It moves a member of metastore that runs in `etcd.service`, through
+//! a systemd drop-in, to metastore's own units and data directory. The other members keep serving.
 //!
-//! The files tell a repeated command where to continue: the store is in the old directory, or its
-//! complete copy is in the new one.
+//! An interrupted command can be repeated. The files show where to continue: either the store is
+//! still in the old directory, or a complete copy of it is in the new directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,6 +20,7 @@ use crate::host::{Host, SETTINGS_FILE, Service, programs, records};
 use crate::output::say;
 use crate::rules::{Record, Route, Server};
 
+/// The subdirectory of the new data directory that contains the copy, once that is complete.
 const COPY: &str = "metastore-migrate.copy";
 
 pub(crate) fn leave() -> Result<()> {
@@ -32,9 +34,10 @@ pub(crate) fn leave() -> Result<()> {
         let etcds_unit = Host::new(Route::EtcdUnit, None);
         let old = etcds_unit.service(Server::Metastore)?;
         if has_store(&old.data) {
-            check(&etcds_unit, old, new)?;
+            prepare_new_units(&etcds_unit, old, new)?;
+            // This stops and disables `etcd.service`, which runs metastore here.
             own_units.stop(Server::Etcd)?;
-            copy(old, new)?;
+            copy_store(old, new)?;
         } else if !new.data.join(COPY).exists() && !is_moved(new) {
             return Err(lacks_store(old));
         }
@@ -47,7 +50,7 @@ pub(crate) fn leave() -> Result<()> {
     } else if !is_moved(new) {
         fail!("etcd.service does not run metastore-core");
     }
-    // Its settings have changed.
+    // `Host` caches the settings, which have changed, so read them again.
     let own_units = Host::new(Route::OwnUnits, None);
     own_units.start(Server::Metastore)?;
     health::wait_for_all_voters(&own_units, Server::Metastore)?;
@@ -55,13 +58,17 @@ pub(crate) fn leave() -> Result<()> {
     Ok(())
 }
 
+/// Whether the store is in the new directory, and `etcd.service` is prevented from starting.
 fn is_moved(new: &Service) -> bool {
     has_store(&new.data) && Path::new(RETIRED).exists()
 }
 
-fn check(host: &Host, old: &Service, new: &Service) -> Result<()> {
+/// Removes the remains of an earlier attempt, copies the settings, and creates the new data
+/// directory. Fails if the cluster, the settings or the free space do not allow the move.
+fn prepare_new_units(host: &Host, old: &Service, new: &Service) -> Result<()> {
     require_no_store(new)?;
-    // The original is still in place, and may have changed since an interrupted attempt.
+    // Discard any earlier copy: the original is still in place, and may have changed since. The
+    // copy is renamed first, so that a partly deleted copy cannot pass for a complete one.
     files::remove_scratch(&new.data)?;
     if new.data.join(COPY).exists() {
         files::rename(&new.data.join(COPY), &files::scratch(&new.data))?;
@@ -84,7 +91,7 @@ fn check(host: &Host, old: &Service, new: &Service) -> Result<()> {
     Ok(check_space(&new.data, bytes)?)
 }
 
-fn copy(old: &Service, new: &Service) -> Result<()> {
+fn copy_store(old: &Service, new: &Service) -> Result<()> {
     let complete = new.data.join(COPY);
     let scratch = files::new_scratch(&new.data)?;
     let entries = files::chosen_entries(&old.data, is_data)?;

@@ -1,4 +1,5 @@
-//! Makes a snapshot the data of this host's etcd, with etcd's own tool.
+//! Restores a snapshot as the data of this host's etcd, using etcd's own tool, and inspects etcd's
+//! data directory and log.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -22,8 +23,9 @@ fn minor_version(text: &str) -> Option<u32> {
     rest.split('.').next()?.parse().ok()
 }
 
-/// etcd cannot start on what a newer tool has restored. etcd 3.4 has no etcdutl, and etcdctl 3.6
-/// cannot restore.
+/// Chooses the program that restores the snapshot: etcdutl, or else etcdctl. It must not be newer
+/// than the etcd server, which could not start on the result. etcd 3.4 has no etcdutl, and etcdctl
+/// cannot restore since 3.6.
 pub(super) fn tool(host: &Host, details: &Details) -> Result<&'static str> {
     let version = match (host.route, &host.service(Server::Etcd)?.unit) {
         (Route::OwnUnits, Some(unit)) => {
@@ -50,7 +52,7 @@ pub(super) fn tool(host: &Host, details: &Details) -> Result<&'static str> {
     )
 }
 
-/// What would keep etcd from starting as one of `members`.
+/// Describes the settings that would prevent etcd from starting as one of `members`.
 pub(super) fn obstacles(etcd: &Service, members: &[Member]) -> Vec<String> {
     let label = &etcd.label;
     let settings = &etcd.settings;
@@ -78,7 +80,7 @@ pub(super) fn obstacles(etcd: &Service, members: &[Member]) -> Vec<String> {
 }
 
 pub(super) struct Restored {
-    /// Of the snapshot.
+    /// The SHA-256 of the snapshot file.
     pub checksum: String,
     pub cluster_id: u64,
     pub last_index: u64,
@@ -92,6 +94,7 @@ fn restored_member(etcd: &Service) -> PathBuf {
 pub(super) fn restore(tool: &str, file: &Path, etcd: &Service, all: &[Member]) -> Result<Restored> {
     etcd.create_directory(&etcd.data)?;
     let scratch = files::scratch(&etcd.data);
+    // Begin with an empty scratch directory, unless the snapshot itself is in it.
     if !file.starts_with(&scratch) {
         files::new_scratch(&etcd.data)?;
     }
@@ -124,20 +127,23 @@ fn log_directory(etcd: &Service) -> PathBuf {
     etcd.wal_dir().unwrap_or_else(|| etcd.member_directory().join("wal"))
 }
 
+/// The segment files of a log. A directory that is missing or unreadable has none.
 fn segments(log: &Path) -> Vec<PathBuf> {
     let mut files = files::entries(log).unwrap_or_default();
     files.retain(|path| path.extension().is_some_and(|end| end == "wal"));
     files
 }
 
-/// The cluster to which the data of the stopped etcd belongs, also if `member` is renamed.
+/// Reads the cluster id from the log of the stopped etcd, even if its directory `member` has been
+/// renamed to `member.old`.
 pub(super) fn cluster_id(etcd: &Service) -> Option<u64> {
     let logs = [log_directory(etcd), etcd.data.join(OLD_MEMBER).join("wal")];
     let segment = logs.iter().flat_map(|log| segments(log)).next()?;
     Some(read_log(&segment).ok()?.ids?.cluster)
 }
 
-/// The last entry of etcd's log, unless the log has outgrown its first segment.
+/// The index of the last entry in etcd's log. It is `None` unless the log consists of only its
+/// first segment.
 pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
     match segments(&log_directory(etcd)).as_slice() {
         [only] if only.ends_with(FIRST_SEGMENT) => Ok(Some(read_log(only)?.last)),
@@ -145,13 +151,14 @@ pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
     }
 }
 
-/// Puts what [`restore`] has written in place. Returns the directory with the previous data.
+/// Moves the data that [`restore`] has written into place. Returns the directory to which the
+/// previous data was moved, if there was any.
 pub(super) fn install(etcd: &Service) -> Result<Option<PathBuf>> {
     let member = etcd.member_directory();
     let log = etcd.wal_dir();
     etcd.give(&files::scratch(&etcd.data))?;
     files::sync_volume(&etcd.data)?;
-    // etcd would apply its old log to the restored data.
+    // Move the old log out of a separate `--wal-dir`, or etcd would apply it to the restored data.
     if let Some(log) = log.as_ref().filter(|log| log.exists()) {
         files::set_aside(log, is_log_file)?;
     }
@@ -159,7 +166,7 @@ pub(super) fn install(etcd: &Service) -> Result<Option<PathBuf>> {
     files::rename(&restored_member(etcd), &member)?;
     if let Some(log) = &log {
         etcd.create_directory(log)?;
-        // The directories may be on different volumes.
+        // Copy instead of renaming, because the directories may be on different volumes.
         for file in files::entries(&member.join("wal"))? {
             let copy = log.join(file.file_name().unwrap_or_default());
             fs::copy(&file, &copy).on("write", &copy)?;
@@ -176,7 +183,8 @@ fn is_log_file(name: &OsStr) -> bool {
     Path::new(name).extension().is_some_and(|end| end == "wal" || end == "tmp" || end == "broken")
 }
 
-/// What would keep the data of the running or stopped etcd from being converted.
+/// Fails unless etcd's database and log are where its settings say. If etcd runs, it must have
+/// these very files open.
 pub(super) fn require_convertible(etcd: &Service, is_running: bool) -> Result<()> {
     let label = &etcd.label;
     let data = etcd.data.display();

@@ -1,4 +1,8 @@
-//! Collects the facts for a step. It changes nothing.
+//! Collects the [`Facts`] from which the rules decide a migration step. It changes nothing on the
+//! host.
+//!
+//! A *move in* replaces etcd with metastore, and a *move out* does the opposite. An *undo* returns
+//! to etcd's data from before the move in. The [`Record`] is this host's saved progress.
 
 use std::path::Path;
 
@@ -17,14 +21,17 @@ use crate::rules::{
     Step, reads_cluster,
 };
 
-/// Stands for the members that only metastore's data names, if that cannot be read.
+/// A placeholder name for the members that may have been added since the move in. It is used if
+/// metastore's member list cannot be read, and the operator can pass it to `--assume-stopped`.
 const ADDED: &str = "added-members";
 
 /// The facts of this host alone.
 pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> {
     let metastore = host.local(Server::Metastore)?;
+    // A restore leaves the marker `RESTORED`, which core removes before it first serves clients.
     let is_unused =
         |service: &Service| service.data.join(Name::State).join(Name::Restored).exists();
+    // The lock file shows that metastore has run here, unless an unfinished restore has created it.
     let has_run = |service: &Service| {
         service.data.join(Name::Lock).exists() && !service.data.join(Name::Restoring).exists()
     };
@@ -48,12 +55,14 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
     };
     facts.record = current_record(host, stored, &facts);
     if let Some(record) = &mut facts.record {
+        // If metastore runs again, an earlier `undo stop` no longer counts.
         record.is_halted &= !metastore.runs;
     }
     Ok(facts)
 }
 
-/// A log that cannot be read counts as used.
+/// Whether etcd has stored an entry since a move out restored its data. If its log cannot be read,
+/// the answer is yes, which is the safe one.
 pub(super) fn has_etcd_served(host: &Host, record: &Record) -> bool {
     let last_index = || host.service(Server::Etcd).and_then(etcd_data::last_index).ok().flatten();
     record.direction == Direction::Out
@@ -61,7 +70,9 @@ pub(super) fn has_etcd_served(host: &Host, record: &Record) -> bool {
         && last_index().is_none_or(|last| Some(last) != record.details.restored_index)
 }
 
-/// A host may also have moved without this program. Its record is then made from its settings.
+/// Returns the stored record, unless the state of the host contradicts it. A record is built from
+/// the settings if the host has moved to metastore without this program, or if there is no record
+/// and etcd is stopped.
 fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<Record> {
     let has_moved = (facts.metastore.has_data || facts.metastore.runs) && !facts.etcd.runs;
     let is_outdated = stored.as_ref().is_none_or(|record| match record.direction {
@@ -88,8 +99,9 @@ fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<
     })
 }
 
-/// Like [`add_remote_facts`], but also looks at the members that only the stopped store names.
-/// That reads the whole store, so advice does without it.
+/// Like [`add_remote_facts`], but also probes the members that are listed only in the stopped
+/// metastore's data. That requires reading the whole store, so it is not done merely to give
+/// advice.
 pub(super) fn add_facts_for_undo(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
     let mut unreadable = None;
     if let Some(record) = &mut facts.record
@@ -111,14 +123,15 @@ pub(super) fn add_facts_for_undo(host: &Host, request: &Request, facts: &mut Fac
     Ok(())
 }
 
-/// Adds what the other hosts, and this host's member, respond.
+/// Probes the other hosts, asks this host's member if necessary, and adds the results to `facts`.
 pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
     facts.discards_writes = request.discards_writes;
     facts.assumed_stopped.clone_from(&request.assumed_stopped);
     if facts.metastore.runs {
         refresh_members(host, Server::Metastore, request.step, facts);
     } else if facts.etcd.runs && request.step == Step::StartApiServer {
-        // Without a quorum, etcd may not respond. Only this step waits for one anyway.
+        // etcd may not respond without a quorum, so it is asked only in the step that waits for a
+        // quorum anyway.
         refresh_members(host, Server::Etcd, request.step, facts);
     }
     let Some(record) = &facts.record else { return Ok(()) };
@@ -127,7 +140,8 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
     let look = |all: &[Member], own| {
         let others = members::without(all, own);
         let mut seen = look_at_members(&others, &services);
-        // Only an undo can meet a cluster that has shrunk to one member.
+        // metastore closes its peer port if it has shrunk to one member, so the client ports are
+        // probed too. Only an undo can meet such a cluster.
         if request.step == Step::UndoStart {
             for (other, member) in seen.iter_mut().zip(others) {
                 if other.seen == Seen::Stopped {
@@ -157,7 +171,8 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         }
     }
 
-    // The read proves nothing unless it follows the look at the others.
+    // The linearizable read must come after the probes. Only then does it prove that this member
+    // has every entry that was committed before the other members stopped.
     let source = record.direction.source();
     if reads_cluster(request.step, facts) {
         let view = host.service(source).and_then(Client::connect).and_then(|client| client.view());
@@ -166,12 +181,15 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
     Ok(())
 }
 
-/// Members may have been added or removed since a move has ended or was abandoned.
+/// Replaces the recorded members with the running server's list, because members may have been
+/// added or removed since a move ended or was abandoned. If the server does not respond, the
+/// recorded list stays.
 fn refresh_members(host: &Host, server: Server, step: Step, facts: &mut Facts) {
     let Some(record) = &mut facts.record else { return };
     let known = match record.stage {
         Stage::Started if server == record.direction.target() => &mut record.targets,
-        // It would store the list, and the hosts could then disagree about the converter.
+        // A cancel saves the record. With a refreshed list, the hosts could disagree about which
+        // member's data is converted.
         Stage::Idle if step == Step::Cancel => return,
         Stage::Idle if server == record.direction.source() => &mut record.sources,
         _ => return,
@@ -182,6 +200,8 @@ fn refresh_members(host: &Host, server: Server, step: Step, facts: &mut Facts) {
     }
 }
 
+/// Whether another member runs etcd with the cluster id of this host's etcd data. Returns `None` if
+/// the ids cannot be read.
 fn is_undone_elsewhere(host: &Host, record: &Record) -> Option<bool> {
     let own = etcd_data::cluster_id(host.service(Server::Etcd).ok()?)?;
     let mut others = members::without(&record.sources, &record.name);
@@ -206,7 +226,8 @@ fn api_servers(record: &Record) -> Result<Vec<Other>> {
     Ok(record.sources.iter().map(look).collect())
 }
 
-/// Members that were added since the migration could keep a quorum beside etcd.
+/// Adds the members in the stopped metastore's data to the record. Members that were added since
+/// the move in must be probed too, because they could keep a quorum while etcd starts.
 fn add_stored_members(host: &Host, record: &mut Record) -> Result<()> {
     let stored = members::stored(host.service(Server::Metastore)?)?;
     let known = match record.direction {

@@ -1,4 +1,4 @@
-//! Whether all members vote, and the waits for that.
+//! Checks that all members of the cluster run and vote, and waits until they do.
 
 use super::members;
 use crate::cluster::{Client, look_at_members, look_at_port, look_at_self};
@@ -8,7 +8,7 @@ use crate::host::programs::{Progress, wait_until};
 use crate::output::say;
 use crate::rules::{Member, Seen, Server};
 
-/// This member serves linearizable reads, and every member votes and responds.
+/// Fails unless this member serves linearizable reads, and every member votes and responds.
 pub(super) fn require_all_voters(host: &Host, server: Server) -> Result<()> {
     let service = host.service(server)?;
     let view = Client::connect(service)?.view()?;
@@ -30,7 +30,9 @@ pub(super) fn wait_for_all_voters(host: &Host, server: Server) -> Result<()> {
     })
 }
 
-/// Only the last member to start waits for the cluster, so that one terminal is enough.
+/// Waits until this host's member, named `own`, has opened its peer port. If all other members
+/// already run, it also waits until they vote. Earlier members do not wait for the cluster, so that
+/// an operator can start one host after another from one terminal.
 pub(super) fn wait_for_start(host: &Host, server: Server, all: &[Member], own: &str) -> Result<()> {
     let service = host.service(server)?;
     let others = members::without(all, own);
@@ -56,7 +58,8 @@ pub(super) fn wait_for_start(host: &Host, server: Server, all: &[Member], own: &
     Ok(())
 }
 
-/// Whether this host's member accepts clients. Only a refused connection proves the opposite.
+/// Whether this host's member may be accepting clients. It returns `false` only if all client URLs
+/// refuse the connection, and `true` in case of doubt.
 pub(super) fn serves(host: &Host, server: Server) -> bool {
     let Ok(service) = host.service(server) else { return true };
     let urls = Client::own_urls(service);

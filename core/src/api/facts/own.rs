@@ -1,4 +1,5 @@
-//! Composes this member's report. Nothing here waits for the disk or for consensus.
+//! Composes the report of this member's health and settings that sidecars and the other members
+//! read. Nothing here waits for the disk or for consensus.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
     let shorten =
         |port: pb::TlsPort| pb::TlsPort { reload_failure: shortened(&port.reload_failure), ..port };
     let facts = pb::MemberFacts {
-        unready: shortened(&unready(context).unwrap_or_default()),
+        unready: shortened(&unready_reason(context).unwrap_or_default()),
         tls_ports: tls_ports().into_iter().map(shorten).collect(),
         unix_ms: clock::unix_ms(),
         links: peers.map(|peer| peer.link(context.identity.member_id, now_ms)).collect(),
@@ -49,7 +50,9 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
     }
 }
 
-/// The present leader counts, although it may be about to stop: it usually returns.
+/// The round trip in which this member would reach a majority if it were the leader. Returns `None`
+/// if a linked voter has not been measured yet. The current leader is included even if it is about
+/// to stop, because it usually returns.
 fn majority_round_trip(context: &Context) -> Option<Duration> {
     let voters = context.voter_ids();
     let linked = voters.iter().filter_map(|id| context.peers.get(*id)).filter(|it| it.is_linked());
@@ -57,8 +60,8 @@ fn majority_round_trip(context: &Context) -> Option<Duration> {
     leadership::majority_round_trip(voters.len(), measured?)
 }
 
-/// Why this member serves no clients.
-fn unready(context: &Context) -> Option<String> {
+/// Returns the reason why this member serves no clients, or `None` if it serves them.
+fn unready_reason(context: &Context) -> Option<String> {
     let status = &context.replica.status;
     match status.phase() {
         Phase::Serving => {}
@@ -73,16 +76,17 @@ fn unready(context: &Context) -> Option<String> {
         .or_else(|| context.readiness.accept_failure())
 }
 
+/// What core knows about its sidecar, and about which of the two schedules compaction.
 fn sidecar(context: &Context) -> pb::Sidecar {
-    let known = &context.replica.status.sidecar;
+    let sidecar_status = &context.replica.status.sidecar;
     let settings = context.settings();
     let configured = &settings.sidecar.compaction;
     let core_compacts =
-        configured.auto_compact && configured.has_retention && !known.has_sent_settings();
-    let last_call = known.last_call();
+        configured.auto_compact && configured.has_retention && !sidecar_status.has_sent_settings();
+    let last_call = sidecar_status.last_call();
     let is_expected = last_call.is_some() || settings.pod.is_some();
     pb::Sidecar {
-        silent_ms: known.silence().as_millis() as u64,
+        silent_ms: sidecar_status.silence().as_millis() as u64,
         is_expected,
         core_compacts,
         retention: compaction::of_member(&settings, last_call.as_ref()),
@@ -90,6 +94,7 @@ fn sidecar(context: &Context) -> pb::Sidecar {
     }
 }
 
+/// The settings that should be equal on all members.
 fn common_settings(context: &Context) -> pb::CommonSettings {
     let settings = context.settings();
     pb::CommonSettings {
@@ -105,6 +110,7 @@ pub(crate) fn tls_ports() -> Vec<pb::TlsPort> {
     Side::ALL.into_iter().filter_map(tls_port).collect()
 }
 
+/// The state of the certificates of one port, or `None` if the port does not use TLS.
 fn tls_port(side: Side) -> Option<pb::TlsPort> {
     let port = tls::port(side)?;
     let now = clock::unix_ms() / 1000;
@@ -124,13 +130,14 @@ pub(crate) fn memory(status: &MemberStatus) -> pb::Memory {
     pb::Memory { resident_bytes: resident_bytes(), limit_bytes: status.state().memory_limit }
 }
 
-/// Memory of the process that is not a copy of a file: the kernel cannot take it back. 0: not
-/// known.
+/// The resident memory of the process that is not backed by a file, so that the kernel cannot
+/// reclaim it. Returns 0 if it is not known.
 pub(crate) fn resident_bytes() -> u64 {
-    // The file counts pages: all of the process, those in memory, and those of them in files.
+    // The first three fields count pages: the total, the resident pages, and the resident pages
+    // that are backed by files.
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let mut pages = statm.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
     let resident = pages.next().unwrap_or(0);
-    let of_files = pages.next().unwrap_or(0);
-    resident.saturating_sub(of_files) * rustix::param::page_size() as u64
+    let file_backed = pages.next().unwrap_or(0);
+    resident.saturating_sub(file_backed) * rustix::param::page_size() as u64
 }

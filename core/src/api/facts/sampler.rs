@@ -1,4 +1,6 @@
-//! Measures this member once a second.
+//! Samples this member once a second: the duration of log syncs, CPU throttling, calls that time
+//! out, and how far it lags behind the other members. The samples feed the member's health report
+//! and the ranking of candidates for the leadership.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,10 +17,10 @@ use crate::cgroup::{Periods, Throttling};
 use crate::clock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A lag is measured up to an hour.
+/// The most samples that [`Sampler::unapplied`] keeps, which is one hour's worth.
 const APPLIED_SAMPLES_MAX: usize = 3600;
 
-/// Never returns.
+/// Takes a sample each second. Never returns.
 pub async fn sample(context: Arc<Context>) {
     let mut sampler = Sampler::default();
     // A long start does not count as time without a leader.
@@ -29,7 +31,7 @@ pub async fn sample(context: Arc<Context>) {
     }
 }
 
-/// The counters at the last sample.
+/// The values of the cumulative counters at the previous sample.
 #[derive(Default)]
 struct Sampler {
     syncs: u64,
@@ -37,10 +39,11 @@ struct Sampler {
     calls: u64,
     applied: u64,
     throttling: Throttling,
+    /// The highest applied index in the cluster at each sample, until this member has applied it.
     unapplied: VecDeque<Unapplied>,
 }
 
-/// An entry that another member has applied, and this one has not.
+/// An entry that another member has applied, but this member has not.
 struct Unapplied {
     index: u64,
     first_seen_ms: i64,
@@ -50,10 +53,10 @@ impl Sampler {
     fn sample(&mut self, context: &Context, now_ms: i64) {
         let status = &context.replica.status;
         let applied = context.newest_applied_index();
-        let (sync_us, syncs) = self.syncs(context, now_ms);
+        let (sync_us, syncs) = self.sample_syncs(context, now_ms);
         let Periods { throttled, all: periods } = self.throttling.sample();
-        let (timed_out, calls) = self.calls(context);
-        let lag_ms = self.lag_ms(status.applied_index(), applied, now_ms);
+        let (timed_out, calls) = self.sample_calls(context);
+        let lag_ms = self.sample_lag_ms(status.applied_index(), applied, now_ms);
         let (_last_term, last_index) = status.log_end();
         let log_end = LogEnd { boot: context.replica.proposer.boot, index: last_index };
         status.sidecar.count_second();
@@ -61,7 +64,7 @@ impl Sampler {
         if context.reaches_leader() {
             context.measured.leader_seen_ms.store(now_ms, Ordering::Relaxed);
         }
-        if increase(&mut self.applied, applied) > 0 {
+        if advance(&mut self.applied, applied) > 0 {
             context.measured.progress_seen_ms.store(now_ms, Ordering::Relaxed);
         }
 
@@ -79,12 +82,13 @@ impl Sampler {
         status.candidates.sample(speed, now_ms);
     }
 
-    /// The total duration and the number of the new syncs. One that hangs counts in each sample.
-    fn syncs(&mut self, context: &Context, now_ms: i64) -> (u64, u64) {
+    /// Returns the total microseconds and the number of the syncs since the previous sample. If
+    /// none has finished because the disk hangs, the time so far is reported as one sync.
+    fn sample_syncs(&mut self, context: &Context, now_ms: i64) -> (u64, u64) {
         let histogram = &context.telemetry.metrics.log_sync;
         let total = Duration::try_from_secs_f64(histogram.get_sample_sum()).unwrap_or_default();
-        let sync_us = increase(&mut self.sync_us, total.as_micros() as u64);
-        let syncs = increase(&mut self.syncs, histogram.get_sample_count());
+        let sync_us = advance(&mut self.sync_us, total.as_micros() as u64);
+        let syncs = advance(&mut self.syncs, histogram.get_sample_count());
         let status = &context.replica.status;
         if syncs == 0 && status.disk_hangs() {
             return ((1000 * now_ms).abs_diff(status.disk_call().since_us), 1);
@@ -92,14 +96,17 @@ impl Sampler {
         (sync_us, syncs)
     }
 
-    /// The new timeouts, and all calls that have ended meanwhile.
-    fn calls(&mut self, context: &Context) -> (u64, u64) {
+    /// Returns how many calls have timed out since the previous sample, and how many have ended in
+    /// all. RPCs that may take minutes, such as a lock, are not counted.
+    fn sample_calls(&mut self, context: &Context) -> (u64, u64) {
         let timed_out = context.measured.timed_out.swap(0, Ordering::Relaxed);
         let quick = context.telemetry.metrics.rpcs.iter().filter(|metrics| is_quick(metrics.rpc));
-        (timed_out, increase(&mut self.calls, quick.map(|metrics| metrics.ended()).sum()))
+        (timed_out, advance(&mut self.calls, quick.map(|metrics| metrics.ended()).sum()))
     }
 
-    fn lag_ms(&mut self, applied_here: u64, newest: u64, now_ms: i64) -> u64 {
+    /// Records the cluster's `newest` applied index, and returns for how long this member has
+    /// lacked an entry that another member has applied.
+    fn sample_lag_ms(&mut self, applied_here: u64, newest: u64, now_ms: i64) -> u64 {
         if self.unapplied.len() < APPLIED_SAMPLES_MAX {
             self.unapplied.push_back(Unapplied { index: newest, first_seen_ms: now_ms });
         }
@@ -108,7 +115,8 @@ impl Sampler {
     }
 }
 
-fn increase(before: &mut u64, now: u64) -> u64 {
+/// Stores `now` in `before`, and returns by how much the counter has grown.
+fn advance(before: &mut u64, now: u64) -> u64 {
     now.saturating_sub(std::mem::replace(before, now))
 }
 
@@ -120,7 +128,8 @@ mod tests {
     fn the_lag_is_the_age_of_the_oldest_entry_that_only_others_have_applied() {
         let mut sampler = Sampler::default();
         let samples = [(5, 5), (5, 8), (6, 12), (7, 20), (12, 30), (40, 40)];
-        let lag = |(second, (own, newest)): (i64, _)| sampler.lag_ms(own, newest, 1000 * second);
+        let lag =
+            |(second, (own, newest)): (i64, _)| sampler.sample_lag_ms(own, newest, 1000 * second);
         let lags: Vec<_> = (0_i64..).zip(samples).map(lag).collect();
         assert_eq!(lags, [0, 0, 1000, 2000, 1000, 0]);
     }

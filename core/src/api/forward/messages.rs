@@ -1,5 +1,6 @@
-//! Encodes a command for the source, and receives the response. A response cannot be requested
-//! again, so one that does not fit into the member's memory budget goes to a scratch file.
+//! Encodes a write that a standby forwards to its source (the cluster that it copies), and receives
+//! the response. A write cannot be repeated to get its response again, so a response that does not
+//! fit into the member's memory budget is stored in a scratch file.
 
 use std::fs::File;
 use std::io::Write;
@@ -33,7 +34,8 @@ use crate::source::{Incoming, framed};
 /// A number that etcd defines neither for a result nor for a target of a compare.
 const UNDEFINED: i32 = 100;
 
-/// The path of the RPC, and its message. `None` for a command that is never forwarded.
+/// Returns the path of the RPC and the framed request for a command, or `None` if the command is
+/// never forwarded.
 pub(super) fn encode(command: &Command) -> Option<(&'static str, Bytes)> {
     Some(match *command {
         Command::Put(ref args) => ("/etcdserverpb.KV/Put", framed(&put(args))),
@@ -132,18 +134,21 @@ fn compare(Compare { range, relation, operand }: &Compare) -> pb::Compare {
     pb::Compare { result, target, key, range_end, target_union }
 }
 
+/// Reads the source's response into memory or into a scratch file, and gives it this member's
+/// header.
 pub(super) async fn receive(
     call: &Call,
     mut incoming: Incoming,
 ) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    // Every response has its header in the same field.
+    // Every response has its header in the same field, so a `CompactionResponse`, which has no
+    // other field, encodes the header for all of them.
     let header = Some(header::at(context, incoming.revision));
     let mut response = EncodedResponse::of(&pb::CompactionResponse { header });
     let mut memory = call.memory(Held::Responses);
-    if incoming.left <= UNCOUNTED_BYTES
-        || (incoming.left <= BATCH_BYTES_MAX && memory.grow(incoming.left))
-    {
+    let fits_in_memory = incoming.left <= UNCOUNTED_BYTES
+        || (incoming.left <= BATCH_BYTES_MAX && memory.grow(incoming.left));
+    if fits_in_memory {
         let mut body = BytesMut::with_capacity(incoming.left);
         while let Some(part) = incoming.next().await? {
             body.extend_from_slice(&part);
@@ -155,38 +160,42 @@ pub(super) async fn receive(
     Ok(EncodedResponse { memory: Some(memory), ..response })
 }
 
+/// Writes the rest of the response to an unnamed file, and returns a reader for its parts.
 async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Status> {
     let replica = &context.replica;
     let len = incoming.left;
     let mut space = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
-    space.reserve(len as u64).map_err(lost)?;
+    space.reserve(len as u64).map_err(response_lost)?;
     let directory = context.settings().member.data_dir.join(Name::State);
-    let mut file = on_pool(move || unnamed::create(&directory)).await?;
+    let mut file = run_blocking(move || unnamed::create(&directory)).await?;
     while let Some(part) = incoming.next().await? {
-        file = on_pool(move || file.write_all(&part).map(|()| file)).await?;
+        file = run_blocking(move || file.write_all(&part).map(|()| file)).await?;
     }
     let mut sent = 0;
     let next = move |bytes: usize| {
-        // The closure owns the reservation, so it lasts for as long as the file does.
+        // This moves the reservation of disk space into the closure, so that it lasts as long as
+        // the file.
         let _space = &space;
         let mut part = vec![0; bytes.min(len - sent)];
-        file.read_exact_at(&mut part, sent as u64).map_err(lost)?;
+        file.read_exact_at(&mut part, sent as u64).map_err(response_lost)?;
         sent += part.len();
         if part.is_empty() { Ok(None) } else { Ok(Some(Bytes::from(part))) }
     };
     Ok(Later { len, longest: 0, next: Box::new(next) })
 }
 
-async fn on_pool(
+async fn run_blocking(
     work: impl FnOnce() -> std::io::Result<File> + Send + 'static,
 ) -> Result<File, Status> {
-    spawn_blocking(work).await.map_err(lost)?.map_err(lost)
+    spawn_blocking(work).await.map_err(response_lost)?.map_err(response_lost)
 }
 
-fn lost<E>(_error: E) -> Status {
+/// The error for a write that the source has executed, but whose response could not be kept.
+fn response_lost<E>(_error: E) -> Status {
     status::RESPONSE_LOST.into()
 }
 
+/// Decodes the body of a response from [`receive`], including the part in a scratch file.
 pub(super) fn decode<M: Message + Default>(response: EncodedResponse) -> Result<M, Status> {
     let mut whole = response.body.to_vec();
     if let Some(Later { mut next, .. }) = response.later {

@@ -1,9 +1,10 @@
-//! Serves the requests that only a primary can decide. A standby refuses them, or, with
-//! `METASTORE_FOLLOW_FORWARD`, passes them to its source.
+//! Serves the requests that only a primary cluster can decide, such as writes and linearizable
+//! reads. A standby is a live copy of another cluster, which is its source. A standby refuses these
+//! requests, or forwards them to its source if `METASTORE_FOLLOW_FORWARD` is set.
 //!
-//! `route.rs` decides where a request goes. `reads.rs` has the calls that may be repeated, and
-//! `writes.rs` those that may not. `messages.rs` encodes a command for the source, and receives its
-//! response within the member's memory budget.
+//! `route.rs` decides where a request goes. `reads.rs` forwards the calls that may be repeated, and
+//! `writes.rs` the calls that must not be. `messages.rs` encodes a command for the source, and
+//! receives its response within the member's memory budget.
 
 mod messages;
 mod reads;

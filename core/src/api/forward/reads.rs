@@ -1,4 +1,6 @@
-//! Linearizable reads, and the calls about leases. Both may be repeated at the source.
+//! Makes reads linearizable on a standby, and forwards lease calls to its source (the cluster that
+//! it copies). For a read, the standby asks the source for its revision and waits until it has
+//! applied that revision. These calls are safe to repeat, so they are retried.
 
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -18,7 +20,8 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
     let is_standby = || call.worker.context.replica.status.is_standby();
     if !is_standby() {
         call.linearize().await?;
-        // This member may just have learnt of a hand-over, after which the successor has writes.
+        // This member may just have learnt that its cluster has handed its role to a standby. That
+        // cluster is now the source, and may have acknowledged writes already.
         if !is_standby() {
             return Ok(());
         }
@@ -29,7 +32,8 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
     Ok(outcome?)
 }
 
-/// Does the same as [`linearize`], without a call.
+/// Does the same as [`linearize`] on a standby, for work that has no [`Call`]. Fails if the standby
+/// does not forward.
 pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
     let context = &worker.context;
     let link = &worker.context.following.link;
@@ -38,6 +42,7 @@ pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
         if let Some(revision) = ask(worker, Kind::Read, read).await? {
             return reach(worker, revision).await;
         }
+        // This cluster seems to be a primary now. Confirm that with a ReadIndex.
         worker.linearize().await?;
         if !context.replica.status.is_standby() {
             return Ok(());
@@ -54,7 +59,8 @@ pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestE
     waiting.await.map_err(|_elapsed| Unavailable::TimedOut.into())
 }
 
-/// Makes a call at the source until it succeeds. `None`: this cluster has to respond itself.
+/// Repeats `call` at the source until it succeeds or the request times out. Returns `None` if this
+/// cluster does not forward, or no longer does, and has to respond itself.
 pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     worker: &Worker,
     kind: Kind,
@@ -66,7 +72,9 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     let link = &worker.context.following.link;
     let asking = async {
         while let Some(source) = route::source(worker, kind).await? {
-            // A member that hangs, or has been fenced, does not respond.
+            // A member of the source that hangs or has been fenced never responds, so the call is
+            // also abandoned when its connection is given up, or when this cluster becomes a
+            // primary.
             let outcome = tokio::select! {
                 outcome = call(SourceConnection::clone(&source)) => outcome,
                 () = link.until_given_up(&source, kind.traffic()) => continue,

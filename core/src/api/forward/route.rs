@@ -1,4 +1,7 @@
-//! Where a request goes: to this cluster or to the source. During a take-over it may have to wait.
+//! Decides whether a request is served by this cluster or by its source. A standby is a live copy
+//! of another cluster, which is its source. In a take-over, the standby first fences the source, so
+//! that the source accepts no more writes, and then becomes the primary. Requests may have to wait
+//! meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +21,10 @@ pub(super) const UNREACHABLE: &str = "this member of the standby cannot reach th
 
 pub type SourceConnection = Arc<SourceClient>;
 
+/// The kind of a request that may be forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It needs neither space nor a current copy of the keys.
+    /// A lease renewal. It needs neither disk space nor a current copy of the keys.
     Renewal,
     Read,
     Write,
@@ -40,6 +44,7 @@ pub fn is_read_only(context: &Context) -> bool {
     context.replica.status.is_standby() && !context.settings().follow.forward
 }
 
+/// Whether this is a standby that forwards requests to its source.
 pub fn forwards(context: &Context) -> bool {
     context.replica.status.is_standby() && context.settings().follow.forward
 }
@@ -50,9 +55,9 @@ pub fn renews_at_source(context: &Context) -> bool {
     forwards(context) && context.following.link.for_renewals().is_some()
 }
 
-/// The connection for a request; `None` if this cluster has become a primary. Waits for a
-/// connection. A write also waits for a leader, and while the source is being fenced. The caller
-/// sets the timeout.
+/// Waits for a connection to the source, and returns it. Returns `None` if this cluster has become
+/// a primary. A write also waits while this cluster has no leader, and while the source is being
+/// fenced. The caller sets the timeout.
 pub(super) async fn source(
     worker: &Worker,
     kind: Kind,
@@ -62,14 +67,17 @@ pub(super) async fn source(
     loop {
         let state = Arc::clone(&status.state());
         let Some(standby) = state.standby else { return Ok(None) };
-        if kind != Kind::Renewal && (standby.stopped.is_some() || !state.alarms.is_empty()) {
+        let is_following = standby.stopped.is_none() && state.alarms.is_empty();
+        if kind != Kind::Renewal && !is_following {
             return Err(status::NOT_FOLLOWING.into());
         }
         let is_fencing = state.take_over_is(Phase::Fencing);
         let connected = link.borrow_and_update().clone();
         match (connected, kind) {
+            // Wait for the result of the take-over.
             (_, Kind::Write) | (Connected::Failed, _) if is_fencing => {}
-            // This member could not respond, and the rights that it knows may be old.
+            // Without a leader, this member could not apply the write in order to respond, and its
+            // copy of the permissions may be outdated.
             (Connected::To(_), Kind::Write) if !worker.context.reaches_leader() => {
                 sleep(RETRY).await;
                 continue;

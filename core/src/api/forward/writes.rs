@@ -1,5 +1,9 @@
-//! Forwards writes, and records the revisions that they cause at the source, for
-//! `take-over --check`. A write is sent again only if the source has certainly not executed it.
+//! Executes writes in this cluster or, on a standby that forwards, at its source (the cluster that
+//! the standby copies). A write is sent again only if the source has certainly not executed it.
+//!
+//! The revisions that forwarded writes create at the source are recorded for `take-over --check`.
+//! In a take-over, the standby fences the source, so that it accepts no more writes, and becomes
+//! the primary.
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
@@ -24,13 +28,14 @@ use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::replica::Unavailable;
 use crate::source::{Incoming, SourceClient, Unanswered};
 
-const HELD: &str = "the take-over from the source has not finished";
+const TAKE_OVER_UNFINISHED: &str = "the take-over from the source has not finished";
 
 /// A write that this member has applied, with the newest revision at that moment.
 #[derive(Debug)]
 pub enum Written {
+    /// This cluster has executed the write.
     Here(Response, i64),
-    /// The source's response, with this member's header.
+    /// The source has executed the write. This is its response, with this member's header.
     AtSource(Box<EncodedResponse>, i64),
 }
 
@@ -40,7 +45,8 @@ impl Written {
         *revision
     }
 
-    /// Returns the source's response. Use it in the last arm of a `match` on the expected response.
+    /// Returns the source's response, or an error for a local write. A handler first matches the
+    /// local response that it expects, and calls this for all other cases.
     pub fn into_relayed(self) -> Result<EncodedResponse, Status> {
         match self {
             Self::Here(..) => Err(status::unexpected()),
@@ -48,7 +54,8 @@ impl Written {
         }
     }
 
-    /// Decodes the result of [`Self::into_relayed`], which must have at most one value.
+    /// Decodes the result of [`Self::into_relayed`]. The whole response is read into memory, so use
+    /// this only for a response with at most one value.
     pub fn decode<M: Message + Default>(self) -> Result<M, Status> {
         messages::decode(self.into_relayed()?)
     }
@@ -69,7 +76,8 @@ pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Writt
                 return Ok(written);
             }
             match here(command.clone()).await {
-                // A hand-over has come first in the log.
+                // This cluster became a standby before the command was applied, so the next
+                // iteration forwards the command.
                 Err(RequestError::Rejected(Rejection::Standby)) => {}
                 written => return written,
             }
@@ -93,13 +101,14 @@ pub async fn write_as_member(
     worker.propose(command, ProposeOptions { deadline, ..AS_MEMBER }).await.map(drop)
 }
 
-/// `None`: this cluster has taken over, and the source has not executed the command.
+/// Executes a client's command at the source, and waits until this member has applied its revision.
+/// Returns `None` if this cluster has taken over and the source has not executed the command.
 async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, RequestError> {
     let worker = &*call.worker;
     call.authorize_write(command).await?;
     if matches!(command, Command::LeaseRevoke { .. } | Command::Compact { .. }) {
-        // The right depends on the keys of the lease, and the source must not compact a revision
-        // that the standby lacks.
+        // Catch up with the source first. The right to revoke a lease depends on the lease's keys,
+        // and the source must not compact a revision that the standby lacks.
         reads::catch_up(worker).await?;
         call.authorize(command).await?;
     }
@@ -119,6 +128,8 @@ async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Requ
     Ok(Some(Written::AtSource(Box::new(response), revision)))
 }
 
+/// Sends a command to the source, and retries while it has certainly not been executed. Returns
+/// `None` if this cluster has become a primary.
 async fn send(
     worker: &Worker,
     deadline: Option<Instant>,
@@ -137,13 +148,15 @@ async fn send(
         context.telemetry.metrics.forwarded_writes.inc();
         match relay_and_record(&context.following, &source, command, request).await {
             Ok(incoming) => return Ok(Some(incoming)),
-            // The source has applied nothing. The fence may be that of a take-over which this
-            // member has not seen yet, or which has just been undone.
+            // The source is fenced and has applied nothing. Retry if this cluster's own take-over
+            // explains the fence. Otherwise retry only once, because the fence may belong to a
+            // take-over that has just been undone.
             Err(Unanswered::Fenced(error)) => {
                 worker.linearize().await?;
                 let state = status.state();
-                let is_held = state.take_over_is(Phase::Fencing) || state.standby.is_none();
-                if !is_held {
+                let is_own_take_over =
+                    state.take_over_is(Phase::Fencing) || state.standby.is_none();
+                if !is_own_take_over {
                     if was_refused {
                         return Err(error.into());
                     }
@@ -164,7 +177,7 @@ async fn send(
         }
     }
     if status.state().take_over_is(Phase::Fencing) {
-        Err(status::unfit_to_write(HELD).into())
+        Err(status::unfit_to_write(TAKE_OVER_UNFINISHED).into())
     } else if context.reaches_leader() {
         Err(status::unfit_to_write(UNREACHABLE).into())
     } else {
@@ -172,8 +185,9 @@ async fn send(
     }
 }
 
-/// Follows a compaction at once, so that the client cannot read the history after the response.
-/// If that fails, the leader finds the compaction by itself.
+/// Applies the source's compaction here at once, so that the client cannot read the compacted
+/// history after the response. Errors are ignored, because the leader also detects the compaction
+/// by itself.
 async fn compact(worker: &Worker, revision: i64) {
     let followed = worker.propose(Command::Follow(Follow::Compact { revision }), AS_MEMBER).await;
     if followed.is_err() && !worker.context.replica.status.is_standby() {
@@ -181,7 +195,8 @@ async fn compact(worker: &Worker, revision: i64) {
     }
 }
 
-/// Records its write as unanswered when it is dropped, also by a client that cancels its call.
+/// A write that has been sent to the source. If this is dropped before the outcome is known, for
+/// example because the client cancels its call, the keys of the write are recorded as unanswered.
 struct InFlight<'w> {
     following: &'w Following,
     command: &'w Command,
@@ -213,7 +228,8 @@ impl Drop for InFlight<'_> {
     }
 }
 
-/// This hash is part of the peer protocol.
+/// The hash by which the key of an unanswered write is recorded. It is part of the peer protocol
+/// and must not change.
 pub fn key_hash(key: &[u8]) -> u32 {
     crc32c::crc32c(key)
 }
@@ -239,7 +255,8 @@ async fn relay_and_record(
     outcome
 }
 
-/// Whether the command has written. If not, the revision in the response is that of another write.
+/// Whether the command has created a revision at the source. If it has not, the revision in the
+/// response belongs to another write.
 fn has_written(command: &Command, response: &Incoming) -> bool {
     let changes = |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
     let writes =
@@ -250,7 +267,8 @@ fn has_written(command: &Command, response: &Incoming) -> bool {
         Command::DeleteRange(_) => response.has_second_field(),
         Command::Txn(txn) if response.has_second_field() => txn.success.iter().any(writes),
         Command::Txn(txn) => txn.failure.iter().any(writes),
-        // The keys of a revoked lease count as expired.
+        // A revocation is not recorded: the deletion of its keys is treated like the expiry of the
+        // lease.
         _ => false,
     }
 }

@@ -1,4 +1,9 @@
-//! Charges the memory of a call: to its client, or to its connection if it has no user.
+//! Charges the memory of a call to a budget, and refuses the call if it does not fit.
+//!
+//! A call is normally charged to its client's share of the member's memory budget. While auth is
+//! on, a call without a valid user is charged to its connection instead, under the much smaller
+//! budget for unauthenticated callers. Such a connection is called *limited* until one of its calls
+//! names a valid user.
 
 use std::sync::Arc;
 
@@ -15,15 +20,17 @@ use crate::api::status::{self, StaticStatus};
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
 
-/// The same as [`CALL_BYTES`], with a margin for callers that cannot be trusted.
+/// The fixed charge of an unauthenticated call: [`CALL_BYTES`] with a margin, because the caller is
+/// not trusted.
 const UNAUTHENTICATED_CALL_BYTES: usize = 7 << 10;
-/// A message of up to this length is part of [`CALL_BYTES`].
+/// A message of up to this length is covered by [`CALL_BYTES`], and is not charged separately.
 pub(super) const INCLUDED_BYTES: usize = 1 << 10;
-/// The entry of a header in its map.
+/// The memory of a header's entry in the header map, besides its name and value.
 const HEADER_BYTES: usize = 128;
-/// A unary call with more metadata than this gets a copy of it.
+/// A call with more metadata than this gets no preference when memory is short, and its metadata is
+/// copied out of the read buffer.
 const ORDINARY_METADATA_MAX: usize = 4 << 10;
-/// A response that waits in a queue, besides its bytes.
+/// The overhead that is charged for a queued response, in addition to its bytes.
 const RESPONSE_BYTES: usize = 512;
 /// The longest compressed message of an unauthenticated caller, before and after its expansion.
 /// Expansion takes processor time, and a login needs far less.
@@ -49,10 +56,12 @@ enum Account {
 }
 
 impl CallMemory {
+    /// Charges a new call, or returns the error with which it is refused.
     pub fn of_call(call: &mut Call) -> Result<Arc<Self>, StaticStatus> {
         let rpc = call.record.rpc.rpc;
         if call.is_unauthenticated {
-            // With this error a client logs in again, and repeats the call.
+            // A caller with a token is refused with `InvalidToken`, because that error makes a
+            // client log in again and repeat the call.
             let has_token = match call.caller() {
                 Some(Caller::User { issued_at, .. }) => issued_at.is_some(),
                 Some(_) => false,
@@ -85,8 +94,10 @@ impl CallMemory {
         let mut share = call.memory(if is_long_lived { Held::Streams } else { Held::Calls });
         let bytes = CALL_BYTES + metadata_len;
         let is_first = is_ordinary && open_calls <= FIRST_CALLS;
-        // The class `Free` contains renewals, revocations and health checks.
+        // The class `Free` includes lease renewals, revocations and health checks.
         let is_urgent = is_ordinary && rpc.class == Class::Free;
+        // The first calls of a connection may exceed their client's share. If they are urgent or
+        // short-lived, they may also exceed the cap on all calls or streams.
         let fits = if is_first && (is_urgent || !is_long_lived) {
             share.grow_essential(bytes)
         } else if is_first {
@@ -103,8 +114,9 @@ impl CallMemory {
         Ok(Arc::new(Self { account: Account::Client { _share: share }, refusal }))
     }
 
-    /// For a request that has no caller yet, or never gets one. `None`: it is the only request of
-    /// its connection, and part of that connection's memory.
+    /// Charges a request whose caller is not known yet, or that never has one. Returns `None` for
+    /// HTTP/1 on a connection that is not limited: the connection carries one request at a time,
+    /// and its own charge covers that request.
     pub fn of_request(
         context: &Context,
         remote: &Remote,
@@ -136,9 +148,9 @@ impl CallMemory {
         Ok(Arc::new(Self { account: Account::Unauthenticated(charge), refusal }))
     }
 
-    /// The charge, until the connection has a user. The call's own token may turn out to be valid
-    /// once this member has applied the login.
-    fn limited(&self) -> Option<&Charge> {
+    /// Returns the call's charge while its connection is limited. That can end during the call,
+    /// because the call's token may turn out to be valid once this member has applied the login.
+    fn limited_charge(&self) -> Option<&Charge> {
         match &self.account {
             Account::Unauthenticated(charge) if charge.connection.is_limited() => Some(charge),
             Account::Unauthenticated(_) | Account::Client { .. } => None,
@@ -146,20 +158,21 @@ impl CallMemory {
     }
 
     pub fn is_limited(&self) -> bool {
-        self.limited().is_some()
+        self.limited_charge().is_some()
     }
 
-    /// Charges bytes of the request until the call ends. They count twice, because the handler may
-    /// keep a decoded copy.
-    pub fn received(&self, bytes: usize) -> Result<(), StaticStatus> {
-        let fits = self.limited().is_none_or(|charge| charge.grow(2 * bytes));
+    /// Charges received bytes until the call ends, if the connection is limited. They count twice,
+    /// because the handler may keep a decoded copy.
+    pub fn charge_received(&self, bytes: usize) -> Result<(), StaticStatus> {
+        let fits = self.limited_charge().is_none_or(|charge| charge.grow(2 * bytes));
         if fits { Ok(()) } else { Err(self.refusal) }
     }
 
-    /// Charges the response to a message in advance: it may wait in the queue of a stream.
-    pub fn received_message(&self) -> Result<(), StaticStatus> {
-        // `received` counts its bytes twice.
-        self.received(RESPONSE_BYTES / 2)
+    /// Charges the response to a received message in advance, because it may wait in the queue of a
+    /// stream.
+    pub fn charge_queued_response(&self) -> Result<(), StaticStatus> {
+        // `charge_received` counts its bytes twice.
+        self.charge_received(RESPONSE_BYTES / 2)
     }
 
     /// A limit for compressed messages that is lower than the limit for all messages.
@@ -168,13 +181,14 @@ impl CallMemory {
     }
 
     /// Keeps the call charged until the connection has sent these bytes of its response.
-    pub fn sending(self: &Arc<Self>, bytes: Bytes) -> Bytes {
-        if let Some(call) = self.limited() {
+    pub fn charge_until_sent(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+        if let Some(call) = self.limited_charge() {
             let charge = call.connection.charge();
             charge.add(RESPONSE_BYTES + bytes.len());
             return guarded(bytes, charge);
         }
-        // Shorter frames count in `server/net/traffic.rs`, and longer ones have their own share.
+        // Shorter frames are counted in `server/net/traffic.rs`, and longer frames carry their own
+        // charge.
         let is_uncharged = (INCLUDED_BYTES..CALL_BYTES).contains(&bytes.len());
         if is_uncharged { guarded(bytes, Arc::clone(self)) } else { bytes }
     }
@@ -189,7 +203,8 @@ fn metadata_bytes(head: &Parts) -> usize {
     head.method.as_str().len() + scheme + authority + path + headers.sum::<usize>()
 }
 
-/// Copies the metadata. A slice of the connection's read buffer would keep all of that in memory.
+/// Replaces the headers and the URI with copies. They are slices of the connection's read buffer,
+/// and would keep that whole buffer in memory.
 fn detach(head: &mut Parts) {
     for value in head.headers.values_mut() {
         if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {

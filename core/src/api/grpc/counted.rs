@@ -1,5 +1,5 @@
-//! Counts a call: as started when its head has arrived, as handled after the last byte of its
-//! response.
+//! Counts each call in the metrics, the traces and its client's usage. A call counts as started
+//! when its headers have arrived, and as handled after the last byte of its response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,18 +22,18 @@ use crate::api::telemetry::traces;
 use crate::api::worker::call::Call;
 use crate::api::worker::state::Worker;
 
-/// A client that cancels a call within this time before the deadline does so because of the
-/// deadline. The client's timer started earlier than core's, by the time that the request took to
-/// arrive.
-const EARLY: Duration = Duration::from_millis(20);
+/// A call that is cancelled within this time before its deadline counts as `DeadlineExceeded`. The
+/// client's timer expires before the server's, because it started before the request arrived.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(20);
 
 /// A call that has started. It counts as handled when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Counted {
     worker: Arc<Worker>,
     record: Arc<CallRecord>,
+    /// The start of the call, if its duration is measured.
     since: Option<Instant>,
-    /// Stays `Cancelled` when the client gives up before the end.
+    /// The status of the response. It stays `Cancelled` if the client gives up before the end.
     code: Code,
 }
 
@@ -55,16 +55,16 @@ impl Counted {
 /// several times.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-/// A call, until the head of its response is there.
+/// A started call. As a future, it yields the response once the headers are ready.
 pub(crate) struct Started {
     pub response: ResponseFuture,
-    /// `None`: it is plain HTTP, or has failed before it could be counted.
+    /// `None` for a plain HTTP request, and for a call that has failed before it could be counted.
     pub call: Option<Counted>,
     pub memory: Option<Arc<CallMemory>>,
 }
 
 impl Started {
-    /// The connection under which the limits of the call count.
+    /// The connection to whose client the call is charged.
     pub(crate) fn connection(&self) -> Option<&Connection> {
         self.call.as_ref().map(|call| &*call.record.connection)
     }
@@ -73,15 +73,15 @@ impl Started {
 impl Future for Started {
     type Output = Response<CountedBody>;
 
-    /// A response that is only an error ends the call here. Every other one ends it with its last
-    /// byte.
+    /// A response that has its status in the headers, and no body, ends the call here. Any other
+    /// response ends the call with its last frame.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(self.response.as_mut().poll(cx));
         let code = code(response.headers());
         let call = self.call.take();
         let memory = self.memory.take();
         let mut response = response.map(|body| CountedBody { body, call, memory });
-        response.body_mut().end(code);
+        response.body_mut().end_if_status(code);
         Poll::Ready(response)
     }
 }
@@ -89,7 +89,7 @@ impl Future for Started {
 impl Drop for Counted {
     fn drop(&mut self) {
         let code = match self.code {
-            Code::Cancelled => cancelled(self.record.deadline),
+            Code::Cancelled => code_of_cancellation(self.record.deadline),
             code => code,
         };
         let Self { worker, record, .. } = self;
@@ -112,12 +112,12 @@ impl Drop for Counted {
 }
 
 /// The code of a call that its client has cancelled, as etcd counts it.
-fn cancelled(deadline: Option<Instant>) -> Code {
-    let is_late = deadline.is_some_and(|deadline| Instant::now() + EARLY >= deadline);
+fn code_of_cancellation(deadline: Option<Instant>) -> Code {
+    let is_late = deadline.is_some_and(|deadline| Instant::now() + DEADLINE_MARGIN >= deadline);
     if is_late { Code::DeadlineExceeded } else { Code::Cancelled }
 }
 
-/// gRPC's code: in the trailers, or in the headers of a response without a body.
+/// Reads the gRPC status from trailers, or from the headers of a response without a body.
 fn code(headers: &HeaderMap) -> Option<Code> {
     headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
@@ -131,11 +131,14 @@ pub struct CountedBody {
 }
 
 impl CountedBody {
-    fn end(&mut self, code: Option<Code>) {
+    /// Ends the call if `code` is present.
+    fn end_if_status(&mut self, code: Option<Code>) {
         if let Some(code) = code
             && let Some(mut call) = self.call.take()
         {
             call.code = code;
+            // Dropping the call counts it as handled.
+            drop(call);
         }
     }
 }
@@ -150,12 +153,14 @@ impl http_body::Body for CountedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         match &polled {
-            Poll::Ready(Some(Ok(frame))) => self.end(frame.trailers_ref().and_then(code)),
-            Poll::Ready(Some(Err(status))) => self.end(Some(status.code())),
+            Poll::Ready(Some(Ok(frame))) => self.end_if_status(frame.trailers_ref().and_then(code)),
+            Poll::Ready(Some(Err(status))) => self.end_if_status(Some(status.code())),
             Poll::Ready(None) | Poll::Pending => {}
         }
         match &self.memory {
-            Some(memory) => polled.map_ok(|frame| frame.map_data(|bytes| memory.sending(bytes))),
+            Some(memory) => {
+                polled.map_ok(|frame| frame.map_data(|bytes| memory.charge_until_sent(bytes)))
+            }
             None => polled,
         }
     }
@@ -176,11 +181,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_call_that_is_cancelled_at_its_deadline_has_exceeded_it() {
         let deadline = Instant::now() + Duration::from_secs(1);
-        assert_eq!(cancelled(None), Code::Cancelled);
-        assert_eq!(cancelled(Some(deadline)), Code::Cancelled);
+        assert_eq!(code_of_cancellation(None), Code::Cancelled);
+        assert_eq!(code_of_cancellation(Some(deadline)), Code::Cancelled);
         tokio::time::advance(Duration::from_millis(999)).await;
-        assert_eq!(cancelled(Some(deadline)), Code::DeadlineExceeded);
+        assert_eq!(code_of_cancellation(Some(deadline)), Code::DeadlineExceeded);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(cancelled(Some(deadline)), Code::DeadlineExceeded);
+        assert_eq!(code_of_cancellation(Some(deadline)), Code::DeadlineExceeded);
     }
 }

@@ -1,4 +1,9 @@
-//! The three shapes of a gRPC call: unary, server stream and bidirectional stream.
+//! The transport of gRPC calls, between HTTP and the handlers.
+//!
+//! `rpc.rs` runs unary and streaming calls, and `counted.rs` counts them. `request_body.rs` splits
+//! a request into messages, and `read_ahead.rs` buffers the frames of a client's stream.
+//! `call_memory.rs` and `request_memory.rs` charge calls and long requests to the memory budget,
+//! and `window.rs` uses HTTP/2 flow control to hold back requests that have no memory yet.
 
 pub mod call_memory;
 pub(super) mod counted;

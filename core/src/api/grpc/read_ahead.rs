@@ -1,8 +1,10 @@
-//! Takes the frames of a client's stream from the HTTP/2 library as they arrive, and joins them.
+//! Takes the frames of a client's stream from the HTTP/2 library as they arrive, and joins them
+//! into larger pieces until the handler reads them.
 //!
 //! The library keeps about 256 bytes for each unread frame, and closes a connection that has too
-//! many. A window that fits a large put also fits 300,000 requests of a watch or keep-alive stream.
-//! The window opens only when the handler takes the bytes, so it still bounds them.
+//! many. Flow control does not prevent that: a window that fits a large put also fits 300,000
+//! requests of a watch or keep-alive stream. The window is released only when the handler takes the
+//! bytes, so flow control still bounds the bytes that are queued here.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -20,7 +22,8 @@ use crate::api::status::{self, StaticStatus};
 
 /// Frames are joined into pieces of about this length.
 const PIECE_BYTES: usize = 16 << 10;
-/// Unread bytes up to this number are part of the stream's own memory.
+/// This many unread bytes are covered by the fixed charge of the stream. Only further bytes are
+/// charged to the memory budget.
 const UNCOUNTED_BYTES: usize = 1 << 10;
 
 pub struct ReadAhead {
@@ -33,13 +36,14 @@ struct Queue {
     pieces: VecDeque<Vec<u8>>,
     bytes: usize,
     share: Share,
-    /// How the body has ended.
+    /// How the body has ended, or `None` while it is open.
     end: Option<Result<(), StaticStatus>>,
     handler: Option<Waker>,
 }
 
 impl ReadAhead {
-    /// `share` is an empty share of the kind `Streams`.
+    /// Spawns the task that reads `stream`. `share` is charged for the queued bytes, and must be an
+    /// empty share of the kind `Streams`.
     pub(super) fn start(
         mut stream: Http2Body,
         memory: Option<Arc<CallMemory>>,
@@ -53,6 +57,7 @@ impl ReadAhead {
         Self { queue, window, reader: tokio::spawn(reading).abort_handle() }
     }
 
+    /// Returns the next piece, and releases its part of the flow-control window.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         let mut queue = self.queue.lock();
         if let Some(piece) = queue.pieces.pop_front() {
@@ -84,6 +89,8 @@ impl Drop for ReadAhead {
 }
 
 impl Queue {
+    /// Queues all frames that have arrived, and wakes the handler. Is ready when the body has
+    /// ended.
     fn fill(
         &mut self,
         stream: &mut Http2Body,
@@ -111,11 +118,12 @@ impl Queue {
 
     fn push(&mut self, frame: &[u8], memory: Option<&CallMemory>) -> Result<(), StaticStatus> {
         if let Some(memory) = memory {
-            memory.received(frame.len())?;
+            memory.charge_received(frame.len())?;
         }
         let bytes = self.bytes + frame.len();
         let missing = bytes.saturating_sub(UNCOUNTED_BYTES + self.share.bytes());
-        // A burst of renewals must not end its stream because other streams have reached their cap.
+        // Up to one piece may exceed the cap on all streams, so that a burst of lease renewals does
+        // not end its stream because other streams have used up the memory.
         let fits = missing == 0
             || self.share.grow(missing)
             || (bytes <= PIECE_BYTES && self.share.grow_essential(missing));

@@ -1,5 +1,7 @@
-//! The body of a request, of gRPC or of the JSON gateway: its messages, in the order in which they
-//! arrive.
+//! Splits the body of a gRPC or JSON request into messages, in the order of their arrival.
+//!
+//! A message that is longer than 4 KiB must be granted memory from the member's budget before the
+//! rest of it is read. A request that stops in the middle of a message is refused after a timeout.
 
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -35,25 +37,29 @@ use crate::api::worker::state::Worker;
 
 /// A request of up to this length never waits for memory.
 pub(super) const SHORT_BYTES: usize = 4 << 10;
-/// What the kernel and the HTTP library take in of a request that waits without a window of HTTP/2.
+/// The bytes that the kernel and the HTTP library buffer for a waiting request that HTTP/2 flow
+/// control does not hold back.
 const SOCKET_BYTES: usize = 2 * RECEIVE_BUFFER_BYTES;
 /// A request whose body stops arriving is refused after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A call may be answered before all of its body has arrived. The rest is then read and thrown
-/// away: frames for a stream that the server has forgotten count as misuse in HTTP/2, and after a
-/// thousand of them the connection would be closed, with all other calls on it.
+/// The messages of a request.
+///
+/// A call may be answered before all of its body has arrived. Dropping the body then reads and
+/// discards the rest. Otherwise the HTTP/2 library would count the frames for the forgotten stream
+/// as misuse, and after a thousand of them close the connection with all its other calls.
 pub struct RequestBody {
     codec: Codec,
     /// `None` at the end of the body.
     rest: Option<Rest>,
-    /// A message that waits for its memory.
+    /// A message that has arrived completely, but has not been granted its memory yet.
     complete: Option<Box<SentMessage>>,
-    /// The call cannot continue without another message.
+    /// The call cannot continue without another message, so the timeout applies even before the
+    /// first byte.
     is_due: bool,
     /// The longest expanded message, if the client may compress its messages.
     gzip_limit: Option<u32>,
-    /// A message was expanded. Other tasks run before the next one is.
+    /// A message was just decompressed, so other tasks run before the next message is read.
     has_to_yield: bool,
 }
 
@@ -74,7 +80,7 @@ pub enum BodySource {
     Http2(Http2Body),
     /// A stream of messages over HTTP/2.
     ReadAhead(Box<ReadAhead>),
-    /// The data of its frames.
+    /// The payloads of a websocket's data frames.
     Websocket(mpsc::Receiver<Bytes>),
 }
 
@@ -83,9 +89,9 @@ struct Rest {
     worker: Arc<Worker>,
     connection: Arc<Connection>,
     source: BodySource,
-    /// Runs while the call waits for more bytes.
+    /// The timer for [`SILENCE_MAX`]. It runs while the call waits for more bytes.
     silence: Option<Pin<Box<Sleep>>>,
-    /// The memory of the next message, if that is long.
+    /// The memory of the next message, if the message is long.
     request: Option<Box<RequestMemory>>,
     memory: Option<Arc<CallMemory>>,
 }
@@ -133,7 +139,7 @@ impl RequestBody {
         }
     }
 
-    /// Charges what the body holds to `memory`.
+    /// Charges the bytes that arrive from now on to `memory`.
     pub fn count_in(&mut self, memory: &Arc<CallMemory>) {
         if let Some(rest) = &mut self.rest {
             rest.memory = Some(Arc::clone(memory));
@@ -150,7 +156,7 @@ impl RequestBody {
         self.rest = None;
     }
 
-    /// The message of a call that has one.
+    /// Reads the single request message of a unary or server-streaming call.
     pub async fn only_message(mut self) -> Result<Bytes, Status> {
         self.is_due = true;
         let message = poll_fn(|cx| self.poll_message(cx)).await;
@@ -171,11 +177,14 @@ impl RequestBody {
             }
             let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
             let held = self.codec.held();
-            if self.complete.is_some() || !rest.has_memory(held, |rest| self.codec.expected(rest)) {
+            // If the message has to wait for memory, `poll_memory` does that in the next iteration.
+            if self.complete.is_some()
+                || !rest.ensure_memory(held, |rest| self.codec.expected(rest))
+            {
                 continue;
             }
             let next = ready!(rest.poll(cx, self.is_due || held > 0));
-            match next.map(|bytes| rest.charged(bytes?)) {
+            match next.map(|bytes| rest.charge(bytes?)) {
                 Some(Ok(bytes)) => self.codec.push(&bytes),
                 Some(Err(refused)) => return Poll::Ready(Some(Err(self.refuse(refused)))),
                 None => {
@@ -192,24 +201,26 @@ impl RequestBody {
             && let Some(request) = &mut rest.request
         {
             // These bytes of the request are in memory, but not in the codec.
-            let elsewhere = match (&self.complete, &rest.source) {
+            let outside_codec = match (&self.complete, &rest.source) {
                 (Some(complete), _) => complete.bytes.len(),
                 (None, BodySource::Http2(_) | BodySource::ReadAhead(_)) => 0,
                 (None, _) => SOCKET_BYTES.min(request.len),
             };
-            if request.poll_granted(cx, self.codec.held() + elsewhere)?.is_ready() {
+            if request.poll_granted(cx, self.codec.held() + outside_codec)?.is_ready() {
                 break;
             }
             rest.silence = None;
-            // The library would keep what the window still admits, without a charge.
+            // While the request waits, read the bytes that its window still admits, so that they
+            // are charged. The library would otherwise buffer them without a charge.
             let BodySource::Http2(body) = &mut rest.source else { return Poll::Pending };
             let Some(bytes) = ready!(body.poll_withholding(cx)?) else { return Poll::Pending };
-            rest.count(bytes.len());
+            rest.record_received(bytes.len());
             self.codec.push(&bytes);
         }
         Poll::Ready(Ok(()))
     }
 
+    /// Frees the memory of the request, logs the refusal, and returns the error for the client.
     fn refuse(&mut self, refusal: StaticStatus) -> Status {
         let Some(rest) = &mut self.rest else { return refusal.into() };
         rest.request = None;
@@ -217,7 +228,8 @@ impl RequestBody {
             rest.worker.context.telemetry.abuse.log(rest.connection.address, refusal.text);
         }
         let status = status::no_memory(&rest.connection.client, refusal);
-        // A lingering close empties the socket sooner than the HTTP library would.
+        // The rest of an HTTP/1 body is not read here. The connection is closed instead, and its
+        // lingering close drains the socket sooner than the HTTP library would.
         if self.is_due && matches!(rest.source, BodySource::Http1(_)) {
             self.rest = None;
         }
@@ -235,7 +247,7 @@ impl RequestBody {
         rest.silence = None;
         let memory = rest.memory.as_deref();
         if let Some(memory) = memory {
-            memory.received_message()?;
+            memory.charge_queued_response()?;
         }
 
         let expanded = match self.gzip_limit {
@@ -243,7 +255,7 @@ impl RequestBody {
             _ => None,
         };
         let len = expanded.as_ref().unwrap_or(&sent.bytes).len();
-        if !rest.has_memory(len, |_| len) {
+        if !rest.ensure_memory(len, |_| len) {
             // A compressed message waits as it was sent, and is expanded again.
             self.complete = Some(Box::new(sent));
             return Ok(None);
@@ -253,6 +265,8 @@ impl RequestBody {
     }
 }
 
+/// Decompresses a message to at most `limit` bytes, or to the lower limit of an unauthenticated
+/// caller.
 fn expand(message: &[u8], limit: usize, memory: Option<&CallMemory>) -> Result<Bytes, Status> {
     let expanded = if let Some(memory) = memory
         && let Some(lower_limit) = memory.gzip_limit()
@@ -265,12 +279,13 @@ fn expand(message: &[u8], limit: usize, memory: Option<&CallMemory>) -> Result<B
         gzip::expand(message, limit)?.ok_or_else(|| gzip::too_long(limit))?
     };
     if let Some(memory) = memory {
-        memory.received(expanded.len())?;
+        memory.charge_received(expanded.len())?;
     }
     Ok(expanded)
 }
 
 impl Codec {
+    /// The bytes that are buffered and have not been returned as a message.
     fn held(&self) -> usize {
         match self {
             Self::Grpc(framing) => framing.held(),
@@ -338,7 +353,8 @@ impl BodySource {
         }
     }
 
-    /// A websocket drops the data for a call that has ended by itself.
+    /// Whether bytes are left that have to be read and discarded. A websocket discards the data of
+    /// an ended call by itself.
     fn has_unread(&self) -> bool {
         match self {
             Self::Http1(incoming) => !incoming.is_end_stream(),
@@ -363,14 +379,15 @@ impl Rest {
     fn poll(&mut self, cx: &mut Task<'_>, is_due: bool) -> Poll<Next> {
         let polled = self.source.poll(cx);
         match &polled {
-            Poll::Ready(Some(Ok(bytes))) => self.count(bytes.len()),
+            Poll::Ready(Some(Ok(bytes))) => self.record_received(bytes.len()),
             Poll::Pending if is_due => return self.poll_late(cx).map(|reason| Some(Err(reason))),
             _ => {}
         }
         polled
     }
 
-    /// Invites the missing bytes, and becomes ready with the refusal if they are late.
+    /// Widens the HTTP/2 window so that the client can send the missing bytes. Becomes ready with
+    /// an error if the request has stalled while others need its memory, or after [`SILENCE_MAX`].
     fn poll_late(&mut self, cx: &mut Task<'_>) -> Poll<StaticStatus> {
         if let Some(request) = &mut self.request {
             if request.widened.is_none()
@@ -386,14 +403,15 @@ impl Rest {
         silence.as_mut().poll(cx).map(|()| status::UNFINISHED)
     }
 
-    fn count(&mut self, bytes: usize) {
+    /// Counts received bytes in the metrics and for the client, and records them as progress.
+    fn record_received(&mut self, bytes: usize) {
         self.worker.context.telemetry.metrics.received_bytes.inc_by(bytes as u64);
-        self.connection.carried(bytes);
+        self.connection.count_bytes(bytes);
         if let Some(silence) = &mut self.silence {
             silence.as_mut().reset(Instant::now() + SILENCE_MAX);
         }
         if let Some(request) = &mut self.request {
-            request.arrived(bytes);
+            request.record_arrival(bytes);
         }
     }
 
@@ -401,9 +419,10 @@ impl Rest {
         self.worker.context.admission.memory.share(kind, &self.connection.client.memory)
     }
 
-    /// Whether the next message may hold `held` bytes. If it needs more memory for them, it asks
-    /// for all that is `expected`.
-    fn has_memory(&mut self, held: usize, expected: impl FnOnce(&Self) -> usize) -> bool {
+    /// Returns whether the next message may hold `held` bytes now. If its grant is too small,
+    /// requests the `expected` bytes of the whole message, and returns `false` if it has to wait
+    /// for them.
+    fn ensure_memory(&mut self, held: usize, expected: impl FnOnce(&Self) -> usize) -> bool {
         let granted = self.request.as_ref().map_or(SHORT_BYTES, |request| request.len);
         // Callers without a user have their own limits, and must not make users wait.
         if held <= granted || self.memory.as_ref().is_some_and(|memory| memory.is_limited()) {
@@ -428,14 +447,15 @@ impl Rest {
         share.attach(message)
     }
 
-    fn charged(&self, bytes: Bytes) -> Result<Bytes, StaticStatus> {
+    fn charge(&self, bytes: Bytes) -> Result<Bytes, StaticStatus> {
         if let Some(memory) = &self.memory {
-            memory.received(bytes.len())?;
+            memory.charge_received(bytes.len())?;
         }
         Ok(bytes)
     }
 
-    fn reading_ahead(self) -> Self {
+    /// Starts to read the frames of an HTTP/2 body in a separate task. Other sources are unchanged.
+    fn start_read_ahead(self) -> Self {
         let share = self.share(Held::Streams);
         let source = match self.source {
             BodySource::Http2(stream) => BodySource::ReadAhead(Box::new(ReadAhead::start(
@@ -476,7 +496,7 @@ pub struct Messages<M> {
 
 impl<M> Messages<M> {
     pub fn of(mut body: RequestBody, rpc: &'static RpcMetrics) -> Self {
-        body.rest = body.rest.take().map(Rest::reading_ahead);
+        body.rest = body.rest.take().map(Rest::start_read_ahead);
         Self { body, rpc, kind: PhantomData }
     }
 }
@@ -525,7 +545,8 @@ impl FromWire for EncodedTxn {
     }
 }
 
-/// Whether an encoded transaction has only ranges. Its bytes tell that before it is decoded.
+/// Whether both branches of an encoded transaction contain only ranges. It inspects the field tags,
+/// so the transaction need not be decoded.
 fn only_reads(txn: &[u8]) -> bool {
     /// `success` and `failure` of a `TxnRequest`.
     const BRANCHES: std::ops::RangeInclusive<u32> = 2..=3;

@@ -1,7 +1,9 @@
-//! The memory of a long request, from its first bytes until its last slice is dropped.
+//! Holds the memory of a long request, from its first bytes until the last reference to the message
+//! is dropped.
 //!
-//! A request gets the memory for its whole length at once, so it can always finish. Until then it
-//! holds only the bytes that its client could send without being asked.
+//! A request is granted the memory for its whole length at once, so it can always finish. While it
+//! waits for the grant, it is charged only for the bytes that the client could send within its
+//! initial flow-control window or socket buffer.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -17,16 +19,20 @@ use crate::api::status::{self, StaticStatus};
 
 /// A request waits for memory at most this long.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A request that has memory makes progress each time that this many bytes have arrived.
+/// The stall timer restarts each time that this many bytes have arrived, so a client cannot keep
+/// its memory by sending single bytes.
 const PROGRESS_BYTES: usize = 16 << 10;
 
 pub(super) struct RequestMemory {
     granted: Share,
+    /// The wait for the grant, which yields `None` after a timeout. The field is `None` once the
+    /// wait is over.
     wait: Option<BoxFuture<'static, Option<Share>>>,
-    /// What the request holds while it waits.
+    /// The charge for the bytes that have arrived while the request waits.
     incoming: Share,
-    /// The bytes that it needs.
+    /// The bytes that the whole request needs.
     pub len: usize,
+    /// Keeps the HTTP/2 windows wide while the rest of the request arrives.
     pub widened: Option<Widened>,
     stall: StallTimer,
     since_progress: usize,
@@ -51,7 +57,8 @@ impl RequestMemory {
         self.wait.is_some()
     }
 
-    /// Waits for the memory while the request holds `held` bytes.
+    /// Waits for the grant, and meanwhile charges the `held` bytes that have arrived. Fails if
+    /// these do not fit into the budget, or after [`WAIT_MAX`].
     pub(super) fn poll_granted(
         &mut self,
         cx: &mut Context<'_>,
@@ -70,7 +77,7 @@ impl RequestMemory {
         Poll::Ready(Ok(()))
     }
 
-    pub(super) fn arrived(&mut self, bytes: usize) {
+    pub(super) fn record_arrival(&mut self, bytes: usize) {
         self.since_progress += bytes;
         if self.since_progress >= PROGRESS_BYTES {
             self.since_progress = 0;
@@ -78,11 +85,14 @@ impl RequestMemory {
         }
     }
 
-    /// Becomes ready when the request has to give up its memory.
+    /// Becomes ready when the request has stalled while other requests wait for memory.
     pub(super) fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.stall.poll(cx, |stalled| stalled >= STALL_TIMEOUT && self.granted.is_needed())
+        self.stall
+            .poll(cx, |stalled| stalled >= STALL_TIMEOUT && self.granted.is_needed_by_others())
     }
 
+    /// Resizes the grant to the length of the complete `message`, and keeps it for as long as the
+    /// message exists.
     pub(super) fn attach(mut self, message: Bytes) -> Bytes {
         self.granted.resize(message.len());
         self.granted.attach(message)

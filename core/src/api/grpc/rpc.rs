@@ -1,5 +1,5 @@
-//! The three shapes of a gRPC call. Each decodes the client's messages, calls the handler and sends
-//! its responses.
+//! Runs the three kinds of gRPC call: unary, server-streaming and bidirectional. Each function
+//! decodes the client's messages, calls the handler and sends its responses.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::api::wire::response_body::{ResponseBody, ResponseStream, StreamBody};
 use crate::api::worker::call::Call;
 use crate::clock;
 
-/// One message from the client, one response. Not `async`: the future would have a second copy of
-/// the arguments.
+/// Serves a call with one request and one response. It is not an `async fn`, because that future
+/// would contain a second copy of the arguments.
 pub fn unary<M, F, W>(
     call: Call,
     body: RequestBody,
@@ -35,20 +35,20 @@ where
 {
     let record = Arc::clone(&call.record);
     let handling = async move {
-        let (message, admission, _request) = only_message(&call, body).await?;
+        let (message, admission, _charged_bytes) = only_message(&call, body).await?;
         Ok::<_, Status>((handler(call, message).await?, admission))
     };
     handling.map(move |handled| {
         let body = handled.and_then(|(response, admission)| {
-            sent(&record, &admission, 1, response.len());
+            count_sent(&record, &admission, 1, response.len());
             ResponseBody::of(response)
         });
         record.pass(Stage::Answered);
-        body.map_or_else(Status::into_http, |body| served(Body::new(body)))
+        body.map_or_else(Status::into_http, |body| grpc_response(Body::new(body)))
     })
 }
 
-/// One message from the client, a stream of responses.
+/// Serves a call with one request and a stream of responses.
 pub async fn server_stream<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
 where
     M: FromWire,
@@ -59,13 +59,13 @@ where
     let responding = async {
         let (message, admission, _) = only_message(&call, body).await?;
         let responses = handler(call, message).await?;
-        let count = move |messages, bytes| sent(&record, &admission, messages, bytes);
+        let count = move |messages, bytes| count_sent(&record, &admission, messages, bytes);
         Ok(StreamBody::new(responses, Box::new(count)))
     };
-    responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    responding.await.map_or_else(Status::into_http, |body| grpc_response(Body::new(body)))
 }
 
-/// A stream of messages from the client, a stream of responses.
+/// Serves a call with a stream of requests and a stream of responses.
 pub async fn streams<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
 where
     M: FromWire,
@@ -80,32 +80,37 @@ where
         // Rate limits must not slow down a watch or keep-alive stream, so its bytes are not
         // charged.
         let admission = Admission::default();
-        let count = move |messages, bytes| sent(&record, &admission, messages, bytes);
+        let count = move |messages, bytes| count_sent(&record, &admission, messages, bytes);
         Ok(StreamBody::new(responses, Box::new(count)))
     };
-    responding.await.map_or_else(Status::into_http, |body| served(Body::new(body)))
+    responding.await.map_or_else(Status::into_http, |body| grpc_response(Body::new(body)))
 }
 
 /// Counts messages that go out: in the metrics, for the client, and against its limits.
-fn sent(record: &CallRecord, admission: &Admission, messages: usize, bytes: usize) {
+fn count_sent(record: &CallRecord, admission: &Admission, messages: usize, bytes: usize) {
     record.rpc.sent(messages, bytes);
-    record.connection.carried(bytes);
+    record.connection.count_bytes(bytes);
     record.response_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     admission.charge(&record.connection.client, bytes);
 }
 
-fn served(body: Body) -> Response<Body> {
+/// Builds a gRPC response around `body`.
+fn grpc_response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
-    // A map that grows by itself takes 600 bytes.
+    // The default capacity would allocate 600 bytes for this single header.
     *response.headers_mut() = HeaderMap::with_capacity(1);
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 
-/// Reads the request, waits for the rate limits, checks the right of the RPC, and only then decodes
-/// the request: a decoded message takes more memory. Also returns the bytes of a long request whose
-/// fields are copies, to keep it charged.
+/// Reads the request, waits for the rate limits, and checks the right to call the RPC. Only then is
+/// the request decoded, because a decoded message takes more memory.
+///
+/// The memory charge is attached to the encoded bytes. The messages of the Auth and Cluster
+/// services copy their fields instead of referring to those bytes. For a long request of these
+/// services, the bytes are therefore returned too, and the request stays charged while the caller
+/// keeps them.
 async fn only_message<M: FromWire>(
     call: &Call,
     body: RequestBody,

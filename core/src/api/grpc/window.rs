@@ -1,8 +1,10 @@
-//! The receive windows of an HTTP/2 connection, by which a request waits in its client.
+//! Sizes the receive windows of an HTTP/2 connection, so that a request without memory waits in its
+//! client instead of in this process.
 //!
-//! A stream's window is narrow, so a request that has no memory yet sends only its first bytes. The
-//! windows are wide while a request with memory arrives, or while the budget can cover them. The
-//! library cannot widen a single stream, so all streams change with `SETTINGS_INITIAL_WINDOW_SIZE`.
+//! While the stream windows are narrow, a client can send only the first bytes of a request. They
+//! are wide while a request that has been granted memory is arriving, or while the memory budget
+//! has enough room to be charged for them in advance. The library cannot widen a single stream, so
+//! all streams change together, with `SETTINGS_INITIAL_WINDOW_SIZE`.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -21,11 +23,12 @@ use crate::api::status::{self, StaticStatus};
 
 /// Bytes of a connection that may have arrived without being read.
 pub const CONNECTION_WINDOW: u32 = 8 << 20;
-/// About what TCP sends in its first round trip after a pause.
+/// The narrow stream window: about what TCP sends in its first round trip after a pause.
 const NARROW: usize = 16 << 10;
-/// A request of the default maximum size, 1.5 MiB, arrives without waiting for the window.
+/// The wide stream window. A request of the default maximum size, 1.5 MiB, fits into it.
 const WIDE: usize = (3 << 19) + NARROW;
-/// Waiting requests keep at most this much of the connection's window from its other streams.
+/// Requests that wait for memory do not release their part of the connection's window, up to this
+/// total. Further bytes are released, so that the other streams are not blocked.
 const WITHHELD_MAX: usize = CONNECTION_WINDOW as usize / 4;
 /// How often a connection checks whether the budget still covers its wide windows.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,27 +36,34 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The next bytes of a body, or `None` at its end.
 pub(super) type Next = Option<Result<Bytes, StaticStatus>>;
 
-/// The windows of one connection. All its users are on one thread.
+/// The windows of one connection. They are used from a single thread.
 #[derive(Debug)]
 pub struct Windows {
     state: Mutex<State>,
+    /// Wakes the task of the connection when the size changes.
     connection: AtomicWaker,
 }
 
 #[derive(Debug)]
 struct State {
+    /// The window of each stream.
     size: usize,
-    /// Covers wide windows while no request with memory arrives.
+    /// The advance charge for the part of `size` above [`NARROW`]. It is adjusted only while
+    /// `arriving` is 0.
     memory: Share,
     check: Option<Pin<Box<Sleep>>>,
     /// The requests that have memory and have not fully arrived.
     arriving: usize,
+    /// The sum of [`Http2Body::withheld`] over all streams.
     withheld: usize,
-    /// The open streams that have received enough to use up a narrow window.
+    /// The open streams that may need [`Windows::send_due_updates`], because they have received a
+    /// considerable part of a narrow window.
     used: HashMap<StreamId, FlowControl>,
 }
 
 impl State {
+    /// Charges the budget for the current size, or narrows the windows if memory is not abundant.
+    /// Does nothing while a request with memory is arriving.
     fn cover_or_narrow(&mut self) {
         if self.arriving > 0 {
             return;
@@ -99,9 +109,9 @@ impl Windows {
         state.size as u32
     }
 
-    /// To be called when the client has acknowledged a size. The library delays a window update
-    /// until a third of the window is used, and does not check again when the window shrinks. A
-    /// stream would then wait for ever.
+    /// Makes the library send the window updates that are due. Call this when the client has
+    /// acknowledged a new size. The library delays an update until a third of the window is used,
+    /// and does not check again when the window shrinks, so a stream could otherwise wait for ever.
     pub fn send_due_updates(&self) {
         self.state.lock().used.values_mut().for_each(|stream| release(stream, 0));
     }
@@ -110,7 +120,8 @@ impl Windows {
     pub(super) fn widen(self: &Arc<Self>, len: usize) -> Widened {
         self.change(|state| {
             state.arriving += 1;
-            // The waiting requests of the connection would arrive too.
+            // Wider windows also let the connection's waiting requests arrive. If there are any,
+            // widen only while memory is ample.
             if state.withheld == 0 || state.memory.is_ample() {
                 state.size = state.size.max(len.next_power_of_two().min(WIDE));
             }
@@ -166,7 +177,8 @@ impl Http2Body {
         self.poll_unreleased(cx)
     }
 
-    /// The next frame of a request that waits for memory.
+    /// Returns the next frame of a request that waits for memory. The window is not released for
+    /// the previous frame, so the client soon has to stop sending (but see [`WITHHELD_MAX`]).
     pub(super) fn poll_withholding(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         let bytes = std::mem::take(&mut self.unreleased);
         let mut state = self.windows.state.lock();
@@ -180,6 +192,7 @@ impl Http2Body {
         self.poll_unreleased(cx)
     }
 
+    /// Returns the next frame, and records that it still occupies the window.
     fn poll_unreleased(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         self.poll_frame(cx).map_ok(|frame| {
             self.unreleased = frame.len();

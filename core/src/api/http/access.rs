@@ -1,4 +1,5 @@
-//! Keeps foreign web pages away: the host whitelist against DNS rebinding, and CORS.
+//! Protects the client port from requests of foreign web pages, with the host whitelist (against
+//! DNS rebinding) and with CORS.
 
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
@@ -15,16 +16,18 @@ const FOREIGN_ORIGIN: &str =
     "metastore: the origin of the request is not allowed; add it to --cors (METASTORE_CORS)";
 
 pub(super) enum Access {
-    /// With the value for `Access-Control-Allow-Origin`, if the response gets one.
+    /// Contains the value for `Access-Control-Allow-Origin`, if the response gets that header.
     Granted(Option<HeaderValue>),
     Refused(Response<Body>),
 }
 
-/// A name that was rebound fails the check of the certificate, so TLS needs no whitelist.
+/// Checks the host and the origin of a request. The whitelist does not apply with TLS, because a
+/// browser would reject the certificate for a rebound name.
 pub(super) fn check(settings: &HttpSettings, head: &Parts, has_tls: bool) -> Access {
     let HttpSettings { cors, host_whitelist, .. } = settings;
     let is_listed = || host(head).is_some_and(|host| host_whitelist.has(host));
-    if !(has_tls || *host_whitelist == Allowed::Any || is_listed()) {
+    let is_host_allowed = has_tls || *host_whitelist == Allowed::Any || is_listed();
+    if !is_host_allowed {
         return Access::Refused(text(StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST));
     }
     if *cors == Allowed::Any {
@@ -34,8 +37,9 @@ pub(super) fn check(settings: &HttpSettings, head: &Parts, has_tls: bool) -> Acc
         Some(origin) if origin.to_str().is_ok_and(|it| cors.has(it)) => {
             Access::Granted(Some(origin.clone()))
         }
-        // A browser sends some POST requests, and opens websockets, without asking first. To
-        // withhold the headers would only hide the answer from the page.
+        // A request from a foreign origin is refused, because a browser sends some POST requests,
+        // and opens websockets, without a preflight. Omitting the CORS headers would hide the
+        // response from the page, but the request would still be executed.
         Some(_) if head.method != Method::OPTIONS => {
             let refusal = Status::permission_denied(FOREIGN_ORIGIN);
             Access::Refused(gateway::error(&refusal, ErrorForm::Body))
@@ -44,6 +48,7 @@ pub(super) fn check(settings: &HttpSettings, head: &Parts, has_tls: bool) -> Acc
     }
 }
 
+/// Adds the CORS headers to a response.
 pub(super) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
     if origin != "*" {
         headers.append(header::VARY, HeaderValue::from_static("Origin"));

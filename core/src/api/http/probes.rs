@@ -1,4 +1,5 @@
-//! `/health`, `/livez` and `/readyz`, as in etcd.
+//! Serves `/health`, `/livez` and `/readyz`, as in etcd. The last two consist of named checks. A
+//! client can request one check, as in `/readyz/non_learner`, or omit checks with `?exclude=`.
 
 use std::fmt::Write;
 
@@ -16,7 +17,8 @@ const LINEARIZABLE_READ: &str = "linearizable_read";
 /// The name of a check, and the reason if it fails.
 type Check = (&'static str, Result<(), String>);
 
-pub(super) fn has(path: &str) -> bool {
+/// Whether this file serves the path.
+pub(super) fn serves(path: &str) -> bool {
     path == "/health" || is_probe(path, "/livez") || is_probe(path, "/readyz")
 }
 
@@ -24,10 +26,13 @@ pub(super) async fn serve(worker: &Worker, path: &str, query: &str) -> Response<
     let Context { replica, telemetry, .. } = &*worker.context;
     match path {
         "/health" => health(worker, query).await,
-        _ if is_probe(path, "/livez") => probe(telemetry, path, "/livez", query, live(replica)),
+        _ if is_probe(path, "/livez") => {
+            probe(telemetry, path, "/livez", query, liveness_checks(replica))
+        }
         _ => {
-            let reads = is_requested(path, "/readyz", query, LINEARIZABLE_READ);
-            probe(telemetry, path, "/readyz", query, ready(worker, reads).await)
+            let with_linearizable_read = is_requested(path, "/readyz", query, LINEARIZABLE_READ);
+            let checks = readiness_checks(worker, with_linearizable_read).await;
+            probe(telemetry, path, "/readyz", query, checks)
         }
     }
 }
@@ -40,7 +45,7 @@ fn is_probe(path: &str, root: &str) -> bool {
 async fn health(worker: &Worker, query: &str) -> Response<Body> {
     let excluded: Vec<&str> = values(query, "exclude").collect();
     let is_local = values(query, "serializable").any(|value| value == "true");
-    let reason = unhealthy(worker, &excluded, is_local).await;
+    let reason = unhealthy_reason(worker, &excluded, is_local).await;
     worker.context.telemetry.metrics.health(reason.is_none());
     let code = match reason {
         None => StatusCode::OK,
@@ -58,7 +63,9 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
     json(code, &body)
 }
 
-async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option<String> {
+/// Returns the reason why `/health` fails, if it does. `excluded` names the alarms to ignore. With
+/// `is_local`, the check does not require a leader.
+async fn unhealthy_reason(worker: &Worker, excluded: &[&str], is_local: bool) -> Option<String> {
     let replica = &worker.context.replica;
     let status = &replica.status;
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
@@ -88,7 +95,9 @@ async fn unhealthy(worker: &Worker, excluded: &[&str], is_local: bool) -> Option
     linear.and_then(|()| local_read(replica)).err().map(|reason| format!("RANGE ERROR:{reason}"))
 }
 
-/// This thread's own read would not show that a thread which serves gRPC is blocked.
+/// Checks that linearizable reads complete. A failure that the member has already detected comes
+/// first, because a read on this thread would not reveal that another thread which serves gRPC is
+/// blocked.
 async fn linearizable_read(worker: &Worker) -> Result<(), String> {
     match worker.context.read_failure() {
         Some(why) => Err(why),
@@ -100,15 +109,16 @@ fn local_read(replica: &ReplicaHandles) -> Result<(), String> {
     replica.reader.get(b"\0").map(|_found| ()).map_err(|fault| fault.to_string())
 }
 
-fn live(replica: &ReplicaHandles) -> Vec<Check> {
+fn liveness_checks(replica: &ReplicaHandles) -> Vec<Check> {
     vec![("serializable_read", local_read(replica))]
 }
 
-/// Without a quorum a linearizable read takes seconds, so it is made only if it is requested.
-async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
+/// Runs the checks of `/readyz`. The linearizable read is optional, because it takes seconds
+/// without a quorum.
+async fn readiness_checks(worker: &Worker, with_linearizable_read: bool) -> Vec<Check> {
     let replica = &worker.context.replica;
     let status = &replica.status;
-    let linear = if reads { linearizable_read(worker).await } else { Ok(()) };
+    let linear = if with_linearizable_read { linearizable_read(worker).await } else { Ok(()) };
     let fails = |is_bad: bool, reason: &str| if is_bad { Err(reason.to_owned()) } else { Ok(()) };
     let mut checks = vec![
         (
@@ -136,7 +146,8 @@ async fn ready(worker: &Worker, reads: bool) -> Vec<Check> {
     checks
 }
 
-/// Whether the path names the check, or names none and the query does not exclude it.
+/// Whether the request includes `check`: either the path names it, or the path names no check and
+/// the query does not exclude it.
 fn is_requested(path: &str, root: &str, query: &str, check: &str) -> bool {
     match path.strip_prefix(root).and_then(|rest| rest.strip_prefix('/')) {
         Some(one) => one == check,
@@ -175,6 +186,7 @@ fn probe(
     text(StatusCode::OK, if is_verbose { lines + "ok\n" } else { "ok\n".to_owned() })
 }
 
+/// The values of the query parameter `name`.
 fn values<'q>(query: &'q str, name: &'q str) -> impl Iterator<Item = &'q str> {
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)

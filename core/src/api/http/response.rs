@@ -1,4 +1,4 @@
-//! The responses of plain HTTP.
+//! Builds the text and JSON responses of the plain HTTP endpoints.
 
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ pub(super) fn retry_after(wait: Duration) -> HeaderValue {
     u64::try_from(wait.as_millis().div_ceil(1000).max(1)).unwrap_or(u64::MAX).into()
 }
 
-/// Adds the header `Date`, which the server of HTTP/2 leaves out for the sake of gRPC.
+/// Adds the `Date` header. The HTTP/2 server does not add it by itself, because gRPC responses do
+/// not need it.
 pub(in crate::api) fn dated(mut response: Response<Body>) -> Response<Body> {
     if let Ok(date) = HeaderValue::try_from(date(OffsetDateTime::now_utc())) {
         response.headers_mut().insert(header::DATE, date);
@@ -53,11 +54,11 @@ fn date(at: OffsetDateTime) -> String {
     format!("{weekday:.3}, {day:02} {month:.3} {year} {hour:02}:{minute:02}:{second:02} GMT")
 }
 
-fn respond(code: StatusCode, kind: &'static str, body: Body) -> Response<Body> {
+fn respond(code: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = code;
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }

@@ -1,4 +1,5 @@
-//! Finds the endpoint of a request that is not gRPC.
+//! Routes a request that is not gRPC: to the JSON gateway, the health probes, `/metrics`,
+//! `/version` or `/debug/vars`.
 
 use std::time::Duration;
 
@@ -23,22 +24,28 @@ use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
 use crate::replica::Role;
 
-/// A connection of HTTP/2 can request the metrics thousands of times at once, on a thread that
-/// serves gRPC. Unauthenticated requests take turns, and the calls of users run between two turns.
+/// Makes unauthenticated HTTP/2 requests run one at a time, and lets the calls of users run between
+/// them. One connection could otherwise request the metrics thousands of times at once, and block a
+/// thread that serves gRPC.
 static UNAUTHENTICATED_TURN: Mutex<()> = Mutex::const_new(());
 
 pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Response<Body> {
     let Exchange { worker, remote, head, .. } = &exchange;
-    // No other path reads a body, and it would stay in memory while a probe waits.
+    // Only the gateway reads a body. On other paths it is dropped now, so that it does not stay in
+    // memory while a probe waits.
     let body = is_gateway_path(head.uri.path()).then_some(body);
+    // This is `None` if the path is in its canonical form. Otherwise the client is redirected.
     let clean = web::clean_path(head.uri.path());
-    if !remote.serves.allows(false, clean.as_deref().unwrap_or(head.uri.path())) {
+    let is_grpc = false;
+    if !remote.serves.allows(is_grpc, clean.as_deref().unwrap_or(head.uri.path())) {
         return not_found();
     }
-    if remote.is_beyond_limit && !Serves::Metrics.allows(false, head.uri.path()) {
+    // A connection beyond the limit of connections may request only metrics and health.
+    if remote.is_beyond_limit && !Serves::Metrics.allows(is_grpc, head.uri.path()) {
         return refusal(status::TOO_MANY_CONNECTIONS);
     }
-    // As in etcd, the URLs for metrics take any host: kubelet names the pod's address.
+    // As in etcd, a metrics listener skips the host whitelist, because the kubelet sends the pod's
+    // address as the host.
     if remote.serves == Serves::Metrics {
         return match clean {
             Some(clean) => redirect(&clean, head),
@@ -86,14 +93,15 @@ pub(in crate::api) fn refusal(refused: StaticStatus) -> Response<Body> {
     gateway::error(&refused.into(), ErrorForm::Body)
 }
 
+/// Serves the paths that do not belong to the gateway.
 async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Body> {
     let path = head.uri.path();
     let context = &worker.context;
-    let is_probe = probes::has(path);
+    let is_probe = probes::serves(path);
     if !(is_probe || matches!(path, "/metrics" | "/version" | "/debug/vars")) {
         return not_found();
     }
-    // As in etcd, the metrics take any method.
+    // As in etcd, `/metrics` accepts any method.
     if !(matches!(head.method, Method::GET | Method::HEAD) || path == "/metrics") {
         let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -104,7 +112,7 @@ async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Bo
     if is_probe {
         return probes::serve(worker, path, head.uri.query().unwrap_or_default()).await;
     }
-    if let Err(refused) = context.admission.rates.http(&remote.connection).await {
+    if let Err(refused) = context.admission.rates.admit_http(&remote.connection).await {
         return too_many(refused);
     }
     let _turn = if remote.memory.is_limited() && head.version == Version::HTTP_2 {
@@ -114,7 +122,8 @@ async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Bo
     } else {
         None
     };
-    // The other requests of an evicted connection may run before the task that closes it.
+    // A limit may have required this connection to be closed. Its remaining requests can run before
+    // the task that closes it, and are refused.
     if remote.memory.is_evicted() {
         return refusal(status::TOO_MUCH_UNAUTHENTICATED);
     }
@@ -131,7 +140,8 @@ async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Bo
 }
 
 fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
-    // The reserve keeps the metrics available while other responses take all memory.
+    // The response is charged as a small message. These have a reserve in the memory budget, so the
+    // metrics stay available while other responses hold all memory.
     let mut memory = context
         .admission
         .memory
@@ -170,8 +180,8 @@ fn versions() -> Value {
     })
 }
 
-/// What etcd shows at `/debug/vars` and does not concern Go. The command line is left out: the path
-/// needs no login, and a flag may have a secret.
+/// The variables of etcd's `/debug/vars` that are not specific to Go. The command line is omitted,
+/// because the path requires no login and a flag may contain a secret.
 fn variables(context: &Context) -> Value {
     let status = &context.replica.status;
     let state = match status.role() {

@@ -1,4 +1,8 @@
-//! Gives the ranking of voters (`domain/src/cluster/leadership/`) what the other members report.
+//! Converts the other members' responses to pings into reports, by which the voters are ranked as
+//! candidates for the leadership (`domain/src/cluster/leadership/`).
+//!
+//! Pings also spread the *backoff*: the cluster-wide time to wait before the next voluntary
+//! transfer of the leadership.
 
 use std::time::Duration;
 
@@ -24,8 +28,9 @@ pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, se
     context.replica.status.candidates.record_report(peer.id, report, clock::monotonic_ms());
 }
 
-/// Pings the connected voters now, and sends them this member's backoff. Their last reports are up
-/// to 2 s old, and in a rolling restart a member starts or stops within that time.
+/// Pings the connected voters now to update their reports, and sends them this member's backoff.
+/// The regular reports are up to 2 seconds old, and in a rolling restart a member can start or stop
+/// within that time.
 pub(crate) async fn refresh(context: &Context) {
     let limit = context.settings().raft.election_timeout / 2;
     let ping = async |id: u64| {
@@ -51,16 +56,22 @@ pub(crate) async fn refresh(context: &Context) {
 
 fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
     let facts = response.facts.clone().unwrap_or_default();
-    // Such a member does not say whether it starts or stops, and reports only its newest sync. That
-    // sync may be old, unless the writes are steady.
-    let is_older = !response.has_facts;
+    // A member of an earlier release sends no facts. It does not say whether it is starting or
+    // stopping, and reports only the duration of its newest sync. That sync may be long ago, so it
+    // is used as the member's typical duration only while writes are steady.
+    let is_earlier_release = !response.has_facts;
     let has_steady_writes = context.replica.status.candidates.own_speed().sync_us > 0;
     let speed = Speed {
-        sync_us: if is_older && has_steady_writes { response.sync_us } else { facts.sync_us },
+        sync_us: if is_earlier_release && has_steady_writes {
+            response.sync_us
+        } else {
+            facts.sync_us
+        },
         newest_sync_us: response.sync_us,
         throttled_permille: facts.knows_throttling.then_some(facts.throttled_permille),
     };
-    // An older member reports no round trip, and neither does one that has just started.
+    // A member of an earlier release reports no round trip, and neither does a member that has just
+    // started. The round trip from this member to it is used instead.
     let reported_round_trip = facts.majority_round_trip_us.map(Duration::from_micros);
     let unlinked = response.members.iter().filter(|it| it.id != peer.id && it.linked_boot == 0);
     let is_lagging =
@@ -70,18 +81,20 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
         speed,
         majority_round_trip: reported_round_trip.or_else(|| peer.distance()),
         unlinked: unlinked.map(|member| member.id).collect(),
-        // `unready` does not count, because a starved leader makes reads fail at all members.
+        // `facts.unready` is ignored, because a leader that is starved of resources makes reads
+        // fail on all members, so that none would seem ready.
         is_ready: !response.is_unavailable && !is_lagging,
         hangs: facts.disk_hangs,
         is_unfit: response.is_damaged
             || response.is_waiting_to_stop
             || facts.is_stopping
-            || (is_older && response.is_unavailable)
+            || (is_earlier_release && response.is_unavailable)
             || is_scaled_away(context, peer),
         lacks_source: facts.lacks_source,
     }
 }
 
+/// Whether the peer is a pod that a scale-down of the StatefulSet removes.
 fn is_scaled_away(context: &Context, peer: &Peer) -> bool {
     let ordinal = context.settings().pod.as_ref().and_then(|pod| pod.ordinal_at(&peer.urls));
     ordinal.is_some_and(|ordinal| context.replica.status.scale.is_scaled_away(ordinal))

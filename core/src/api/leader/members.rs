@@ -1,7 +1,10 @@
-//! Changes of the cluster's members: requested at any member, carried out by the leader.
+//! Changes the cluster's membership. Any member accepts a request and forwards it to the leader,
+//! which carries it out.
 //!
-//! This file asks, waits and proposes. The rules of membership are in
-//! `domain/src/cluster/admission.rs` and `domain/src/vacancy.rs`, where the simulator runs them.
+//! Besides etcd's changes there is `Join`, with which a new process (the *applicant*) asks to
+//! become a member, possibly in place of a member that has lost its data. This file forwards,
+//! retries and proposes. The rules are in `domain/src/cluster/admission.rs` and
+//! `domain/src/vacancy.rs`, where the simulator runs them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,12 +37,13 @@ use crate::rpc::names::have_same_address;
 
 /// The pause before the next leader is asked.
 const RETRY: Duration = Duration::from_millis(50);
-/// The URLs of an applicant at which the leader looks for it.
+/// Only this many peer URLs of a member or an applicant are tried or logged.
 const URLS_MAX: usize = 4;
 /// This bit is set in each random member id, so that the id cannot be mistaken for a small number.
 const ID_BIT: u64 = 1 << 63;
 
-/// Asks the leader, whichever member that is. The change does not enter the log after `deadline`.
+/// Has the leader make the change, and retries if the leader changes. The change does not enter the
+/// log after `deadline`.
 pub async fn change(
     worker: &Worker,
     mut request: MembersRequest,
@@ -50,7 +54,8 @@ pub async fn change(
         // The id is chosen before the retries, so that they add only one member.
         request.id = rand::random::<u64>() | ID_BIT;
     }
-    // The address of a pod may be one that DNS still has for another pod.
+    // An applicant that is listed under another spelling of its address gets the listed URLs. This
+    // is skipped for pods, because DNS may still map another pod's name to the applicant's address.
     if request.kind() == Kind::Join && context.settings().pod.is_none() {
         let members = context.replica.status.members();
         if let Some(listed) = listed_alias(&members, &request.peer_urls).await {
@@ -58,11 +63,12 @@ pub async fn change(
         }
     }
     let until = Instant::now() + context.request_timeout();
-    // A join may have been forwarded already.
+    // A join that another member has forwarded keeps that member's deadline.
     let forwarded = request.expiry.map(|expiry| deadline_of(context, expiry)).transpose()?;
     let latest = until - context.settings().raft.election_timeout / 2;
     let expires = latest.min(deadline.unwrap_or(latest)).min(forwarded.unwrap_or(latest));
     let expires_ms = clock::monotonic_ms_at(expires.into_std());
+    // Whether an earlier attempt may have made the change although it returned an error.
     let mut may_be_done = false;
     loop {
         if request.kind() == Kind::Join
@@ -100,13 +106,15 @@ pub async fn change(
                     refused,
                     RequestError::NotLeader | RequestError::Unavailable(Unavailable::NoLeader)
                 );
-                // The other kinds take effect once. A second update could undo a later one.
+                // An update is not repeated, because it could undo a later update. The other kinds
+                // of change take effect only once.
                 if may_be_done && request.kind() == Kind::Update {
                     return Err(refused);
                 }
                 sleep(RETRY).await;
             }
-            // These errors would claim that the change has not been made.
+            // These errors would claim that the change has not been made, but an earlier attempt
+            // may have made it. A timeout tells the client that the outcome is unknown.
             Err(refused)
                 if may_be_done
                     && (is_retryable(&refused) || matches!(refused, RequestError::Unhealthy)) =>
@@ -118,8 +126,9 @@ pub async fn change(
     }
 }
 
-/// The peer URLs of the member that is listed at one of `urls` in another spelling, such as a name
-/// for an address. `None` also if a member is listed at one of `urls` itself.
+/// Finds the member that is listed at one of `urls` under another spelling, such as a host name
+/// instead of an IP address, and returns its peer URLs. Returns `None` if there is no such member,
+/// or if a member is listed at one of `urls` exactly.
 async fn listed_alias(members: &[Member], urls: &[String]) -> Option<Vec<String>> {
     if members.iter().any(|member| member.is_at(urls)) {
         return None;
@@ -136,7 +145,7 @@ async fn listed_alias(members: &[Member], urls: &[String]) -> Option<Vec<String>
             }
         }
     }
-    // The look-ups go on after the timeout, and the applicant asks again.
+    // The DNS lookups continue after this timeout, and the applicant repeats its request.
     let until = Instant::now() + RESPONSE_TIMEOUT;
     loop {
         let Ok(Some(compared)) = timeout_at(until, comparisons.join_next()).await else {
@@ -189,16 +198,20 @@ pub async fn change_as_leader(
     if matches!(request.kind(), Kind::Add | Kind::Join) {
         check_no_original(context, &request)?;
     }
-    let is_present = request.kind() == Kind::Join && admit(context, &request).await?.replaces;
-    if is_present {
+    // An applicant that replaces a member must first answer at its URLs. That can take seconds, so
+    // it is checked before the lock is taken.
+    let was_presence_checked =
+        request.kind() == Kind::Join && admit(context, &request).await?.replaces;
+    if was_presence_checked {
         check_present(&request).await?;
     }
-    // Each check must see the change before it.
+    // Changes run one at a time, because each must be checked against the result of the previous
+    // one.
     let one_at_a_time = timeout(context.request_timeout(), context.changing_members.lock()).await;
     let _guard = one_at_a_time.map_err(|_late| Unavailable::TimedOut)?;
     let Admitted { id, changes, replaces } = admit(context, &request).await?;
     if replaces {
-        if !is_present {
+        if !was_presence_checked {
             // The list has changed meanwhile. The caller asks again.
             return Err(RequestError::NotLeader);
         }
@@ -209,18 +222,19 @@ pub async fn change_as_leader(
             );
         }
     }
-    // Other changes have their audit lines at the member that was asked for them.
+    // Only a join is audited here. Other changes are audited by the member that the client called.
     let is_join = request.kind() == Kind::Join && !changes.is_empty();
-    let line = is_join.then(|| Actor::local("Join").changes(subject(&request)));
+    let audit_line = is_join.then(|| Actor::local("Join").changes(subject(&request)));
     let proposed = propose(worker, &request, changes, deadline).await;
-    match line {
-        Some(line) => line.ended(proposed)?,
+    match audit_line {
+        Some(audit_line) => audit_line.ended(proposed)?,
         None => proposed?,
     }
     Ok(members_response(context, id))
 }
 
-/// When the member that has forwarded a request gives up.
+/// Converts the expiry of a request, which is a time on the leader's clock in one term, to a
+/// deadline. Fails if the term has changed or the time has passed.
 fn deadline_of(context: &Context, expiry: Expiry) -> Result<Instant, RequestError> {
     if expiry.term != context.replica.status.term() {
         return Err(RequestError::NotLeader);
@@ -245,6 +259,8 @@ async fn propose(
     Ok(())
 }
 
+/// Checks the request against the rules of membership, and returns the changes to propose. If the
+/// request removes the leader, this transfers the leadership and fails with `NotLeader`.
 async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, RequestError> {
     let id = request.id;
     let peer_urls = request.peer_urls.clone();
@@ -258,8 +274,8 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
             return Err(Status::invalid_argument("unknown change of members").into());
         }
     };
-    // `MemberStatus` has the followers' progress of the last tick, and a learner may have caught up
-    // since.
+    // A learner that seems to be behind is checked again for two heartbeats, because the known
+    // progress of the followers dates from the last tick.
     let until = Instant::now() + 2 * context.settings().raft.heartbeat_interval;
     loop {
         let own_id = context.identity.member_id;
@@ -271,7 +287,7 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
                     // The caller asks again, whichever member leads then.
                     drop(transfer_to_best(context).await);
                 }
-                return Err(refused(refusal, request));
+                return Err(refusal_error(refusal, request));
             }
             Ok(admitted) => return Ok(admitted),
         }
@@ -280,13 +296,14 @@ async fn admit(context: &Context, request: &MembersRequest) -> Result<Admitted, 
 
 fn applicant(context: &Context, request: &MembersRequest) -> Applicant {
     let peer_urls = request.peer_urls.clone();
-    // A reused address may lead a pod of another StatefulSet here.
+    // The cluster grows by itself only for a pod of its own StatefulSet. A pod of another
+    // StatefulSet can reach this member through a reused IP address.
     let is_sibling = |pod: &PodSettings| pod.manage_members && pod.ordinal_at(&peer_urls).is_some();
     let is_wanted = request.is_wanted && context.settings().pod.as_ref().is_some_and(is_sibling);
     Applicant { id: request.id, peer_urls, incarnation: request.volume, is_wanted }
 }
 
-fn refused(refusal: Refusal, request: &MembersRequest) -> RequestError {
+fn refusal_error(refusal: Refusal, request: &MembersRequest) -> RequestError {
     let urls = request.peer_urls.join(",");
     match refusal {
         Refusal::Unhealthy => RequestError::Unhealthy,
@@ -318,8 +335,9 @@ fn members_response(context: &Context, id: u64) -> MembersResponse {
     MembersResponse { id, cluster_id: context.identity.cluster_id, leader_urls, is_needed: false }
 }
 
-/// The id of the announced voter whose vacancy the applicant fills without a leader, if enough
-/// voters confirm that.
+/// Returns the member id that the applicant may take even though the cluster has no leader, if
+/// enough voters confirm that. A *vacancy* is a voter that was added to the member list but has
+/// never started, and without which the cluster may lack a quorum.
 async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     let status = &context.replica.status;
     let vacancy =
@@ -341,7 +359,8 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     Some(vacancy.id)
 }
 
-/// A new member dials each listed URL, so a cluster of copies first has to remove the originals.
+/// Refuses a new member if this cluster may run on copied data directories and still lists a member
+/// of the original cluster. A new member dials each listed URL, so it would contact the original.
 fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), RequestError> {
     let former = context.peers.former_urls();
     let members = context.replica.status.members();
@@ -361,7 +380,8 @@ fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), 
     .into())
 }
 
-/// Checks that the applicant answers at one of its peer URLs.
+/// Checks that the applicant answers at one of its peer URLs. It is recognized by `volume`, the
+/// random id of its data directory.
 async fn check_present(request: &MembersRequest) -> Result<(), RequestError> {
     let mut why = String::new();
     for url in request.peer_urls.iter().take(URLS_MAX) {

@@ -1,4 +1,7 @@
-//! Calls that any member accepts and the leader carries out.
+//! Calls that any member accepts and the leader carries out: lease renewals (`leases.rs`),
+//! membership changes (`members.rs`) and leadership transfers (`transfers.rs`). `candidates.rs`
+//! collects the reports by which a successor is chosen, and `client.rs` passes the client's
+//! identity to the leader.
 
 pub mod candidates;
 pub mod client;

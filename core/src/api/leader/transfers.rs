@@ -1,5 +1,8 @@
-//! Transfers the leadership, to a requested voter or to the best one.
-//! `server/cluster/leadership.rs` begins the voluntary transfers.
+//! Transfers the leadership, to a requested voter or to the best-ranked voter.
+//!
+//! A leader also makes *voluntary* transfers, to a voter with a higher priority or because it is
+//! degraded itself. `server/cluster/leadership.rs` starts those, and a cluster-wide *backoff*
+//! limits how often they happen.
 
 use std::time::Duration;
 
@@ -15,7 +18,8 @@ use crate::api::worker::context::Context;
 use crate::clock;
 use crate::replica::{Input, Role, Unavailable};
 
-/// The best connected voter among those that `is_eligible` accepts. This member must lead.
+/// Pings the voters, and returns the best-ranked connected voter that `is_eligible` accepts. This
+/// member must lead.
 pub async fn best_voter(
     context: &Context,
     is_eligible: impl Fn(&Candidate) -> bool,
@@ -26,13 +30,14 @@ pub async fn best_voter(
     best.map(|voter| voter.id)
 }
 
-/// Transfers the leadership to the best voter, even if that one is not sound.
+/// Transfers the leadership to the best-ranked voter, even if that voter lags or is degraded.
 pub async fn transfer_to_best(context: &Context) -> Result<(), RequestError> {
     let best = best_voter(context, |_voter| true).await;
     if context.replica.status.role() != Role::Leader {
         return Ok(());
     }
-    // An earlier transfer to another voter may still succeed.
+    // Any new leader counts as success, because an earlier transfer to another voter may still
+    // complete.
     let own_id = context.identity.member_id;
     tokio::select! {
         transferred = transfer(context, best.ok_or(RequestError::Unhealthy)?) => transferred,
@@ -49,7 +54,8 @@ pub async fn transfer_on_request(context: &Context, to: u64) -> Result<(), Reque
     transfer_with_backoff(context, to).await
 }
 
-/// Sends the backoff to the other voters meanwhile, because this member may stop right afterwards.
+/// Transfers the leadership, and concurrently sends the backoff to the other voters. It is not left
+/// to the regular pings, because this member may stop right after the transfer.
 pub async fn transfer_with_backoff(context: &Context, to: u64) -> Result<(), RequestError> {
     let (transferred, ()) = tokio::join!(transfer(context, to), candidates::refresh(context));
     transferred
@@ -57,9 +63,11 @@ pub async fn transfer_with_backoff(context: &Context, to: u64) -> Result<(), Req
 
 /// Transfers the leadership to `to`, and waits until that member leads.
 pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
-    /// The successor syncs the last entries in up to two parts, and its vote. Then a voter syncs.
+    /// The consecutive syncs that a transfer may need: two for the successor's last entries, one
+    /// for its own vote, and one for the vote of another voter.
     const SYNCS: u32 = 4;
-    /// No write is accepted meanwhile.
+    /// Raft abandons a transfer after an election timeout, so with slow disks it is repeated. The
+    /// repeats are limited, because no write is accepted during a transfer.
     const REPEATS_MAX: u32 = 8;
     let election_timeout = context.settings().raft.election_timeout;
     let successor_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
@@ -73,7 +81,7 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
     transferred.map_err(|_elapsed| status::TRANSFER_TOO_LONG.into())
 }
 
-/// Makes this member the leader.
+/// Asks the leader to transfer the leadership to this member, and waits until this member leads.
 pub async fn ask_for_leadership(context: &Context) -> Result<(), RequestError> {
     let status = &context.replica.status;
     let member_id = context.identity.member_id;

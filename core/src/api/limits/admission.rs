@@ -1,4 +1,5 @@
-//! The results of admission control: a call is admitted at once, gets a reservation, or is refused.
+//! The results of checking a call against the rate limits: it is admitted at once, gets a
+//! reservation for a later time, or is refused.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,17 +11,18 @@ use super::clients::Client;
 use super::lanes::Lane;
 use super::limiter::{self, Rate};
 
-/// A call comes too often, or there is no memory to let it wait.
+/// The refusal of a call that exceeds a rate limit, or for which there is no capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooMany {
-    /// After this time the same call would be accepted, if no other comes.
+    /// After this time the same call would be accepted, unless other calls arrive meanwhile.
     pub again_after: Duration,
 }
 
-/// An admitted call, with the rules about bytes to which its request and response are charged.
+/// An admitted call, with the byte rate limits to which its request and response are charged.
 #[derive(Debug, Default)]
 pub struct Admission {
     pub(super) enforced: Option<Arc<[Arc<Rate>]>>,
+    /// Trial rules only count what they would delay or refuse.
     pub(super) trial: Option<Arc<[Arc<Rate>]>>,
 }
 
@@ -28,7 +30,7 @@ impl Admission {
     pub(super) fn charge_request(&self, client: &Client, bytes: usize) {
         for rates in [&self.enforced, &self.trial] {
             let Some(rates) = rates else { continue };
-            rates.iter().for_each(|rate| rate.charge_request(client.number, bytes));
+            rates.iter().for_each(|rate| rate.charge_request(client.slot_index, bytes));
         }
     }
 
@@ -37,12 +39,13 @@ impl Admission {
         for rates in [&self.enforced, &self.trial] {
             let Some(rates) = rates else { continue };
             let now = limiter::now();
-            rates.iter().for_each(|rate| rate.charge(client.number, bytes, now));
+            rates.iter().for_each(|rate| rate.charge(client.slot_index, bytes, now));
         }
     }
 }
 
-/// Admission at the time `at`. Dropping the reservation before that time refunds its charge.
+/// The right of a delayed call to start at the time `at`. The call is already charged to the rate
+/// limits, and dropping the reservation before that time refunds the charge.
 #[derive(Debug)]
 pub struct Reservation {
     pub at: Instant,
@@ -58,7 +61,7 @@ impl Reservation {
         bytes: usize,
         wait: Duration,
     ) -> Self {
-        rates.iter().for_each(|rate| rate.wait_begins(client.number));
+        rates.iter().for_each(|rate| rate.wait_begins(client.slot_index));
         let waiting = Waiting::for_rate_limit(client);
         Self { at: Instant::now() + wait, rates: Arc::clone(rates), bytes, waiting }
     }
@@ -66,22 +69,23 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let number = self.waiting.client.number;
+        let slot_index = self.waiting.client.slot_index;
         let is_due = Instant::now() >= self.at;
         for rate in self.rates.iter() {
-            rate.wait_ends(number);
+            rate.wait_ends(slot_index);
             if !is_due {
-                rate.refund(number, self.bytes);
+                rate.refund(slot_index, self.bytes);
             }
         }
     }
 }
 
-/// Counts a call of a client as waiting while this lives.
+/// Counts a call of a client as waiting until this is dropped.
 #[derive(Debug)]
 pub(super) struct Waiting {
     client: Arc<Client>,
-    /// Where the call waits for a permit. `None`: it waits for a rate limit.
+    /// The lane in which the call waits for a slot in the proposal queue, or `None` if it waits for
+    /// a rate limit.
     lane: Option<Lane>,
 }
 

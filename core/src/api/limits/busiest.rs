@@ -1,5 +1,5 @@
-//! Finds the busiest clients, for the sidecar's page and the log. Samples all clients once a
-//! second.
+//! Samples all clients once a second, to list the busiest clients on the sidecar's status page and
+//! to log the clients whose calls were refused. A "second" in this file is the number of a sample.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,35 +13,36 @@ use super::limiter;
 use super::names::ClientName;
 use super::rates::Rates;
 
-/// Clients that are reported for each measure.
+/// The number of clients that are reported for each measure.
 const TOP: usize = 10;
 /// Seconds over which the calls and bytes of a client are averaged.
 const SPAN: usize = 10;
-/// About the seconds over which the use of a rule is averaged.
+/// The use of each rate limit is measured once in this many seconds.
 const RULE_SECONDS: u64 = 5;
 /// Refusals are counted over the last six periods of ten seconds, including the current one.
 const REFUSAL_PERIODS: usize = 6;
 const REFUSAL_PERIOD_SECONDS: u64 = 10;
-/// A watcher that only catches up after its start lags for less than this many seconds.
+/// A client is reported as having lagging watchers only after this many seconds of lag, so that a
+/// new watcher that merely catches up does not count.
 const LAGGING_SECONDS: u64 = 3;
-/// Clients that the log names in one second.
+/// The most clients that are logged in one second.
 const LINES_MAX: usize = 10;
 
-/// What one client does.
+/// The recent activity of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientUse {
     pub name: ClientName,
-    /// Over the last ten seconds.
+    /// This rate and the next are averages over the last ten seconds.
     pub calls_per_second: u64,
     pub bytes_per_second: u64,
     pub under_way: u64,
     pub waiting: u64,
-    /// In the last minute.
+    /// The calls that were refused in the last minute.
     pub refused: u64,
     pub watchers: u64,
-    /// One of them has lagged at each of the last samples.
+    /// Some watcher of the client has lagged for at least [`LAGGING_SECONDS`].
     pub has_lagging_watchers: bool,
-    /// The first key of one of its lists of the last ten seconds.
+    /// The start key of a range that the client has read in the last ten seconds.
     pub listed: Option<Arc<[u8]>>,
 }
 
@@ -49,23 +50,23 @@ pub struct ClientUse {
 #[derive(Debug, Default)]
 pub struct Busiest {
     top: Mutex<Vec<ClientUse>>,
-    past: Mutex<Past>,
+    past: Mutex<History>,
 }
 
 #[derive(Debug, Default)]
-struct Past {
+struct History {
     seconds: u64,
     /// When the use of the rules was measured last.
     measured_at: Duration,
-    clients: HashMap<ClientName, Known>,
+    clients: HashMap<ClientName, ClientHistory>,
 }
 
 /// The recent counts of one client.
 #[derive(Debug)]
-struct Known {
+struct ClientHistory {
     /// The second in which it was seen last.
     seen: u64,
-    /// The sums of the last seconds; the newest is at `second % SPAN`.
+    /// A ring buffer of the client's totals at the last samples. The newest is at `second % SPAN`.
     sums: [Used; SPAN],
     /// All calls that were refused so far.
     refused: u64,
@@ -73,7 +74,7 @@ struct Known {
     refused_before: [u64; REFUSAL_PERIODS],
     /// The value of `refused` at the last line in the log.
     refused_in_log: u64,
-    /// The next line may be written in this second.
+    /// The earliest second in which the client may be logged again.
     next_line: u64,
     lagged: Option<Lag>,
     listed: Option<Listed>,
@@ -94,15 +95,15 @@ struct Listed {
 }
 
 impl Busiest {
-    /// To be called each second.
+    /// Samples all clients and logs their refusals. To be called each second.
     pub fn sample(&self, rates: &Rates) {
         let mut past = self.past.lock();
         past.seconds += 1;
         let second = past.seconds;
         let clients = rates.clients.all();
-        let uses = clients.iter().map(|client| past.follow(client, second)).collect();
+        let uses = clients.iter().map(|client| past.record_sample(client, second)).collect();
         past.clients.retain(|_, known| known.seen == second);
-        for (client, calls) in past.refused(second) {
+        for (client, calls) in past.take_refusals_to_log(second) {
             let client = client.to_string();
             tracing::warn!(client, calls, "calls of a client were refused: too many requests");
         }
@@ -119,12 +120,13 @@ impl Busiest {
     }
 }
 
-impl Past {
+impl History {
     /// Records this second's sample of a client, and returns what the client has done recently.
-    fn follow(&mut self, client: &Client, second: u64) -> ClientUse {
+    fn record_sample(&mut self, client: &Client, second: u64) -> ClientUse {
         let used = client.used();
         let refused = client.refused.load(Ordering::Relaxed);
-        let known = self.clients.entry(client.name.clone()).or_insert_with(|| Known::new(used));
+        let known =
+            self.clients.entry(client.name.clone()).or_insert_with(|| ClientHistory::new(used));
 
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
         let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
@@ -138,7 +140,8 @@ impl Past {
         known.seen = second;
         known.refused = refused;
 
-        // The workers report once a second, so a single sample may miss a report.
+        // Forget a lag that has not been reported for more than two samples. The workers report
+        // once a second, so a single sample may miss a report.
         known.lagged.take_if(|lag| second - lag.last_second > 2);
         if client.has_lagged.swap(false, Ordering::Relaxed) {
             let first_second = known.lagged.map_or(second, |lag| lag.first_second);
@@ -147,6 +150,7 @@ impl Past {
         let has_lagging_watchers =
             known.lagged.is_some_and(|lag| lag.last_second - lag.first_second >= LAGGING_SECONDS);
 
+        // Forget a range that was read too long ago.
         known.listed.take_if(|listed| second - listed.second >= SPAN as u64);
         if let Some(key) = client.listed.lock().take() {
             known.listed = Some(Listed { first_key: key.into(), second });
@@ -166,12 +170,14 @@ impl Past {
         }
     }
 
-    /// The clients that the log names now, each with the calls that were refused since its last
-    /// line. A client is named at its first refusal, and then at most once in a minute. If there
-    /// are more than [`LINES_MAX`], the others are named in the next seconds.
-    fn refused(&mut self, second: u64) -> Vec<(ClientName, u64)> {
-        let is_due =
-            |known: &Known| known.refused > known.refused_in_log && second >= known.next_line;
+    /// Returns the clients to log now, each with the number of calls that were refused since its
+    /// last line, and marks them as logged. A client is logged at its first refusal, and then at
+    /// most once a minute. If more than [`LINES_MAX`] are due, the others follow in the next
+    /// seconds.
+    fn take_refusals_to_log(&mut self, second: u64) -> Vec<(ClientName, u64)> {
+        let is_due = |known: &ClientHistory| {
+            known.refused > known.refused_in_log && second >= known.next_line
+        };
         let due = self.clients.iter_mut().filter(|(_, known)| is_due(known)).take(LINES_MAX);
         let named = due.map(|(name, known)| {
             let calls = known.refused - known.refused_in_log;
@@ -183,7 +189,7 @@ impl Past {
     }
 }
 
-impl Known {
+impl ClientHistory {
     fn new(used: Used) -> Self {
         Self {
             seen: 0,
@@ -205,7 +211,8 @@ fn busiest(mut all: Vec<ClientUse>) -> Vec<ClientUse> {
     let measures: [fn(&ClientUse) -> u64; 4] = [
         |it| it.calls_per_second,
         |it| it.bytes_per_second,
-        // Refusals come first, because the finding about them depends on this list.
+        // Refusals rank highest, because the sidecar's warning about refused clients is based on
+        // this list.
         |it| (it.refused << 32) + it.under_way + it.waiting,
         |it| (u64::from(it.has_lagging_watchers) << 32) + it.watchers,
     ];
@@ -234,7 +241,7 @@ mod tests {
             let connection = clients.connect((Ipv4Addr::new(10, 0, 0, 1), 1).into(), drop);
             connection.client.refused.fetch_add(1, Ordering::Relaxed);
         };
-        let mut past = Past::default();
+        let mut past = History::default();
         let mut named = Vec::new();
         for second in 1..=130 {
             if second < 100 {
@@ -242,9 +249,11 @@ mod tests {
             }
             clients.tidy(|_| true);
             for client in clients.all() {
-                past.follow(&client, second);
+                past.record_sample(&client, second);
             }
-            named.extend(past.refused(second).into_iter().map(|(_, calls)| (second, calls)));
+            named.extend(
+                past.take_refusals_to_log(second).into_iter().map(|(_, calls)| (second, calls)),
+            );
         }
         assert_eq!(named, [(1, 1), (61, 60), (121, 38)]);
     }
@@ -253,11 +262,11 @@ mod tests {
     fn a_refusal_is_counted_for_most_of_a_minute_whenever_it_happens() {
         for refused_at in [1, 59, 60, 61] {
             let clients = Clients::default();
-            let mut past = Past::default();
+            let mut past = History::default();
             let client = &clients.connect((Ipv4Addr::new(10, 0, 0, 1), 1).into(), drop).client;
             let is_counted = |second: &u64| {
                 client.refused.store(u64::from(*second >= refused_at), Ordering::Relaxed);
-                past.follow(client, *second).refused == 1
+                past.record_sample(client, *second).refused == 1
             };
             let seconds = (1..200).filter(is_counted).count();
             assert!((50..=60).contains(&seconds), "{seconds} s after second {refused_at}");
@@ -267,13 +276,16 @@ mod tests {
     #[test]
     fn the_log_names_few_clients_in_a_second() {
         let clients = Clients::default();
-        let mut past = Past::default();
+        let mut past = History::default();
         for last in 0..25 {
             let connection = clients.connect((Ipv4Addr::new(10, 0, 0, last), 1).into(), drop);
             connection.client.refused.fetch_add(1, Ordering::Relaxed);
-            past.follow(&connection.client, 1);
+            past.record_sample(&connection.client, 1);
         }
-        assert_eq!([1, 2, 3, 4].map(|second| past.refused(second).len()), [10, 10, 5, 0]);
+        assert_eq!(
+            [1, 2, 3, 4].map(|second| past.take_refusals_to_log(second).len()),
+            [10, 10, 5, 0]
+        );
     }
 
     #[test]

@@ -1,5 +1,8 @@
-//! The clients of a member. A client is a user, a certificate or an address ([`ClientName`]): all
-//! its connections share what it may use.
+//! Tracks the clients of a member, with their connections and usage. A client is a user, a
+//! certificate or an address ([`ClientName`]), and all its connections share its limits.
+//!
+//! Each per-client rate limit keeps its state in an array of slots. A client has the same slot
+//! index in all of these arrays.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -18,11 +21,11 @@ use crate::disk::cache_misses::CacheMisses;
 
 /// Slots in each per-client rate limit. 8,191 clients get their own slot, and all further clients
 /// share the last one.
-pub(super) const NUMBERS: usize = 8 << 10;
-/// The slot number that all further clients share when the other 8,191 are taken.
-const SHARED: usize = NUMBERS - 1;
-/// Core remembers a client for this time after its last connection. So a shell loop that connects
-/// for each call is one client, and the log names it once in this time.
+pub(super) const CLIENT_SLOTS: usize = 8 << 10;
+/// The slot that all further clients share when the other 8,191 are taken.
+const SHARED_SLOT: usize = CLIENT_SLOTS - 1;
+/// A client is remembered for this time after its last connection has closed. A shell loop that
+/// connects for each call is therefore one client, and is logged once in this time.
 pub(super) const REMEMBERED_SECONDS: u64 = 60;
 
 /// One client.
@@ -30,7 +33,7 @@ pub(super) const REMEMBERED_SECONDS: u64 = 60;
 pub struct Client {
     pub name: ClientName,
     /// The index of this client's slot in each per-client rule.
-    pub number: usize,
+    pub slot_index: usize,
     /// Seconds without a connection.
     gone_seconds: AtomicU64,
     /// Calls that wait for admission.
@@ -40,23 +43,24 @@ pub struct Client {
     pub watchers: AtomicU64,
     /// A watcher has lagged since the last sample ([`super::Busiest`]).
     pub has_lagged: AtomicBool,
-    /// The first key of the first range that the client has listed since that sample.
+    /// The start key of the first range that the client has read since the last sample.
     pub(super) listed: Mutex<Option<Box<[u8]>>>,
-    /// The permits that this client holds, and how many of its calls wait for one
-    /// ([`super::Permits`]).
+    /// The number of slots in the proposal queue that this client holds ([`super::Permits`]).
     pub permits: AtomicUsize,
+    /// The number of its calls that wait for such a slot.
     pub(super) waiting_for_permit: ByLane<AtomicUsize>,
     /// The bytes that it holds of the memory budget.
     pub memory: Arc<Holdings>,
-    /// By [`Open::id`]. A user may have thousands, and a proxy may make one for each call.
-    connections: Mutex<HashMap<u64, Arc<Open>>>,
+    /// The open connections, by [`OpenConnection::id`]. A user may have thousands, and a proxy may
+    /// open and close one for each call.
+    connections: Mutex<HashMap<u64, Arc<OpenConnection>>>,
     /// The sum of the connections that have ended.
     past: Usage,
 }
 
-/// What a client knows of one of its connections.
+/// The state of an open connection, which its [`Connection`] and its [`Client`] share.
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     id: u64,
     from: Address,
     /// No rate limit applies. This is a fact of the connection, not of the client: a user may call
@@ -73,7 +77,7 @@ pub(super) struct Usage {
     bytes: AtomicU64,
 }
 
-/// The sum of the connections of a client since the start.
+/// The totals of all open and closed connections of a client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Used {
     pub calls: u64,
@@ -82,10 +86,10 @@ pub struct Used {
 }
 
 impl Client {
-    fn new(name: ClientName, number: usize) -> Self {
+    fn new(name: ClientName, slot_index: usize) -> Self {
         Self {
             name,
-            number,
+            slot_index,
             gone_seconds: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
@@ -132,11 +136,11 @@ pub struct Connection {
     pub address: SocketAddr,
     /// Whether its short reads have missed the page cache.
     pub misses: CacheMisses,
-    open: Arc<Open>,
+    open: Arc<OpenConnection>,
 }
 
 impl Connection {
-    /// The client as the line about one call names it: an address is shown with its port.
+    /// The client's name for a log line about one call. An address is shown with its port.
     pub fn shown_client(&self) -> String {
         match &self.client.name {
             ClientName::Address(_) => self.address.to_string(),
@@ -166,8 +170,8 @@ impl Connection {
         started.load(Ordering::Relaxed).saturating_sub(ended.load(Ordering::Relaxed))
     }
 
-    /// Bytes of a request or a response.
-    pub fn carried(&self, bytes: usize) {
+    /// Counts bytes of a request or a response.
+    pub fn count_bytes(&self, bytes: usize) {
         self.open.usage.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
@@ -181,13 +185,14 @@ impl Drop for Connection {
         };
         let past = &self.client.past;
         add(&past.started, &self.open.usage.started);
-        // A call that ends after its connection is not counted twice.
+        // All started calls count as ended, so that a call that outlives its connection does not
+        // stay under way for ever.
         add(&past.ended, &self.open.usage.started);
         add(&past.bytes, &self.open.usage.bytes);
     }
 }
 
-/// All clients that are connected, and some that were.
+/// All clients that are connected, or were connected recently.
 #[derive(Debug, Default)]
 pub struct Clients(Mutex<Table>);
 
@@ -197,9 +202,9 @@ struct Table {
     exempt: Vec<Exempt>,
     /// The id of the newest connection.
     last_id: u64,
-    /// The lowest slot number that no client has had yet.
+    /// The lowest slot index that no client has had yet.
     next: usize,
-    /// The slot numbers of clients that were forgotten.
+    /// The slot indexes of clients that were forgotten.
     free: Vec<usize>,
 }
 
@@ -209,8 +214,9 @@ impl Clients {
         self.connect_as(ClientName::Address(address.ip().into()), address, forget)
     }
 
-    /// Finds the client of a new connection: its rate limits keep their state, so a new connection
-    /// gets no new burst. For a new client, calls `forget` with its slot number to reset that slot.
+    /// Registers a new connection of the client `name`. A known client keeps the state of its rate
+    /// limits, so a new connection gets no new burst. For a new client, `forget` is called with its
+    /// slot index to reset that slot.
     pub fn connect_as(
         &self,
         name: ClientName,
@@ -221,11 +227,11 @@ impl Clients {
         let mut table = self.0.lock();
         let known = table.by_name.get(&name).cloned();
         let client = known.unwrap_or_else(|| {
-            let number = table.take_number();
-            if number != SHARED {
-                forget(number);
+            let slot_index = table.take_slot_index();
+            if slot_index != SHARED_SLOT {
+                forget(slot_index);
             }
-            let client = Arc::new(Client::new(name.clone(), number));
+            let client = Arc::new(Client::new(name.clone(), slot_index));
             table.by_name.insert(name, Arc::clone(&client));
             client
         });
@@ -233,7 +239,12 @@ impl Clients {
         table.last_id += 1;
         let from = Address::from(address.ip());
         let is_exempt = AtomicBool::new(client.name.is_exempt(from, &table.exempt));
-        let open = Arc::new(Open { id: table.last_id, from, is_exempt, usage: Usage::default() });
+        let open = Arc::new(OpenConnection {
+            id: table.last_id,
+            from,
+            is_exempt,
+            usage: Usage::default(),
+        });
         client.connections.lock().insert(open.id, Arc::clone(&open));
         Connection { client, address, misses: CacheMisses::default(), open }
     }
@@ -259,33 +270,33 @@ impl Clients {
     pub fn tidy(&self, has_recovered: impl Fn(usize) -> bool) {
         self.0.lock().retain(|client| {
             let gone_seconds = client.gone_seconds.fetch_add(1, Ordering::Relaxed);
-            gone_seconds < REMEMBERED_SECONDS || !has_recovered(client.number)
+            gone_seconds < REMEMBERED_SECONDS || !has_recovered(client.slot_index)
         });
     }
 }
 
 impl Table {
-    fn take_number(&mut self) -> usize {
-        if self.free.is_empty() && self.next == SHARED {
-            // No number is free, so all disconnected clients are forgotten. That opens no loophole:
-            // a caller with thousands of addresses has a separate rate for each of them anyway.
+    fn take_slot_index(&mut self) -> usize {
+        if self.free.is_empty() && self.next == SHARED_SLOT {
+            // No slot is free, so all disconnected clients are forgotten. That opens no loophole: a
+            // caller with thousands of addresses has a separate rate for each of them anyway.
             self.retain(|_gone| false);
         }
         self.free.pop().unwrap_or_else(|| {
-            let number = self.next;
-            self.next = (number + 1).min(SHARED);
-            number
+            let slot_index = self.next;
+            self.next = (slot_index + 1).min(SHARED_SLOT);
+            slot_index
         })
     }
 
-    /// Keeps connected clients, and those of the others for which `stays` is true.
+    /// Forgets each disconnected client for which `stays` returns `false`, and frees its slot.
     fn retain(&mut self, stays: impl Fn(&Client) -> bool) {
         let Self { by_name, free, .. } = self;
         by_name.retain(|_, client| {
-            // Calls and connections refer to their client.
+            // Any reference besides the table's belongs to a call or a connection.
             let is_kept = Arc::strong_count(client) > 1 || stays(client);
-            if !is_kept && client.number != SHARED {
-                free.push(client.number);
+            if !is_kept && client.slot_index != SHARED_SLOT {
+                free.push(client.slot_index);
             }
             is_kept
         });
@@ -320,7 +331,7 @@ mod tests {
             clients.connect_as(ClientName::Certificate("a".into()), at("10.0.0.1"), drop),
             clients.connect(at("10.0.0.1"), drop),
         ];
-        assert_eq!(all.each_ref().map(|it| it.client.number), [0, 0, 1, 2, 3]);
+        assert_eq!(all.each_ref().map(|it| it.client.slot_index), [0, 0, 1, 2, 3]);
         let shown = all.each_ref().map(Connection::shown_client);
         assert_eq!(shown, ["user:a", "user:a", "user:b", "cn:a", "10.0.0.1:1"]);
     }
@@ -342,7 +353,7 @@ mod tests {
         let [one, other] = [1, 2].map(|_| clients.connect(at("10.0.0.1"), drop));
         one.call_started();
         other.call_started();
-        other.carried(7);
+        other.count_bytes(7);
         drop(other);
         let used = Used { calls: 2, bytes: 7, under_way: 1 };
         assert_eq!(one.client.used(), used);
@@ -354,19 +365,19 @@ mod tests {
     #[test]
     fn the_table_is_bounded_and_each_connected_client_keeps_its_number() {
         let clients = Clients::default();
-        let connect = |number: u32| {
-            let address = IpAddr::V4(number.into());
+        let connect = |host: u32| {
+            let address = IpAddr::V4(host.into());
             clients.connect(SocketAddr::new(address, 1), drop)
         };
         let first = connect(0);
-        for number in 1..100_000 {
-            drop(connect(number));
+        for host in 1..100_000 {
+            drop(connect(host));
         }
-        assert!(clients.all().len() <= NUMBERS);
+        assert!(clients.all().len() <= CLIENT_SLOTS);
         let connected: Vec<_> = (1..20_000).map(connect).collect();
-        let same = connected.iter().filter(|it| it.client.number == first.client.number);
+        let same = connected.iter().filter(|it| it.client.slot_index == first.client.slot_index);
         assert_eq!(same.count(), 0);
-        assert_eq!(connected.last().unwrap().client.number, SHARED);
+        assert_eq!(connected.last().unwrap().client.slot_index, SHARED_SLOT);
     }
 
     #[test]
@@ -380,7 +391,7 @@ mod tests {
         assert_eq!(clients.all().len(), 2);
         clients.tidy(|_| true);
         assert_eq!(clients.all().len(), 1);
-        assert_eq!(clients.connect(at("10.0.0.3"), drop).client.number, 1);
+        assert_eq!(clients.connect(at("10.0.0.3"), drop).client.slot_index, 1);
         drop(stays);
     }
 

@@ -12,6 +12,7 @@ pub(super) struct Eviction {
 }
 
 impl Eviction {
+    /// Marks the connection as evicted and wakes its tasks. Only the first reason is kept.
     pub(super) fn begin(&self, reason: &'static str) {
         self.reason.get_or_init(|| reason);
         self.notify.notify_waiters();
@@ -22,7 +23,7 @@ impl Eviction {
     }
 
     /// Waits for the eviction, and returns its first reason.
-    pub(super) async fn begun(&self) -> &'static str {
+    pub(super) async fn wait(&self) -> &'static str {
         loop {
             let notified = self.notify.notified();
             match self.reason.get() {

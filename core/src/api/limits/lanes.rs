@@ -1,4 +1,5 @@
-//! Small and large writes are admitted separately.
+//! Divides writes into two lanes by size. Each lane has its own wait lists for the proposal queue,
+//! so that small writes do not wait behind many large ones (`permits.rs`).
 
 /// A write of at most this size is small, such as a Lease object or an event of Kubernetes.
 const SMALL_BYTES_MAX: usize = 4 << 10;

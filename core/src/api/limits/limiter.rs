@@ -6,7 +6,8 @@
 //! the time by which all charges are paid off, and a charge moves it into the future. A call is
 //! within the limit while that time is less than one burst ahead of the present.
 //!
-//! A `number` is a client's [`number`](super::Client::number), which selects its slot.
+//! A per-client rule keeps that state in one slot for each client, which the client's
+//! [`slot_index`](super::Client::slot_index) selects. A rule for all clients has a single slot.
 
 use std::cell::Cell;
 use std::num::NonZeroU32;
@@ -22,7 +23,7 @@ use governor::state::StateStore;
 use governor::{Quota, RateLimiter};
 use metastore_settings::{RateRule, Unit};
 
-use super::clients::NUMBERS;
+use super::clients::CLIENT_SLOTS;
 use crate::clock;
 
 /// `governor` counts in cells. A cell is one call, or this many bytes for a rule about bytes.
@@ -33,7 +34,7 @@ const CELL_BYTES: u64 = 1 << 10;
 /// too.
 const SHARED_FOR: Duration = Duration::from_secs(3600);
 
-/// No client has this number.
+/// No client has this slot index.
 const NO_CLIENT: usize = usize::MAX;
 
 /// The clock of all rules, in the time since the start of the process.
@@ -51,7 +52,8 @@ thread_local! {
     static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// The clock that `governor` reads. All rules of a call are checked at the same time.
+/// The clock that `governor` reads. It returns [`NOW`] instead of the real time, so that all rules
+/// of a call are checked at the same instant.
 #[derive(Debug, Clone, Copy)]
 struct TimeOfCheck;
 
@@ -110,8 +112,8 @@ impl Rate {
         let quota = Quota::per_second(cells(rule.rate)).allow_burst(cells(rule.burst));
         let unit_nanos = 1e9 / rule.rate as f64;
 
-        let slots = Slots::new(if rule.per_client { NUMBERS } else { 1 });
-        let waiters = Waiters::new(if rule.per_client { 0 } else { NUMBERS });
+        let slots = Slots::new(if rule.per_client { CLIENT_SLOTS } else { 1 });
+        let waiters = Waiters::new(if rule.per_client { 0 } else { CLIENT_SLOTS });
 
         // The limiter takes the present time of its clock as its origin. That origin must be 0.
         NOW.set(Duration::ZERO);
@@ -140,22 +142,22 @@ impl Rate {
     /// other clients are still admitted.
     pub(super) fn take(
         &self,
-        number: usize,
+        slot_index: usize,
         now: Duration,
         may_wait: &mut impl FnMut(Duration) -> bool,
     ) -> Verdict {
         NOW.set(now);
-        let slot = self.slots.get(number);
+        let slot = self.slots.get(slot_index);
         // This write comes first, to own the cache line. The limiter reads the slot and then writes
         // it, which would otherwise transfer the line from another core twice.
         slot.calls.fetch_add(1, Relaxed);
-        let wait = match self.limiter.check_key(&number) {
+        let wait = match self.limiter.check_key(&slot_index) {
             Ok(()) => return Verdict::Accepted { wait: Duration::ZERO },
             Err(not_until) => not_until.wait_time_from(now),
         };
 
-        self.waiters.note_over_limit(number, now);
-        let own_calls = self.waiters.own_calls_if_shared(number, now);
+        self.waiters.note_over_limit(slot_index, now);
+        let own_calls = self.waiters.own_calls_if_shared(slot_index, now);
         let own_cost = Duration::from_nanos(self.call_nanos.saturating_mul(own_calls));
         if !may_wait(wait.saturating_add(own_cost)) {
             slot.refused.fetch_add(1, Relaxed);
@@ -171,8 +173,8 @@ impl Rate {
 
     /// Reverts the charge and the counts of [`Self::take`], because another rule has refused the
     /// call that this rule had accepted.
-    pub(super) fn undo_take(&self, number: usize, was_delayed: bool) {
-        let slot = self.slots.get(number);
+    pub(super) fn undo_take(&self, slot_index: usize, was_delayed: bool) {
+        let slot = self.slots.get(slot_index);
         slot.refund(self.call_nanos);
         if was_delayed {
             slot.delayed.fetch_sub(1, Relaxed);
@@ -181,30 +183,30 @@ impl Rate {
     }
 
     /// Refunds a call that was abandoned while it waited. `bytes` is the length of its request.
-    pub(super) fn refund(&self, number: usize, bytes: usize) {
-        let slot = self.slots.get(number);
+    pub(super) fn refund(&self, slot_index: usize, bytes: usize) {
+        let slot = self.slots.get(slot_index);
         let cost = if self.is_about_bytes() { self.cost_nanos(bytes) } else { self.call_nanos };
         slot.refund(cost);
         slot.refunded.fetch_add(1, Relaxed);
     }
 
     /// Counts a call of this client as waiting, until [`Self::wait_ends`].
-    pub(super) fn wait_begins(&self, number: usize) {
-        if let Some(calls) = self.waiters.calls_by_client.get(number) {
+    pub(super) fn wait_begins(&self, slot_index: usize) {
+        if let Some(calls) = self.waiters.calls_by_client.get(slot_index) {
             calls.fetch_add(1, Relaxed);
         }
     }
 
-    pub(super) fn wait_ends(&self, number: usize) {
-        if let Some(calls) = self.waiters.calls_by_client.get(number) {
+    pub(super) fn wait_ends(&self, slot_index: usize) {
+        if let Some(calls) = self.waiters.calls_by_client.get(slot_index) {
             calls.fetch_sub(1, Relaxed);
         }
     }
 
     /// Charges the real bytes of a request instead of the one cell that [`Self::take`] has charged.
     /// Call it only for rules about bytes.
-    pub(super) fn charge_request(&self, number: usize, bytes: usize) {
-        let slot = self.slots.get(number);
+    pub(super) fn charge_request(&self, slot_index: usize, bytes: usize) {
+        let slot = self.slots.get(slot_index);
         let cost = self.cost_nanos(bytes);
         slot.update_due(|due| due.saturating_add(cost).saturating_sub(self.call_nanos));
         slot.bytes_cost_nanos.fetch_add(cost, Relaxed);
@@ -212,8 +214,8 @@ impl Rate {
 
     /// Charges bytes of a response. Later calls wait until the rate has covered these bytes. Call
     /// it only for rules about bytes.
-    pub(super) fn charge(&self, number: usize, bytes: usize, now: Duration) {
-        let slot = self.slots.get(number);
+    pub(super) fn charge(&self, slot_index: usize, bytes: usize, now: Duration) {
+        let slot = self.slots.get(slot_index);
         let cost = self.cost_nanos(bytes);
         slot.charge(cost, now);
         slot.bytes_cost_nanos.fetch_add(cost, Relaxed);
@@ -224,17 +226,17 @@ impl Rate {
     }
 
     /// Whether this client has its full burst again, like a new client.
-    pub(super) fn has_recovered(&self, number: usize, now: Duration) -> bool {
+    pub(super) fn has_recovered(&self, slot_index: usize, now: Duration) -> bool {
         if !self.rule.per_client {
             return true;
         }
-        self.slots.get(number).due_nanos.load(Relaxed) <= saturating_nanos(now)
+        self.slots.get(slot_index).due_nanos.load(Relaxed) <= saturating_nanos(now)
     }
 
-    /// Restores the full burst of slot `number`, because a new client gets that slot.
-    pub(super) fn forget(&self, number: usize) {
+    /// Restores the full burst of a slot, because a new client gets that slot.
+    pub(super) fn forget(&self, slot_index: usize) {
         if self.rule.per_client {
-            self.slots.get(number).due_nanos.store(0, Relaxed);
+            self.slots.get(slot_index).due_nanos.store(0, Relaxed);
         }
     }
 
@@ -258,7 +260,7 @@ impl Rate {
     /// Measures how much of the rate the busiest client has used since the last measurement, which
     /// was `elapsed` ago.
     pub(super) fn measure(&self, elapsed: Duration) {
-        // A rule about bytes is used by bytes alone, and not by calls.
+        // The use of a rule about bytes counts only the bytes, and not the calls.
         let call_nanos = if self.is_about_bytes() { 0 } else { self.call_nanos };
         let costs = self.slots.iter().map(|slot| slot.measure_new_cost(call_nanos));
         let highest_cost = costs.max().unwrap_or(0);
@@ -272,11 +274,11 @@ impl Rate {
     }
 }
 
-/// The calls that wait for a rule that applies to all clients together. No call waits for a trial
-/// rule.
+/// Counts each client's waiting calls under a rule that applies to all clients together. The counts
+/// stay 0 for a trial rule, which only counts calls and never delays them.
 #[derive(Debug)]
 struct Waiters {
-    /// The index is the client's number. This is empty for a per-client rule, which is never
+    /// Indexed by the client's slot index. This is empty for a per-client rule, which is never
     /// shared.
     calls_by_client: Box<[AtomicU64]>,
     /// The client whose call exceeded the limit last, or [`NO_CLIENT`].
@@ -293,15 +295,15 @@ impl Waiters {
         }
     }
 
-    /// Records that a call of this client exceeds the limit. If the previous such call was of
-    /// another client, the rule counts as shared.
-    fn note_over_limit(&self, number: usize, now: Duration) {
+    /// Records that a call of this client exceeds the limit. If the previous call over the limit
+    /// came from another client, the rule counts as shared.
+    fn note_over_limit(&self, slot_index: usize, now: Duration) {
         if self.calls_by_client.is_empty() {
             return;
         }
         let previous = self.last_over_limit.load(Relaxed);
-        if previous != number {
-            self.last_over_limit.store(number, Relaxed);
+        if previous != slot_index {
+            self.last_over_limit.store(slot_index, Relaxed);
             if previous != NO_CLIENT {
                 self.shared_until_nanos.store(saturating_nanos(now + SHARED_FOR), Relaxed);
             }
@@ -309,8 +311,8 @@ impl Waiters {
     }
 
     /// The number of this client's waiting calls, or 0 if the rule does not count as shared.
-    fn own_calls_if_shared(&self, number: usize, now: Duration) -> u64 {
-        let Some(calls) = self.calls_by_client.get(number) else { return 0 };
+    fn own_calls_if_shared(&self, slot_index: usize, now: Duration) -> u64 {
+        let Some(calls) = self.calls_by_client.get(slot_index) else { return 0 };
         let is_shared = saturating_nanos(now) <= self.shared_until_nanos.load(Relaxed);
         if is_shared { calls.load(Relaxed) } else { 0 }
     }
@@ -364,7 +366,7 @@ impl Slot {
     }
 }
 
-/// One slot for each client number, or a single slot if the rule applies to all clients together.
+/// One slot for each client, or a single slot if the rule applies to all clients together.
 #[derive(Debug, Clone)]
 struct Slots(Arc<[Slot]>);
 
@@ -373,11 +375,11 @@ impl Slots {
         Self((0..count).map(|_| Slot::default()).collect())
     }
 
-    /// If there is only one slot, every number selects it.
-    fn get(&self, number: usize) -> &Slot {
+    /// If there is only one slot, every index selects it.
+    fn get(&self, slot_index: usize) -> &Slot {
         let last = self.0.len() - 1;
         #[expect(clippy::indexing_slicing, reason = "there is at least one slot")]
-        &self.0[number.min(last)]
+        &self.0[slot_index.min(last)]
     }
 
     fn iter(&self) -> impl Iterator<Item = &Slot> {
@@ -388,11 +390,11 @@ impl Slots {
 impl StateStore for Slots {
     type Key = usize;
 
-    fn measure_and_replace<T, F, E>(&self, number: &usize, decide: F) -> Result<T, E>
+    fn measure_and_replace<T, F, E>(&self, slot_index: &usize, decide: F) -> Result<T, E>
     where
         F: Fn(Option<Nanos>) -> Result<(T, Nanos), E>,
     {
-        let due = &self.get(*number).due_nanos;
+        let due = &self.get(*slot_index).due_nanos;
         let mut before = due.load(Relaxed);
         loop {
             let (decision, after) = decide(Some(before.into()))?;
@@ -423,8 +425,8 @@ mod tests {
         Rate::new(settings.rates.limits.into_iter().next().unwrap())
     }
 
-    fn take(rate: &Rate, number: usize, now: Duration, max_wait: Duration) -> Option<Duration> {
-        match rate.take(number, now, &mut |wait| wait <= max_wait) {
+    fn take(rate: &Rate, slot_index: usize, now: Duration, max_wait: Duration) -> Option<Duration> {
+        match rate.take(slot_index, now, &mut |wait| wait <= max_wait) {
             Verdict::Accepted { wait } => Some(wait),
             Verdict::Refused { .. } => None,
         }
@@ -457,18 +459,18 @@ mod tests {
     #[test]
     fn small_requests_take_their_bytes_and_no_more() {
         let rate = rate("read=1MiB/1MiB");
-        let small = |number: usize| {
+        let small = |call: usize| {
             let is_admitted = take(&rate, 0, START, Duration::ZERO).is_some();
             rate.charge_request(0, 100);
-            is_admitted && number > 0
+            is_admitted && call > 0
         };
-        assert_eq!((1..10_000).filter(|number| small(*number)).count(), 9_999);
+        assert_eq!((1..10_000).filter(|call| small(*call)).count(), 9_999);
     }
 
     #[test]
     fn each_client_has_its_own_rate() {
         let rate = rate("client:write=1/1");
-        let take = |number| take(&rate, number, START, Duration::ZERO).is_some();
+        let take = |slot_index| take(&rate, slot_index, START, Duration::ZERO).is_some();
         assert!(take(1) && !take(1) && take(2));
         rate.refund(2, 0);
         assert!(take(2));
@@ -480,10 +482,10 @@ mod tests {
     #[test]
     fn one_client_fills_at_most_half_of_the_wait_for_a_shared_rule() {
         let rate = rate("Put=10/1");
-        let waits = |number| {
-            let is_admitted = take(&rate, number, START, SECOND).is_some();
+        let waits = |slot_index| {
+            let is_admitted = take(&rate, slot_index, START, SECOND).is_some();
             if is_admitted {
-                rate.wait_begins(number);
+                rate.wait_begins(slot_index);
             }
             is_admitted
         };
@@ -501,8 +503,8 @@ mod tests {
     #[test]
     fn the_use_is_that_of_the_busiest_client_now() {
         let rate = rate("client:Put=10/100");
-        let used = |number, calls| {
-            assert!((0..calls).all(|_| take(&rate, number, START, SECOND).is_some()));
+        let used = |slot_index, calls| {
+            assert!((0..calls).all(|_| take(&rate, slot_index, START, SECOND).is_some()));
             rate.measure(10 * SECOND);
             rate.used()
         };

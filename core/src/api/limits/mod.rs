@@ -1,7 +1,8 @@
-//! Admission control. Limits what each client takes from core: by rate limits that an operator
-//! configures (`rates.rs`), and by fair shares of the proposal queue (`permits.rs`) and of memory
-//! (`memory/`). The shares also apply without any rate limit. Callers without a user have a
-//! small part of that memory (`unauthenticated.rs`).
+//! Admission control: limits the resources that each client can use.
+//!
+//! An operator can configure rate limits (`rates.rs`). Independently of those, each client gets a
+//! fair share of the proposal queue (`permits.rs`) and of the memory (`memory/`). While auth is on,
+//! callers without a user are confined to a small part of that memory (`unauthenticated.rs`).
 
 mod admission;
 mod busiest;

@@ -1,4 +1,5 @@
-//! The name by which the limits count a client, and the names that the operator has exempted.
+//! The name that identifies a client for the limits, and the check whether the operator has
+//! exempted that client from the rate limits.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -7,7 +8,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use metastore_settings::Exempt;
 
-/// The letters of a name that are shown. X.509 allows a CommonName this many.
+/// A name is shortened to this many characters for display. This is the maximum length of a
+/// CommonName in X.509.
 const SHOWN_LETTERS: usize = 64;
 
 /// The name of a client: its user, else its certificate, else its address.
@@ -28,7 +30,8 @@ impl ClientName {
     pub(super) fn is_exempt(&self, address: Address, exempt: &[Exempt]) -> bool {
         exempt.iter().any(|item| match (item, self) {
             (Exempt::Network(network), _) => address.is_in(network),
-            // A CommonName is the name of a user.
+            // An exempt user also covers a certificate with that CommonName, because the
+            // certificate authenticates as that user.
             (Exempt::User(listed), Self::User(name) | Self::Certificate(name))
             | (Exempt::Certificate(listed), Self::Certificate(name)) => listed.as_str() == &**name,
             (Exempt::User(_) | Exempt::Certificate(_), _) => false,
@@ -61,7 +64,8 @@ impl fmt::Display for ClientName {
 pub struct Address(IpAddr);
 
 impl Address {
-    /// A single IPv6 address covers its whole /64, because that is one client.
+    /// Whether this client is in `network`. An IPv6 network smaller than a /64, such as a single
+    /// address, matches the whole /64, because that is one client.
     fn is_in(self, network: &IpNet) -> bool {
         network.contains(&self.0) || Self::from(network.addr()) == self
     }

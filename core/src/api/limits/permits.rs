@@ -7,12 +7,12 @@
 //! the clients round-robin.
 //!
 //! Small and large writes wait in separate lanes. The small ones are served first. Each lane gets a
-//! few permits in any case, so neither starves. While small writes are in the queue, large ones get
-//! only a small part of it.
+//! few permits in any case, so neither starves. While small writes are in the proposal queue, large
+//! writes get only a small part of the permits.
 //!
 //! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
-//! permits too, but they go to the front of its wait list, and are not refused because that is
-//! long.
+//! permits too, but they go to the front of its wait list, and are not refused in advance when
+//! that list is long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,10 +32,11 @@ use super::clients::Client;
 use super::lanes::{ByLane, Lane};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
-/// One for each command that fits into the proposal queue of a small member.
+/// The base number of permits: one for each command that fits into the proposal queue of a member
+/// with little memory.
 const PERMITS: usize = INPUTS_MAX;
-/// The most permits of one client, if the other members are near. More writes in one group commit
-/// would not raise the throughput.
+/// The most permits of one client, before scaling for distant members. More writes in one group
+/// commit would not raise the throughput.
 const CLIENT_MAX: usize = PERMITS / 5;
 /// A large command takes one more permit for each part of this size. So all commands together never
 /// exceed the bytes of the queue.
@@ -48,19 +49,20 @@ const LISTS_CHECKED_MAX: usize = 8;
 pub struct Permits {
     /// Multiplies [`PERMITS`] and [`CLIENT_MAX`].
     scale: AtomicUsize,
-    /// [`LARGE_BESIDE_SMALL`], multiplied for distant members and slow disks. It takes no further
-    /// memory.
+    /// The limit on the permits of large writes while small writes hold permits too. It is
+    /// [`LARGE_BESIDE_SMALL`], multiplied for distant members and slow disks. Raising it takes no
+    /// further memory, because the total still applies.
     large_beside_small: AtomicUsize,
-    /// The duration of a sync, as far as it does not depend on its bytes.
+    /// The estimate of the part of a sync's duration that does not depend on its bytes.
     sync: Mutex<Duration>,
     lanes: ByLane<Counts>,
-    /// Freed permits are reserved for the first waiting call. Otherwise small commands, which need
-    /// a single permit each, would starve a large command.
-    is_kept: AtomicBool,
+    /// While this is set, freed permits are reserved for the first waiting call. Otherwise small
+    /// commands, which need a single permit each, would starve a large command.
+    is_reserved: AtomicBool,
     lists: Mutex<ByLane<VecDeque<WaitList>>>,
 }
 
-/// The numbers of one lane.
+/// The counters of one lane.
 #[derive(Debug, Default)]
 struct Counts {
     taken: AtomicUsize,
@@ -109,13 +111,13 @@ impl WaitList {
     }
 
     /// The queue that is served next: `urgent`, or `others` if no urgent call waits.
-    fn first(&mut self) -> &mut Calls {
+    fn next_queue(&mut self) -> &mut Calls {
         if self.urgent.is_empty() { &mut self.others } else { &mut self.urgent }
     }
 
     /// Removes abandoned calls from the front of the list, or from the whole list if more than half
     /// of its calls are abandoned. Returns the number removed.
-    fn skip_gone(&mut self, lane: Lane) -> usize {
+    fn remove_abandoned(&mut self, lane: Lane) -> usize {
         let before = self.len();
         let are_most_gone = before > 2 * self.client.waiting_for_permit.of(lane).load(Relaxed);
         for calls in [&mut self.urgent, &mut self.others] {
@@ -146,7 +148,7 @@ impl Default for Permits {
             large_beside_small: AtomicUsize::new(LARGE_BESIDE_SMALL),
             sync: Mutex::default(),
             lanes: ByLane::default(),
-            is_kept: AtomicBool::new(false),
+            is_reserved: AtomicBool::new(false),
             lists: Mutex::default(),
         }
     }
@@ -165,7 +167,7 @@ impl Permits {
     /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
     pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
         let lane = Lane::of(bytes);
-        if self.is_kept.load(Relaxed) {
+        if self.is_reserved.load(Relaxed) {
             return None;
         }
         let permit = self.try_take(client, lane, permits_for(bytes))?;
@@ -176,7 +178,8 @@ impl Permits {
         Some(permit)
     }
 
-    /// Waits for a permit. A call that would wait too long is refused at once.
+    /// Waits up to `max_wait` for a permit. The call is refused at once if the expected wait is
+    /// longer.
     pub async fn wait(
         self: &Arc<Self>,
         client: &Arc<Client>,
@@ -194,7 +197,8 @@ impl Permits {
         })
     }
 
-    /// Waits for a permit, and returns `None` if there is none within this time.
+    /// Joins the client's wait list, however long it is. Returns `None` if the call gets no permit
+    /// within `max_wait`.
     pub async fn acquire(
         self: &Arc<Self>,
         client: &Arc<Client>,
@@ -205,7 +209,7 @@ impl Permits {
         let lane = Lane::of(bytes);
         let (sender, permit) = oneshot::channel();
         let _waiting = Waiting::for_permit(client, lane);
-        self.add(client, lane, priority, WaitingCall { count: permits_for(bytes), sender });
+        self.enqueue(client, lane, priority, WaitingCall { count: permits_for(bytes), sender });
         // A permit may have become free before the call was queued.
         self.grant_to_waiting();
         timeout(max_wait, permit).await.ok().and_then(Result::ok)
@@ -245,8 +249,8 @@ impl Permits {
         self.lanes.of(lane).waiting.load(Relaxed)
     }
 
-    /// How long a call will probably wait. A call that gives up after a second of waiting has only
-    /// cost time, so it is better refused at once.
+    /// Estimates how long a new call would wait. The estimate lets a call be refused at once,
+    /// instead of after a useless wait.
     fn expected_wait(&self, client: &Client, lane: Lane) -> Duration {
         // In each round, one call of each client gets its permit. The call needs a round for
         // each waiting call of its client, and one for itself.
@@ -264,14 +268,16 @@ impl Permits {
         self.lanes.of(lane).taken.load(Relaxed)
     }
 
-    /// Whether the lane takes no further command, so that small writes are not behind many large
-    /// ones. The size of that command does not count, or shorter commands could starve it.
+    /// Whether this is the large lane and it must take no further command, so that small writes do
+    /// not wait behind many large ones. The size of the next command is ignored, because shorter
+    /// commands could otherwise starve it.
     fn yields_to_small(&self, lane: Lane) -> bool {
         lane == Lane::Large
             && self.taken(Lane::Small) > 0
             && self.taken(Lane::Large) >= self.large_beside_small.load(Relaxed)
     }
 
+    /// Takes `count` permits without checking any limit.
     fn hold(self: &Arc<Self>, client: &Arc<Client>, lane: Lane, count: usize) -> Permit {
         self.lanes.of(lane).taken.fetch_add(count, Relaxed);
         client.permits.fetch_add(count, Relaxed);
@@ -287,7 +293,8 @@ impl Permits {
         if self.yields_to_small(lane) {
             return None;
         }
-        let is_owed = self.taken(lane) < LANE_MIN;
+        // A lane below its guaranteed minimum is exempt from the limit per client.
+        let is_below_lane_min = self.taken(lane) < LANE_MIN;
         // The permits are taken before the check, so that concurrent checks include them.
         let permit = self.hold(client, lane, count);
         let taken = self.taken(Lane::Small) + self.taken(Lane::Large);
@@ -295,8 +302,8 @@ impl Permits {
         let scale = self.scale.load(Relaxed);
         let fits = (PERMITS * scale)
             .checked_sub(taken)
-            .is_some_and(|free| is_owed || held <= free.min(CLIENT_MAX * scale));
-        // A command may be so large that it fits only into an empty queue.
+            .is_some_and(|free| is_below_lane_min || held <= free.min(CLIENT_MAX * scale));
+        // A command that exceeds the limits by itself is admitted if it is alone in the queue.
         if fits || taken == count {
             self.lanes.of(lane).served.fetch_add(1, Relaxed);
             return Some(permit);
@@ -305,7 +312,8 @@ impl Permits {
         None
     }
 
-    fn add(&self, client: &Arc<Client>, lane: Lane, priority: Priority, call: WaitingCall) {
+    /// Appends a call to its client's wait list, and creates that list if necessary.
+    fn enqueue(&self, client: &Arc<Client>, lane: Lane, priority: Priority, call: WaitingCall) {
         let mut lists = self.lists.lock();
         let lists = lists.of_mut(lane);
         let waiting = &self.lanes.of(lane).waiting;
@@ -316,7 +324,7 @@ impl Permits {
             lists.len() - 1
         });
         if let Some(list) = lists.get_mut(at) {
-            waiting.fetch_sub(list.skip_gone(lane), Relaxed);
+            waiting.fetch_sub(list.remove_abandoned(lane), Relaxed);
             match priority {
                 Priority::Urgent => list.urgent.push_back(call),
                 Priority::Normal => list.others.push_back(call),
@@ -339,15 +347,17 @@ impl Permits {
             order.reverse();
         }
         let grant = |lane| self.grant_in(lane, lists.of_mut(lane), &mut unwanted);
-        let is_kept = order.into_iter().any(grant);
-        self.is_kept.store(is_kept, Relaxed);
+        // `any` skips the second lane if the first lane reserves the free permits.
+        let is_reserved = order.into_iter().any(grant);
+        self.is_reserved.store(is_reserved, Relaxed);
         drop(lists);
         // After the unlock: dropping a permit calls `grant_to_waiting`, which locks `lists`.
         drop(unwanted);
     }
 
-    /// Gives permits to the calls of a lane, one client after the other. Returns whether the next
-    /// free permits are to be kept for its first call.
+    /// Gives permits to the calls of a lane, one client after the other. Permits whose call has
+    /// given up are added to `unwanted`. Returns whether the next free permits must be reserved for
+    /// the lane's first call.
     fn grant_in(
         self: &Arc<Self>,
         lane: Lane,
@@ -361,10 +371,10 @@ impl Permits {
                 break;
             }
             let Some(mut list) = lists.pop_front() else { break };
-            waiting.fetch_sub(list.skip_gone(lane), Relaxed);
-            let Some(count) = list.first().front().map(|call| call.count) else { continue };
+            waiting.fetch_sub(list.remove_abandoned(lane), Relaxed);
+            let Some(count) = list.next_queue().front().map(|call| call.count) else { continue };
             if let Some(permit) = self.try_take(&list.client, lane, count) {
-                if let Some(call) = list.first().pop_front() {
+                if let Some(call) = list.next_queue().pop_front() {
                     waiting.fetch_sub(1, Relaxed);
                     // The call may have given up a moment ago.
                     if let Err(permit) = call.sender.send(permit) {
@@ -372,14 +382,15 @@ impl Permits {
                     }
                 }
             } else if list.client.permits.load(Relaxed) == 0 || self.taken(lane) < LANE_MIN {
-                // The call is owed its permits, and smaller commands must not take them first.
+                // The client holds no permits, or the lane is below its minimum. The call therefore
+                // keeps its turn, and smaller commands must not take the permits first.
                 lists.push_front(list);
                 return true;
             } else if lists.is_empty() {
                 lists.push_back(list);
                 break;
             }
-            if !list.first().is_empty() {
+            if !list.next_queue().is_empty() {
                 lists.push_back(list);
             }
         }

@@ -1,5 +1,6 @@
-//! The rate limits that an operator has configured for the clients of this member. A call passes,
-//! is delayed, or is refused.
+//! Applies the rate limits (*rules*) that an operator has configured for the clients of this
+//! member. A call passes, is delayed, or is refused. A delayed call holds a reservation for the
+//! time at which it may start. Trial rules only count what they would do.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::admission::{Admission, Reservation, TooMany};
 use super::clients::{Clients, Connection};
 use super::limiter;
 use super::names::ClientName;
-use super::rules::{PLAIN, RuleUse, Rules};
+use super::rules::{PLAIN_HTTP, RuleUse, Rules};
 use crate::clock;
 
 /// How often a waiting call checks whether its rules still apply.
@@ -50,15 +51,16 @@ impl Rates {
         self.clients.exempt(&settings.exempt);
     }
 
-    /// Counts calls without a user and a certificate, by their address.
+    /// Registers a connection whose client has neither a user nor a certificate, and is identified
+    /// by its address.
     pub fn connect(&self, address: SocketAddr) -> Connection {
         self.connect_as(ClientName::Address(address.ip().into()), address)
     }
 
-    /// Counts calls from `address` as those of the client `name`.
+    /// Registers a connection from `address` whose calls count for the client `name`.
     pub fn connect_as(&self, name: ClientName, address: SocketAddr) -> Connection {
         let rules = self.rules.load();
-        let forget = |number: usize| rules.every().for_each(|rate| rate.forget(number));
+        let forget = |slot_index: usize| rules.every().for_each(|rate| rate.forget(slot_index));
         self.clients.connect_as(name, address, forget)
     }
 
@@ -67,14 +69,16 @@ impl Rates {
         self.rules.load().max_wait(Duration::ZERO, None)
     }
 
-    /// Waits until the call is admitted. `call_type` returns the RPC's index in the table, or
-    /// [`super::READING_TXN`]; it is called only if there are rules. `delayed` is called when a
-    /// delayed call is admitted.
+    /// Waits until the call is admitted, or refuses it if it would wait too long.
+    ///
+    /// `call_type` selects the rules, and is called only if there are any. It returns the RPC's
+    /// index in `RPCS`, or [`super::READING_TXN`]. `on_delayed` is called when a call is admitted
+    /// after a delay.
     pub async fn admit(
         &self,
         request: AdmissionRequest<'_>,
         call_type: impl Fn() -> usize,
-        delayed: impl FnOnce(),
+        on_delayed: impl FnOnce(),
     ) -> Result<Admission, TooMany> {
         let AdmissionRequest { connection, bytes, deadline, received_us } = request;
         let received = limiter::at(received_us);
@@ -89,20 +93,20 @@ impl Rates {
             };
             let Some(reservation) = reservation else {
                 if now > received {
-                    delayed();
+                    on_delayed();
                 }
                 return Ok(admission);
             };
             if self.wait_until_due(connection, &call_type, &reservation).await {
-                delayed();
+                on_delayed();
                 return Ok(admission);
             }
             now = limiter::now();
         }
     }
 
-    /// Waits until the reservation is due. `false`: the rules have changed meanwhile, and the call
-    /// needs a new decision.
+    /// Waits until the reservation is due, and returns `true`. Returns `false` early if the rules
+    /// have changed, so that the call needs a new decision.
     async fn wait_until_due(
         &self,
         connection: &Connection,
@@ -121,26 +125,31 @@ impl Rates {
     }
 
     /// Waits until a plain HTTP request may be answered.
-    pub async fn http(&self, connection: &Connection) -> Result<(), TooMany> {
+    pub async fn admit_http(&self, connection: &Connection) -> Result<(), TooMany> {
         let request = AdmissionRequest {
             connection,
             bytes: 0,
             deadline: None,
             received_us: clock::monotonic_us(),
         };
-        self.admit(request, || PLAIN, || ()).await.map(drop)
+        self.admit(request, || PLAIN_HTTP, || ()).await.map(drop)
     }
 
-    /// The reservation of a new watcher; `None`: it may start now. It is never refused.
-    pub fn watcher(&self, connection: &Connection, call_type: usize) -> Option<Reservation> {
+    /// Charges a new watcher to the rules. Returns its reservation, or `None` if it may start now.
+    /// A watcher is never refused, however long it has to wait.
+    pub fn reserve_watcher(
+        &self,
+        connection: &Connection,
+        call_type: usize,
+    ) -> Option<Reservation> {
         let rules = self.rules.load();
         let decided = rules.decide(connection, || call_type, 0, limiter::now(), |_wait| true);
         let (_admission, reservation) = decided.ok()?;
         reservation
     }
 
-    /// Whether a call or a watcher still has to wait for this reservation. Otherwise it needs a new
-    /// one.
+    /// Whether the rules that made `reservation` still apply to the call or watcher. If they do
+    /// not, it needs a new reservation.
     pub fn still_apply(
         &self,
         connection: &Connection,
@@ -154,15 +163,17 @@ impl Rates {
     pub fn tidy(&self) {
         let rules = self.rules.load();
         let now = limiter::now();
-        self.clients.tidy(|number| rules.every().all(|rate| rate.has_recovered(number, now)));
+        self.clients
+            .tidy(|slot_index| rules.every().all(|rate| rate.has_recovered(slot_index, now)));
     }
 
-    /// Measures how much of each rule is used. To be called each time that `time` has passed.
-    pub fn measure(&self, time: Duration) {
-        self.rules.load().every().for_each(|rate| rate.measure(time));
+    /// Measures how much of each rule was used in `elapsed`, the time since the previous
+    /// measurement.
+    pub fn measure(&self, elapsed: Duration) {
+        self.rules.load().every().for_each(|rate| rate.measure(elapsed));
     }
 
-    /// All rules, those of the trial last.
+    /// Reports the counts and the use of each rule. The trial rules come last.
     pub fn uses(&self) -> Vec<RuleUse> {
         self.rules.load().uses()
     }
@@ -217,8 +228,8 @@ mod tests {
     #[test]
     fn a_watcher_that_is_cancelled_early_refunds_its_reservation() {
         let (rates, client) = rates(REAL, "watch=1/1", "1s");
-        (0..1000).for_each(|_| drop(rates.watcher(&client, call_type("Watch"))));
-        let reservation = rates.watcher(&client, call_type("Watch"));
+        (0..1000).for_each(|_| drop(rates.reserve_watcher(&client, call_type("Watch"))));
+        let reservation = rates.reserve_watcher(&client, call_type("Watch"));
         assert!(reservation.is_none_or(|it| it.at <= Instant::now() + SECOND));
     }
 
@@ -274,22 +285,22 @@ mod tests {
             let admitted = rates.admit(request, || call_type("Put"), || ()).await;
             assert_eq!(admitted.is_ok(), passes, "{user} from {address}");
         }
-        rates.http(&anonymous).await.expect("the users took nothing from their address");
+        rates.admit_http(&anonymous).await.expect("the users took nothing from their address");
     }
 
     #[test]
     fn watchers_do_not_hold_up_other_calls() {
         let (rates, client) = rates(REAL, "all=1/1", "0");
         let waiting: Vec<_> =
-            (0..1000).map(|_| rates.watcher(&client, call_type("Watch"))).collect();
+            (0..1000).map(|_| rates.reserve_watcher(&client, call_type("Watch"))).collect();
         assert!(waiting.iter().all(Option::is_none));
     }
 
     #[test]
     fn a_watcher_does_not_wait_for_a_rule_that_is_gone() {
         let (rates, client) = rates(REAL, "watch=1/1", "1s");
-        let _first = rates.watcher(&client, call_type("Watch"));
-        let second = rates.watcher(&client, call_type("Watch")).expect("it waits");
+        let _first = rates.reserve_watcher(&client, call_type("Watch"));
+        let second = rates.reserve_watcher(&client, call_type("Watch")).expect("it waits");
         assert!(rates.still_apply(&client, call_type("Watch"), &second));
         let (others, _) = self::rates(REAL, "write=1/1", "1s");
         rates.rules.store(others.rules.load_full());
@@ -320,8 +331,8 @@ mod tests {
     async fn only_rules_about_all_calls_apply_to_plain_http_and_it_waits() {
         for (rules, passes) in [("read=1/1,client:Range=1/1", true), ("all=1/1", false)] {
             let (rates, client) = rates(REAL, rules, "0");
-            rates.http(&client).await.unwrap();
-            assert_eq!(rates.http(&client).await.is_ok(), passes, "{rules}");
+            rates.admit_http(&client).await.unwrap();
+            assert_eq!(rates.admit_http(&client).await.is_ok(), passes, "{rules}");
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Which rules apply to a call, and what they decide together.
+//! Selects the rate limits (*rules*) that apply to a call, and combines their decisions.
+//!
+//! A rule limits calls or bytes, for each client separately or for all clients together. An
+//! enforced rule delays or refuses calls. A trial rule only counts what it would have done.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,16 +15,18 @@ use super::admission::{Admission, Reservation, TooMany};
 use super::clients::Connection;
 use super::limiter::{Counts, Rate, Verdict};
 
-/// The call type selects the rules for a call. The type of an RPC is its index in [`RPCS`]. Two
-/// more types follow: transactions that only read, and plain HTTP requests.
+/// The call type of transactions that only read. A call type selects the rules for a call. The call
+/// type of an RPC is its index in [`RPCS`], and this type and the next follow those indexes.
 pub const READING_TXN: usize = RPCS.len();
-pub(super) const PLAIN: usize = READING_TXN + 1;
+/// The call type of plain HTTP requests.
+pub(super) const PLAIN_HTTP: usize = READING_TXN + 1;
 
 /// The effective rules.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     limits: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
+    /// The longest time for which a call may be delayed.
     wait: Duration,
     /// The index is the call type. Without any rule this is empty.
     groups: Vec<Groups>,
@@ -41,7 +46,8 @@ pub struct RuleUse {
     pub name: String,
     pub is_trial: bool,
     pub counts: Counts,
-    /// In thousandths of the rate, in the last seconds; by the client that used most.
+    /// The use in the last few seconds, in thousandths of the rate. For a per-client rule, it is
+    /// the use by the busiest client.
     pub used: u64,
 }
 
@@ -50,9 +56,9 @@ pub struct RuleUse {
 struct Group {
     /// Per-client rules come first, so that a call they refuse takes nothing from shared rules.
     rates: Arc<[Arc<Rate>]>,
-    /// The rules about bytes. `None` instead of an empty list saves cloning an `Arc` that all
-    /// workers share, which costs as much as checking a rule.
-    of_bytes: Option<Arc<[Arc<Rate>]>>,
+    /// The subset of `rates` that limits bytes. It is `None` instead of an empty list, because
+    /// cloning an `Arc` that all workers share costs as much as checking a rule.
+    byte_rates: Option<Arc<[Arc<Rate>]>>,
 }
 
 fn applies(rule: &RateRule, call_type: usize) -> bool {
@@ -69,18 +75,19 @@ fn applies(rule: &RateRule, call_type: usize) -> bool {
 impl Group {
     fn new(rates: &[Arc<Rate>], call_type: usize) -> Self {
         let applying = rates.iter().filter(|rate| applies(&rate.rule, call_type)).cloned();
-        let (mut rates, of_all): (Vec<_>, Vec<_>) = applying.partition(|rate| rate.rule.per_client);
-        rates.extend(of_all);
-        let is_of_bytes = |rate: &&Arc<Rate>| rate.is_about_bytes();
-        let of_bytes: Arc<[_]> = rates.iter().filter(is_of_bytes).cloned().collect();
-        let of_bytes = if of_bytes.is_empty() { None } else { Some(of_bytes) };
-        Self { rates: rates.into(), of_bytes }
+        let (mut rates, shared_rates): (Vec<_>, Vec<_>) =
+            applying.partition(|rate| rate.rule.per_client);
+        rates.extend(shared_rates);
+        let limits_bytes = |rate: &&Arc<Rate>| rate.is_about_bytes();
+        let byte_rates: Arc<[_]> = rates.iter().filter(limits_bytes).cloned().collect();
+        let byte_rates = if byte_rates.is_empty() { None } else { Some(byte_rates) };
+        Self { rates: rates.into(), byte_rates }
     }
 
     /// Charges the call to each rule, or to none of them. An accepted call gets the longest wait.
     fn take(
         &self,
-        number: usize,
+        slot_index: usize,
         now: Duration,
         may_wait: &mut impl FnMut(Duration) -> bool,
     ) -> Verdict {
@@ -88,7 +95,7 @@ impl Group {
         // A bit for each rule that delays the call. A list has at most 64 rules.
         let mut delaying = 0_u64;
         for (index, rate) in self.rates.iter().enumerate() {
-            match rate.take(number, now, may_wait) {
+            match rate.take(slot_index, now, may_wait) {
                 Verdict::Accepted { wait } => {
                     longest = longest.max(wait);
                     if !wait.is_zero() {
@@ -98,7 +105,7 @@ impl Group {
                 refused @ Verdict::Refused { .. } => {
                     for (earlier, rate) in self.rates.iter().take(index).enumerate() {
                         let was_delayed = delaying & (1 << earlier) != 0;
-                        rate.undo_take(number, was_delayed);
+                        rate.undo_take(slot_index, was_delayed);
                     }
                     return refused;
                 }
@@ -109,7 +116,7 @@ impl Group {
 }
 
 impl Rules {
-    /// A rule that is also in `before` keeps its state.
+    /// Builds the rules from the settings. A rule that is also in `before` keeps its state.
     pub(super) fn new(settings: &RateSettings, before: &Self) -> Self {
         let keep = |rules: &[RateRule], before: &[Arc<Rate>]| -> Vec<Arc<Rate>> {
             let rate = |rule: &RateRule| match before.iter().find(|rate| rate.rule == *rule) {
@@ -120,7 +127,7 @@ impl Rules {
         };
         let limits = keep(&settings.limits, &before.limits);
         let trial = keep(&settings.trial, &before.trial);
-        let call_types = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN + 1 };
+        let call_types = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN_HTTP + 1 };
         let groups = (0..call_types).map(|call_type| Groups {
             limits: Group::new(&limits, call_type),
             trial: Group::new(&trial, call_type),
@@ -139,7 +146,7 @@ impl Rules {
             .is_some_and(|groups| Arc::ptr_eq(&groups.limits.rates, &reservation.rates))
     }
 
-    /// All rules, those of the trial last.
+    /// Reports the counts and the use of each rule. The trial rules come last.
     pub(super) fn uses(&self) -> Vec<RuleUse> {
         let use_of = |rate: &Arc<Rate>| RuleUse {
             name: rate.name.clone(),
@@ -179,8 +186,8 @@ impl Rules {
             return Ok((Admission::default(), None));
         };
         let client = &connection.client;
-        let trial_verdict = trial.take(client.number, now, &mut may_wait);
-        let wait = match limits.take(client.number, now, &mut may_wait) {
+        let trial_verdict = trial.take(client.slot_index, now, &mut may_wait);
+        let wait = match limits.take(client.slot_index, now, &mut may_wait) {
             Verdict::Accepted { wait } => wait,
             Verdict::Refused { again_after } => {
                 client.refused.fetch_add(1, Ordering::Relaxed);
@@ -190,11 +197,11 @@ impl Rules {
 
         // If the trial rules refuse a call, they are not charged for its response: under enforced
         // rules the call would have no response.
-        let of_trial = match trial_verdict {
-            Verdict::Accepted { .. } => trial.of_bytes.clone(),
+        let trial_byte_rates = match trial_verdict {
+            Verdict::Accepted { .. } => trial.byte_rates.clone(),
             Verdict::Refused { .. } => None,
         };
-        let admission = Admission { enforced: limits.of_bytes.clone(), trial: of_trial };
+        let admission = Admission { enforced: limits.byte_rates.clone(), trial: trial_byte_rates };
         admission.charge_request(client, bytes);
         if wait.is_zero() {
             return Ok((admission, None));

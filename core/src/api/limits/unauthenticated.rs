@@ -5,8 +5,9 @@
 //! it has held at any time, because the libraries for HTTP and TLS do not shrink their buffers.
 //!
 //! A full budget evicts connections instead of refusing new ones: every user begins as an
-//! unauthenticated caller, and must still be able to log in. The victim is the largest connection
-//! of the client that holds most. Among small connections it is the oldest.
+//! unauthenticated caller, and must still be able to log in. Here a client is an address. The
+//! victim is the largest connection of the client that holds the most memory. Small connections
+//! count as equally large, and the oldest of them is evicted first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -22,20 +23,25 @@ use super::names::Address;
 
 /// The budget of all clients is 64 MiB, or a sixteenth of the memory limit if that is more.
 const BYTES_MIN: usize = 64 << 20;
-const MEMORY_SHARE: usize = 16;
+const MEMORY_LIMIT_DIVISOR: usize = 16;
+/// A client that holds more than this loses connections even if the budget is not full.
 const CLIENT_BYTES_MAX: usize = 32 << 20;
-/// Unauthenticated calls beyond this on one connection are refused, also if it has a user.
+/// The most bytes that the unauthenticated calls of one connection may hold. Further calls are
+/// refused, even if other calls on the connection have a user.
 const CALL_BYTES_MAX: usize = 16 << 20;
-/// The charge of an idle connection.
+/// The charge of an idle connection without TLS.
 const PLAIN_BYTES: usize = 32 << 10;
+/// The charge of an idle connection with TLS.
 const TLS_BYTES: usize = 48 << 10;
-/// A connection that has held at most this much more is small. A login stays below it.
+/// A connection is small if it has held at most this much beyond its idle charge. A login stays
+/// below this size.
 const SMALL_BYTES: usize = 32 << 10;
 const EVICTED: &str = "connections without a user exceed their budget, so this one was closed";
 
 pub struct UnauthenticatedBudget {
     /// Whether auth is on.
     is_enforced: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Counts the connections, to number them in the order of their arrival.
     connected: AtomicU64,
     ledger: Mutex<Ledger>,
 }
@@ -47,14 +53,14 @@ impl fmt::Debug for UnauthenticatedBudget {
 }
 
 impl UnauthenticatedBudget {
-    /// `memory_limit` is that of the process in bytes, or 0. `memory` is an empty share of the kind
-    /// `Unauthenticated`.
+    /// `memory_limit` is the memory limit of the process in bytes, or 0 if it has none. `memory`
+    /// must be an empty share of the kind `Unauthenticated`.
     pub fn new(
         memory_limit: usize,
         memory: Share,
         is_enforced: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let bytes_max = BYTES_MIN.max(memory_limit / MEMORY_SHARE);
+        let bytes_max = BYTES_MIN.max(memory_limit / MEMORY_LIMIT_DIVISOR);
         let ledger = Ledger {
             bytes_max,
             connections_max: usize::MAX,
@@ -68,7 +74,8 @@ impl UnauthenticatedBudget {
         Arc::new(Self { is_enforced, connected: AtomicU64::new(0), ledger })
     }
 
-    /// Reserves a quarter of the connections that the member accepts for users.
+    /// Limits unauthenticated connections to three quarters of `accepted_max`, the number of
+    /// connections that the member accepts. The rest is reserved for users.
     pub fn limit_connections(&self, accepted_max: usize) {
         self.ledger.lock().connections_max = accepted_max / 4 * 3;
     }
@@ -116,7 +123,8 @@ impl ConnectionMemory {
         !self.has_user.load(Ordering::Relaxed) && (self.budget.is_enforced)()
     }
 
-    /// A valid user has called. The connection leaves this budget for good.
+    /// Records that a valid user has called, which removes the connection from this budget
+    /// permanently.
     pub fn note_user(&self) {
         if !self.has_user.load(Ordering::Relaxed) {
             let mut ledger = self.budget.ledger.lock();
@@ -125,7 +133,7 @@ impl ConnectionMemory {
         }
     }
 
-    /// The HTTP library may hold this many bytes for the connection.
+    /// Records that the HTTP library may hold this many bytes for the connection.
     pub fn note_buffers(&self, bytes: usize) {
         if bytes > self.buffers.load(Ordering::Relaxed) && self.is_limited() {
             self.buffers.store(bytes, Ordering::Relaxed);
@@ -133,7 +141,7 @@ impl ConnectionMemory {
         }
     }
 
-    /// A charge without any bytes.
+    /// Creates an empty charge for a call on this connection.
     pub fn charge(self: &Arc<Self>) -> Charge {
         Charge { connection: Arc::clone(self), bytes: AtomicUsize::new(0) }
     }
@@ -147,9 +155,9 @@ impl ConnectionMemory {
         self.eviction.begin(reason);
     }
 
-    /// Returns the reason when the connection has to be closed.
+    /// Waits until the connection has to be closed, and returns the reason.
     pub async fn evicted(&self) -> &'static str {
-        self.eviction.begun().await
+        self.eviction.wait().await
     }
 
     fn raise_peak(&self) {
@@ -193,7 +201,8 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Returns `false` if the call has to be refused.
+    /// Adds bytes if they fit into [`CALL_BYTES_MAX`]. Returns `false` if the call has to be
+    /// refused, because they do not fit or the connection has been evicted.
     pub fn grow(&self, bytes: usize) -> bool {
         let fits = self.connection.calls.load(Ordering::Relaxed) + bytes <= CALL_BYTES_MAX;
         if fits {
@@ -254,7 +263,8 @@ impl Ledger {
         self.charge();
     }
 
-    /// The listener has already charged the connections themselves to the member's budget.
+    /// Charges the ledger's total to the member's budget, less the connections themselves, which
+    /// the listener has already charged.
     fn charge(&mut self) {
         let has_tls = false;
         let already_charged = self.connections * connection_bytes(has_tls);
@@ -274,8 +284,8 @@ impl Ledger {
         Some(entry)
     }
 
-    /// Removes the next connection to evict after the client at `grown` has grown. `None`: all
-    /// limits hold.
+    /// Removes and returns the next connection to evict after the client at `grown` has grown.
+    /// Returns `None` if all limits hold.
     fn take_victim(&mut self, grown: Address) -> Option<Entry> {
         let address = if self.clients.get(&grown).is_some_and(|it| it.bytes > CLIENT_BYTES_MAX) {
             grown
@@ -291,7 +301,9 @@ impl Ledger {
 }
 
 impl ClientAccount {
-    /// Clients with one small connection rank by its age, so a login is not the first to go.
+    /// The client with the highest rank loses a connection first. The bytes are rounded up so that
+    /// all clients with one small connection tie, and the oldest connection decides. A login in
+    /// progress is therefore not the first to be evicted.
     fn rank(&self) -> (usize, Option<Rank>) {
         let highest = self.connections.last_key_value().map(|(rank, _)| *rank);
         (self.bytes.max(TLS_BYTES + SMALL_BYTES), highest)

@@ -1,6 +1,9 @@
-//! Decides whether a caller is the member whose id it has, by the rules of
-//! `domain/src/cluster/links/`. It is if this member's own link reaches the same process. The URLs
-//! that callers name are recorded here, too.
+//! Verifies that a caller on the peer port is the member that it claims to be.
+//!
+//! This member keeps its own connection (a *link*) to each other member, and each process has a
+//! random *boot id*. A caller is accepted if the link to the claimed member reaches a process with
+//! the caller's boot id. `domain/src/cluster/links/` contains the rules. This file also records the
+//! URLs that callers name.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,14 +23,14 @@ use crate::api::worker::context::Context;
 /// How often a handshake checks whether the link has reached its caller.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Waits up to 3 s for the link to the caller, which has connected from `source`. Keep the result
-/// until the call ends.
+/// Verifies a caller that has connected from `source`, and waits up to 3 seconds for the link to
+/// reach it. Keep the result until the call ends.
 pub(super) async fn verify<'c>(
     context: &'c Context,
     hello: &Hello,
     source: IpAddr,
 ) -> Result<OpenCall<'c>, Status> {
-    check_single(context, hello).await?;
+    check_not_duplicate(context, hello).await?;
     let call = record_claim(context, hello).ok_or_else(|| {
         Status::permission_denied(format!(
             "{:x} is no other member of this cluster, as far as this one knows",
@@ -51,7 +54,7 @@ pub(super) async fn verify<'c>(
             sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(RESPONSE_TIMEOUT, reached).await.map_err(|_late| unreached(context, hello))?;
+    timeout(RESPONSE_TIMEOUT, reached).await.map_err(|_late| unreached_error(context, hello))?;
     Ok(call)
 }
 
@@ -60,8 +63,10 @@ pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
     hello.boot == 0 || hello.boot == peer.boot()
 }
 
-/// An unknown caller is recorded only while this member has no leader: it may then be the leader,
-/// without which this member cannot apply its addition.
+/// Records the caller's boot id and URLs, or returns `None` if the caller cannot be a member.
+///
+/// An unknown caller is recorded only while this member has no leader. The caller may then be a
+/// leader that was added recently, and this member can learn of that addition only from it.
 fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>> {
     let is_of_member = context.replica.status.members().iter().any(|it| it.id == hello.from);
     let may_be_new = context.peers.get(hello.from).is_some()
@@ -71,8 +76,8 @@ fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>>
     if is_plausible { context.peers.claim(hello.from, claim, is_of_member) } else { None }
 }
 
-/// The caller logs this error.
-fn unreached(context: &Context, hello: &Hello) -> Status {
+/// Builds the error for a caller that the link has not reached. The caller logs it.
+fn unreached_error(context: &Context, hello: &Hello) -> Status {
     let peer = context.peers.get(hello.from);
     let urls = peer.as_ref().map(|it| it.urls.clone()).unwrap_or_default();
     if shares_place(&urls, &hello.peer_urls) {
@@ -88,17 +93,20 @@ fn unreached(context: &Context, hello: &Hello) -> Status {
     ))
 }
 
-/// Refuses a second process with the id of a member, such as one on a copy of its data directory.
+/// Refuses a second process with the id of a member, such as one that runs on a copy of the
+/// member's data directory.
 ///
-/// The member is the process that this member's link reaches: only that one gets entries and
-/// requests for votes. If it answers after the caller's handshake, the caller is not its restart.
-async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
-    let is_other = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
-    let linked = context.peers.get(hello.from).filter(|it| it.is_linked() && is_other(it.boot()));
+/// The real member is the process that this member's link reaches, because only that process gets
+/// entries and vote requests. If it still answers after the caller's handshake, the caller cannot
+/// be a restart of it.
+async fn check_not_duplicate(context: &Context, hello: &Hello) -> Result<(), Status> {
+    let is_other_process = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
+    let linked =
+        context.peers.get(hello.from).filter(|it| it.is_linked() && is_other_process(it.boot()));
     let Some(peer) = linked else { return Ok(()) };
     let Some(mut client) = context.peers.client(hello.from) else { return Ok(()) };
     match call_with_timeout(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
-        Ok(response) if response.member_id == hello.from && is_other(response.boot) => {
+        Ok(response) if response.member_id == hello.from && is_other_process(response.boot) => {
             let first = peer.urls.join(",");
             let second = hello.peer_urls.join(",");
             tracing::error!(
@@ -114,9 +122,9 @@ async fn check_single(context: &Context, hello: &Hello) -> Result<(), Status> {
     }
 }
 
-/// The URLs that the latest call to the peer port has named. They tell a member without a
-/// configured peer URL whether it is where its cluster expects it (`server/cluster/relocation.rs`).
-/// Callers repeat their calls, so only the latest one is kept.
+/// The URLs that the latest call to the peer port has named. A member without a configured peer URL
+/// uses them to check that it runs at the address that its cluster expects
+/// (`server/cluster/relocation.rs`). Callers repeat their calls, so only the latest call is kept.
 #[derive(Debug, Clone, Default)]
 pub struct Calls(watch::Sender<Call>);
 

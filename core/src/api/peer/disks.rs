@@ -1,6 +1,9 @@
 //! Asks the other voters about their disks while the cluster makes no progress, and acts on the
-//! responses by the rules of `domain/src/cluster/disks.rs`. Nothing here waits for the disk or for
-//! the consensus thread.
+//! responses by the rules of `domain/src/cluster/disks.rs`.
+//!
+//! While disks hang, no election can complete. The last leader may still renew leases if a majority
+//! confirms that it knows no later term, so that the leases of live clients do not expire. Nothing
+//! here waits for the disk or for the consensus thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +21,8 @@ use crate::clock;
 use crate::replica::Role;
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A disk counts as waiting after an election timeout, but at most after this time.
+/// A member reports that it waits for its disk when a disk operation has taken an election timeout,
+/// or this time if that is shorter.
 const WAIT_MAX_MS: i64 = 1000;
 
 fn election_timeout_ms(context: &Context) -> i64 {
@@ -36,12 +40,14 @@ pub(super) fn own_report(context: &Context) -> Report {
     }
 }
 
-/// Never returns.
+/// Evaluates the voters' reports ten times a second, and refreshes them if there is a sign of
+/// trouble. Never returns.
 pub async fn watch(context: Arc<Context>) {
     let status = &context.replica.status;
     let leases = &context.replica.leases;
     let own_id = context.identity.member_id;
-    // An empty task stands for a round of questions that has finished.
+    // The task that asks the voters. At most one runs at a time, and the first value is a
+    // placeholder that finishes at once.
     let mut round = tokio::spawn(async {});
     loop {
         sleep(INTERVAL).await;
@@ -62,12 +68,15 @@ pub async fn watch(context: Arc<Context>) {
         if Voters(&reports).are_stalled() {
             context.readiness.note_stalled_disks();
         }
+        // Record when lease renewals were last known to be served, here or by the leader.
         if is_renewing_leader(&context, own_report(&context)) || renews_at_source(&context) {
             context.readiness.note_renewer(Duration::ZERO);
         } else if let Some(leader) = renewing_leader(&context) {
             context.readiness.note_renewer(leader.disk_report_age());
         }
-        // The consensus thread allows renewals for a third of an election timeout.
+        // Each confirmation by the consensus thread allows renewals for a third of an election
+        // timeout. The voters are asked once the disk has blocked for a fifth, before that time
+        // runs out.
         let needs_fresh_reports = leader == 0
             || (leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms()))
             || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
@@ -78,8 +87,8 @@ pub async fn watch(context: Arc<Context>) {
     }
 }
 
-/// Refreshes the reports, and lets the last leader renew leases if a majority confirms its term.
-/// Does not wait for the remaining voters then: one of them may be gone.
+/// Refreshes the reports, and lets the last leader renew leases if a majority confirms its term. It
+/// returns as soon as it has that majority, because another voter may never respond.
 async fn ask_voters(context: Arc<Context>) {
     let leases = &context.replica.leases;
     let led_term = leases.led_term();
@@ -101,6 +110,7 @@ async fn ask_voters(context: Arc<Context>) {
     }
 }
 
+/// Fetches and records the report of one voter. Returns `None` if the voter does not respond.
 async fn ask(context: &Context, id: u64) -> Option<Report> {
     if id == context.identity.member_id {
         return Some(own_report(context));

@@ -485,7 +485,8 @@ impl Peers for PeerService {
         }
         let found =
             leases::answer(worker, request.into_inner()).await.map_err(peer_errors::encode)?;
-        let (granted, left) = found.unwrap_or_default();
+        // A granted time of 0 means that the lease does not exist.
+        let (granted, left) = found.map_or((0, 0), |time| (time.granted, time.remaining));
         Ok(Response::new(pb::LeaseResponse { granted, left }))
     }
 }

@@ -22,7 +22,7 @@ use super::renewals::Renewals;
 use crate::api::error::RequestError;
 use crate::api::forward::{self, Kind, SourceConnection, Written};
 use crate::api::grpc::request_body::Messages;
-use crate::api::leader::leases;
+use crate::api::leader::leases::{self, Question};
 use crate::api::limits::{Held, Turn};
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
@@ -146,12 +146,6 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     Ok(EncodedResponse::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Question {
-    Renew,
-    TimeToLive,
-}
-
 /// Asks about a lease, wherever the leases are kept now. Returns `None` if it does not exist.
 async fn ask(
     worker: &Worker,
@@ -175,9 +169,11 @@ async fn ask(
             let found = worker.context.replica.leases.granted_ttl(id).map(LeaseTime::full);
             return if renew { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
         }
-        match leases::ask(worker, caller, id, renew).await {
+        match leases::ask(worker, caller, id, question).await {
             Err(RequestError::Rejected(Rejection::Standby)) => Box::pin(worker.linearize()).await?,
-            found => return Ok(found?.map(|(granted, left)| LeaseTime { granted, left })),
+            found => {
+                return Ok(found?.map(|it| LeaseTime { granted: it.granted, left: it.remaining }));
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! New watchers of one stream that a rate limit delays. The queue is bounded in bytes.
+//! Queues the requests of one watch stream to create watchers while a rate limit delays them. The
+//! queue is bounded in bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +8,20 @@ use metastore_messages::etcdserverpb as pb;
 
 use crate::api::limits::Share;
 
-/// With this many bytes the stream is not read any further, so all its requests wait. More than
-/// 50,000 usual watchers fit in.
+/// When the queue holds this many bytes, the stream is not read any further, so all its requests
+/// wait. The limit allows more than 50,000 watchers with keys of a typical length.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The requests for the watchers, in their order.
+/// The delayed requests, in the order of their arrival.
 #[derive(Debug)]
 pub(super) struct DelayedCreates {
-    /// By the number of their arrival.
+    /// The key is the arrival number of the request.
     creates: BTreeMap<u64, pb::WatchCreateRequest>,
-    /// The id and the number of each request whose id the client has chosen.
+    /// An index of the requests whose watch id the client has chosen: (watch id, arrival number).
     chosen: BTreeSet<(i64, u64)>,
+    /// The arrival number of the newest request.
     arrivals: u64,
+    /// Charges the queued requests to the member's memory budget.
     memory: Share,
 }
 
@@ -31,16 +34,17 @@ impl DelayedCreates {
         self.creates.is_empty()
     }
 
+    /// Whether the stream may be read further. An empty queue always accepts a request.
     pub(crate) fn has_space(&self) -> bool {
         self.is_empty() || (self.memory.bytes() < BYTES_MAX && self.memory.is_ample())
     }
 
-    /// Copies the keys: a reference would keep everything in memory that has arrived with the
-    /// request.
+    /// Appends a request. Its keys are copied, because they are slices of a receive buffer and
+    /// would keep that whole buffer in memory.
     pub(crate) fn push(&mut self, mut create: pb::WatchCreateRequest) {
         create.key = detached(&create.key);
         create.range_end = detached(&create.range_end);
-        self.memory.resize(self.memory.bytes() + bytes(&create));
+        self.memory.resize(self.memory.bytes() + estimated_bytes(&create));
         self.arrivals += 1;
         if create.watch_id != 0 {
             self.chosen.insert((create.watch_id, self.arrivals));
@@ -54,20 +58,20 @@ impl DelayedCreates {
 
     /// Removes and returns the waiting request with this client-chosen id. The id 0 never matches.
     pub(crate) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
-        let (_, number) = *self.chosen.range((watch_id, 0)..=(watch_id, u64::MAX)).next()?;
-        self.remove(number)
+        let (_, arrival) = *self.chosen.range((watch_id, 0)..=(watch_id, u64::MAX)).next()?;
+        self.remove(arrival)
     }
 
-    fn remove(&mut self, number: u64) -> Option<pb::WatchCreateRequest> {
-        let create = self.creates.remove(&number)?;
-        self.chosen.remove(&(create.watch_id, number));
-        self.memory.resize(self.memory.bytes() - bytes(&create));
+    fn remove(&mut self, arrival: u64) -> Option<pb::WatchCreateRequest> {
+        let create = self.creates.remove(&arrival)?;
+        self.chosen.remove(&(create.watch_id, arrival));
+        self.memory.resize(self.memory.bytes() - estimated_bytes(&create));
         Some(create)
     }
 }
 
-/// About the memory that a request takes.
-fn bytes(create: &pb::WatchCreateRequest) -> usize {
+/// Estimates the memory that a request takes.
+fn estimated_bytes(create: &pb::WatchCreateRequest) -> usize {
     let pb::WatchCreateRequest { key, range_end, filters, .. } = create;
     size_of_val(create) + key.len() + range_end.len() + size_of_val(filters.as_slice())
 }

@@ -1,4 +1,9 @@
-//! One watch stream: reads its requests, and knows its watchers by the client's ids.
+//! Serves one watch stream: reads its requests, creates and cancels its watchers, and maps the
+//! client's watch ids to them. Responses go to the stream's outbox, a queue that the response body
+//! drains.
+//!
+//! The revisions in the response headers of a stream never decrease. A revision is *visible* once
+//! reads on this member can return it, which may be before its events have reached the outbox.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,13 +41,13 @@ use crate::api::worker::watchers::outbox::{Drain, Outbox};
 use crate::api::worker::watchers::owner::Holder;
 use crate::api::worker::watchers::watching::Request;
 
-/// The memory of a watcher besides its keys.
+/// The memory that is charged for a watcher, in addition to its keys.
 const WATCHER_BYTES: usize = 1 << 10;
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// Serves a stream until the client cancels it. The watchers stay when the client has closed its
-/// half of the stream.
+/// Serves a stream until the client cancels it. If the client closes only its sending half, the
+/// watchers continue.
 pub async fn watch(
     call: Call,
     requests: Messages<pb::WatchRequest>,
@@ -81,8 +86,9 @@ pub async fn watch(
 #[derive(Debug, Default)]
 struct Ids {
     known: BTreeMap<i64, WatcherId>,
+    /// The next id to try for a watcher whose client has not chosen one.
     next: i64,
-    /// With more ids than this, those of ended watchers are removed.
+    /// When `known` has more ids than this, the ids of ended watchers are removed.
     tidy_at: usize,
 }
 
@@ -91,20 +97,21 @@ struct StreamReader {
     call: Call,
     /// Keeps the token of the stream from expiring.
     token: Option<Arc<()>>,
-    /// Made for the first watcher, when the caller is known.
+    /// Describes the client to the watchers. It is created with the first watcher, when the caller
+    /// is known.
     holder: Option<Arc<Holder>>,
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
     /// New watchers that a rate limit delays. The stream is read meanwhile: no limit applies to its
     /// other requests.
     delayed: DelayedCreates,
-    /// The reservation of the first watcher in `delayed`. Each of the others makes one when it is
-    /// the first. So the streams alternate, and thousands of watchers of one stream do not delay a
-    /// new watcher of another stream.
+    /// The time at which the rate limits admit the first watcher in `delayed`. A watcher makes its
+    /// reservation only when it reaches the front of the queue. Streams therefore alternate, and
+    /// thousands of watchers of one stream do not delay a new watcher of another stream.
     reservation: Option<Reservation>,
     /// The client wants an error when this member has had no leader for three election timeouts.
     needs_leader: bool,
-    /// The visible revision when the newest request to create or cancel a watcher had arrived.
+    /// The visible revision at the time when the newest create or cancel request arrived.
     visible_at_arrival: i64,
     /// A progress request that waits for the read index. The task returns whether it got one.
     progress_request: Option<JoinHandle<bool>>,
@@ -115,7 +122,7 @@ struct StreamReader {
 /// How often a delayed watcher checks whether the rate limits have changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Requests that have already arrived are taken together, up to about this many bytes.
+/// Requests that have already arrived are handled as one group, up to about this many bytes.
 const GROUP_BYTES: usize = 16 << 10;
 /// A creation or a cancellation waits at most this long for the events of visible writes to reach
 /// its stream.
@@ -125,7 +132,7 @@ const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
 type Arrival = Option<Result<pb::WatchRequest, Status>>;
 
 /// Returns `first`, and the requests that can be read without waiting.
-fn group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<Arrival> {
+fn read_group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<Arrival> {
     let mut group = vec![first];
     let mut bytes = 0;
     while let Some(Some(Ok(request))) = group.last() {
@@ -144,14 +151,15 @@ fn is_create_or_cancel(arrival: &Arrival) -> bool {
     matches!(request, RequestUnion::CreateRequest(_) | RequestUnion::CancelRequest(_))
 }
 
-/// The usual client for Node.js, microsoft/etcd3, does not resume after its last event.
+/// Whether the client resumes a broken watch after the revision of the last header, instead of
+/// after its last event. The usual client for Node.js, microsoft/etcd3, does that.
 fn resumes_after_header(call: &Call) -> bool {
     let agent = call.metadata.headers.get(http::header::USER_AGENT);
     agent.and_then(|agent| agent.to_str().ok()).is_some_and(|agent| agent.contains("grpc-node"))
 }
 
 /// Sleeps until `time`, but at most for [`POLL_INTERVAL`]. Returns at once if `time` is `None`.
-async fn until(time: Option<Instant>) {
+async fn sleep_until_due(time: Option<Instant>) {
     if let Some(time) = time {
         sleep_until(time.min(Instant::now() + POLL_INTERVAL)).await;
     }
@@ -168,16 +176,18 @@ impl StreamReader {
             let due_at = self.reservation.as_ref().map(|it| it.at);
             tokio::select! {
                 biased;
-                () = until(due_at), if !self.delayed.is_empty() => self.create_first(),
+                () = sleep_until_due(due_at), if !self.delayed.is_empty() => self.create_first(),
                 error = &mut dismissal => {
                     self.outbox.end(Some(error));
                     return;
                 }
-                is_linear = async { self.progress_request.as_mut()?.await.ok() },
+                // The guard ensures that the task exists. The result is `None` if the task has
+                // failed.
+                has_read_index = async { self.progress_request.as_mut()?.await.ok() },
                     if self.progress_request.is_some() =>
                 {
                     self.progress_request = None;
-                    if is_linear == Some(true) {
+                    if has_read_index == Some(true) {
                         self.worker.watching.request_progress(&self.outbox);
                     }
                     if std::mem::take(&mut self.has_next_progress_request) {
@@ -185,13 +195,13 @@ impl StreamReader {
                     }
                 }
                 first = requests.next(), if is_open && self.delayed.has_space() => {
-                    let group = group(first, &mut requests);
+                    let group = read_group(first, &mut requests);
                     if group.iter().any(is_create_or_cancel) {
                         self.wait_for_visible_events().await;
                     }
                     for request in group {
                         match request {
-                            Some(Ok(request)) => self.take(request).await,
+                            Some(Ok(request)) => self.handle(request).await,
                             None => is_open = false,
                             Some(Err(status)) => return self.outbox.end(Some(status)),
                         }
@@ -201,9 +211,11 @@ impl StreamReader {
         }
     }
 
-    /// The header of a creation or a cancellation must not be older than a write that the client
-    /// has seen. The other watchers of the stream must get their events up to that revision first,
-    /// because later headers cannot be lower.
+    /// Waits until the events up to the visible revision have reached this stream.
+    ///
+    /// The header of a response to a create or cancel request must not be older than a write that
+    /// the client has seen. The other watchers of the stream must get their events up to that
+    /// revision first, because later headers cannot be lower.
     async fn wait_for_visible_events(&mut self) {
         let worker = &self.worker;
         let visible = worker.context.replica.status.visible_revision();
@@ -218,10 +230,11 @@ impl StreamReader {
         }
     }
 
-    async fn take(&mut self, request: pb::WatchRequest) {
+    async fn handle(&mut self, request: pb::WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                // Waits for a token or a permission that is not applied here yet. `create` decides.
+                // This check only waits until a recent token or permission is applied on this
+                // member. Its verdict is ignored, because `create` checks the rights again.
                 let range = convert::watch_range(&create);
                 match self.call.check_twice(&Need::Range(Access::Read, &range)).await {
                     Ok(_checked) => self.create_or_delay(create),
@@ -265,7 +278,8 @@ impl StreamReader {
         self.delayed.push(create);
     }
 
-    /// Creates the first watcher in the queue if its reservation is due.
+    /// Creates the first delayed watcher if its reservation is due. If the rate limits have
+    /// changed, the reservation is replaced first.
     fn create_first(&mut self) {
         let CallRecord { connection, rpc, .. } = &*self.call.record;
         let rates = &self.worker.context.admission.rates;
@@ -287,13 +301,14 @@ impl StreamReader {
         self.reservation = if self.delayed.is_empty() { None } else { self.reserve() };
     }
 
+    /// Charges a new watcher to the rate limits. Returns `None` if the watcher may start now.
     fn reserve(&self) -> Option<Reservation> {
         let CallRecord { connection, rpc, .. } = &*self.call.record;
-        self.worker.context.admission.rates.watcher(connection, rpc.call_type)
+        self.worker.context.admission.rates.reserve_watcher(connection, rpc.call_type)
     }
 
-    /// The caller and the holder of a new watcher. `None`: the client was told that it has no
-    /// right.
+    /// Checks the right to read `range`, and returns the caller and the holder for a new watcher.
+    /// Returns `None` after it has sent a refusal to the client or ended the stream.
     fn authorize(&mut self, range: &KeyRange, revision: i64) -> Option<(Caller, Arc<Holder>)> {
         let call = &self.call;
         call.check_expiry();
@@ -334,7 +349,8 @@ impl StreamReader {
         let mut ids = self.ids.lock();
         let mut memory = self.call.memory(Held::Streams);
         let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
-        // A stream that was admitted would be useless without a watcher.
+        // The first watcher may exceed the cap on streams unless its keys are long, because an
+        // admitted stream would be useless without a watcher.
         let is_first = ids.known.is_empty() && bytes <= 2 * WATCHER_BYTES;
         let fits = memory.grow(bytes) || (is_first && memory.grow_essential(bytes));
         if !fits {
@@ -353,11 +369,14 @@ impl StreamReader {
         let traces = &self.worker.context.telemetry.traces;
         traces.watcher_created(&self.call.record, request.start_revision);
 
-        let filters = |kind: FilterType| request.filters.contains(&(kind as i32));
+        let has_filter = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
         self.call.remote().has_watch.store(true, Ordering::Relaxed);
-        // The header of this creation can be ahead of the new watcher, or of an earlier one.
-        if (start <= revision || !ids.known.is_empty()) && resumes_after_header(&self.call) {
+        // The header of the response above can be ahead of the events of the new watcher, or of an
+        // earlier watcher. A client that resumes after that header would miss events if its stream
+        // were reset, so its connection is marked.
+        let may_header_be_ahead = start <= revision || !ids.known.is_empty();
+        if may_header_be_ahead && resumes_after_header(&self.call) {
             self.call.remote().has_fragile_watch.store(true, Ordering::Relaxed);
         }
         let started = self.worker.watching.start(
@@ -365,8 +384,8 @@ impl StreamReader {
             Request {
                 spec: Spec {
                     range,
-                    skip_puts: filters(FilterType::Noput),
-                    skip_deletes: filters(FilterType::Nodelete),
+                    skip_puts: has_filter(FilterType::Noput),
+                    skip_deletes: has_filter(FilterType::Nodelete),
                     prev_kv: request.prev_kv,
                 },
                 caller,
@@ -386,6 +405,7 @@ impl StreamReader {
         header::at(&self.worker.context, self.outbox.header_revision(revision))
     }
 
+    /// Tells the client that its watcher was not created.
     fn refuse(&self, revision: i64, reason: &str) {
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
             header: Some(self.header(revision)),
@@ -397,10 +417,12 @@ impl StreamReader {
         }));
     }
 
-    /// As in etcd, an unknown id gets no response.
+    /// Cancels a watcher and confirms that to the client. As in etcd, an unknown id gets no
+    /// response.
     fn cancel(&mut self, watch_id: i64) {
-        // A client that has chosen the id may cancel a watcher that still waits. The next in the
-        // queue gets its reservation.
+        // A client that has chosen the id may cancel a watcher that is still delayed. The watcher
+        // is then created first, so that the client gets both responses. The next watcher in the
+        // queue inherits the reservation.
         if let Some(create) = self.delayed.take(watch_id) {
             self.create(create);
             if self.delayed.is_empty() {
@@ -421,7 +443,7 @@ impl StreamReader {
     }
 }
 
-/// Streams with fewer ids keep those of watchers that the server has ended.
+/// The ids of ended watchers are removed only if a stream has more ids than this.
 const TIDY_MIN: usize = 256;
 
 impl Ids {
@@ -434,7 +456,8 @@ impl Ids {
         }
     }
 
-    /// The id that the client has chosen, or `None` if it is taken. For 0 it is the next free id.
+    /// Returns the id for a new watcher: `chosen`, or the next free id if `chosen` is 0. Returns
+    /// `None` if the chosen id is in use.
     fn assign(&mut self, chosen: i64, worker: &Worker) -> Option<i64> {
         if chosen != 0 {
             let taken = self.known.get(&chosen).is_some_and(|it| !worker.watching.is_gone(*it));

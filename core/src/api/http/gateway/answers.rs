@@ -1,8 +1,9 @@
-//! The responses of a call, as pieces of JSON.
+//! Converts the gRPC responses of a call to pieces of JSON.
 //!
-//! A long message goes out in pieces, so that a slow client holds little memory. But some clients
-//! parse each chunk of an HTTP/1.1 stream by itself. There a message is joined into one piece.
-//! A piece is charged to the memory budget until it is sent.
+//! A long message is sent in several pieces, so that a slow client holds little memory. However,
+//! some clients parse each chunk of an HTTP/1.1 stream by itself, so on such a stream each message
+//! is *joined* into one piece if memory allows. A piece is charged to the memory budget until it is
+//! sent.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -21,23 +22,25 @@ use crate::api::wire::response::UNCOUNTED_BYTES;
 
 /// A piece of a long message goes out when it has this many bytes.
 const PIECE_BYTES: usize = 64 << 10;
+/// Replaces [`PIECE_BYTES`] while memory is not ample.
 const SCARCE_PIECE_BYTES: usize = 12 << 10;
-/// Other tasks run after this much JSON. Otherwise a thousand clients that read fast would delay
-/// each small call of their thread by seconds.
+/// The task yields after it has produced this much JSON. Otherwise a thousand clients that read
+/// fast would delay each small call on their thread by seconds.
 const TURN_BYTES: usize = 32 << 10;
 /// A message with more JSON than this is not joined.
 const JOINED_MAX: usize = 16 << 20;
 /// JSON takes up to five times the bytes of protobuf, for the events of deleted short keys.
 const GROWTH_MAX: usize = 5;
-/// A message waits this long for memory to be joined in. Then it goes out in pieces.
+/// A message waits this long for the memory to be joined. After that, it is sent in pieces.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
 
-/// Returns the error that ends a stream between two messages.
+/// A future that completes with an error when a stream has to end. It is polled only between two
+/// messages.
 pub(super) type Interruption = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 pub(super) struct Piece {
     pub json: Bytes,
-    /// It ends its message. In a stream it then ends with a newline.
+    /// This is the last piece of its message. In a stream, it then ends with a newline.
     pub is_last: bool,
 }
 
@@ -46,16 +49,16 @@ pub(super) struct Answers {
     /// A message has gone out in part, so no error can be written as JSON.
     pub is_inside_message: bool,
     body: CountedBody,
-    /// The part of the last frame that `responses` has not got yet.
+    /// The part of the last frame that has not been passed to `responses` yet.
     frame: Bytes,
     responses: JsonResponses,
     interruption: Option<Interruption>,
-    /// An empty share of the client.
+    /// An empty share of the memory budget, from which the charges for this client are derived.
     memory: Option<Share>,
     /// Each message should be one piece.
     joins: bool,
     /// The bytes of JSON since the task last yielded.
-    in_turn: usize,
+    bytes_since_yield: usize,
 }
 
 impl Answers {
@@ -77,14 +80,15 @@ impl Answers {
             interruption,
             memory,
             joins,
-            in_turn: 0,
+            bytes_since_yield: 0,
         }
     }
 
-    /// `None`: the call has ended well. Must not be called again after that, or after an error.
+    /// Returns the next piece, or `None` if the call has ended successfully. Must not be called
+    /// again after `None` or after an error.
     pub(super) async fn next(&mut self) -> Result<Option<Piece>, Status> {
-        if self.in_turn >= TURN_BYTES {
-            self.in_turn = 0;
+        if self.bytes_since_yield >= TURN_BYTES {
+            self.bytes_since_yield = 0;
             yield_now().await;
         }
         let mut json = Vec::new();
@@ -120,18 +124,20 @@ impl Answers {
         if is_last && self.is_stream {
             json.extend_from_slice(b"}\n");
         } else if is_last {
-            // The status follows the message at once. With it the call is counted.
+            // The status of a unary call follows its message at once. Read it now, because that
+            // counts the call as handled.
             let is_inside_message = false;
             self.read(is_inside_message).await?;
         }
         self.is_inside_message = !is_last;
-        self.in_turn += json.len();
-        Ok(Some(Piece { json: self.charged(json, joined), is_last }))
+        self.bytes_since_yield += json.len();
+        Ok(Some(Piece { json: self.charge_piece(json, joined), is_last }))
     }
 
-    /// The frames of `json` have freed their memory, and `json` takes their place. It does not wait
-    /// for that: the client's next responses do.
-    fn charged(&self, mut json: Vec<u8>, joined: Option<Share>) -> Bytes {
+    /// Charges `json` to the budget until it is sent. The frames from which it was made have freed
+    /// their memory, so the charge does not wait even if it exceeds the limit. The client's next
+    /// responses wait instead.
+    fn charge_piece(&self, mut json: Vec<u8>, joined: Option<Share>) -> Bytes {
         let mut memory = match (joined, &self.memory) {
             (Some(joined), _) => joined,
             (None, Some(client)) if json.len() > UNCOUNTED_BYTES => self.share_for_piece(client),
@@ -142,9 +148,12 @@ impl Answers {
         memory.attach(json)
     }
 
+    /// Returns the share to which a piece is charged.
     fn share_for_piece(&self, client: &Share) -> Share {
-        // Until the last piece, the call's remaining frames make other responses wait. That piece
-        // also counts for the reserve, which would otherwise admit one response after another.
+        // Before the last piece, the call's remaining frames are still charged as responses, and
+        // make other responses wait. The last piece has no such frames behind it, so it is charged
+        // as a small response itself. Otherwise the reserve for small messages would admit one
+        // response after another.
         let has_ended = !self.is_stream && !self.is_inside_message;
         if has_ended { client.of_kind(Held::Responses).for_message(0) } else { client.another() }
     }
@@ -157,14 +166,15 @@ impl Answers {
         }
     }
 
-    /// Passes on as much of the frame as makes one piece.
+    /// Passes the next part of the frame to `responses`, at most enough for one piece.
     fn convert(&mut self) {
         let len =
             if self.frame.len() > SCARCE_PIECE_BYTES { self.piece_bytes() } else { usize::MAX };
         self.responses.push(&self.frame.split_to(len.min(self.frame.len())));
     }
 
-    /// Takes the next frame of the call. Returns `false` at its end.
+    /// Passes more bytes to `responses`, from the current frame or the next one. Returns `false` at
+    /// the end of the call.
     async fn read(&mut self, is_inside_message: bool) -> Result<bool, Status> {
         if !self.frame.is_empty() {
             self.convert();
@@ -193,8 +203,10 @@ impl Answers {
     }
 }
 
-/// Memory for the JSON of a message of `len` bytes. `None`: it goes out in pieces.
+/// Waits for the memory for the JSON of a message of `len` bytes. Returns `None` if the message has
+/// to be sent in pieces.
 async fn memory_to_join(memory: Share, len: usize) -> Option<Share> {
+    // With base64, the JSON of such a message would exceed the limit.
     if len > JOINED_MAX / 4 * 3 {
         return None;
     }

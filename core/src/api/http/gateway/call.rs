@@ -1,4 +1,4 @@
-//! Makes a call of gRPC from a request of the gateway.
+//! Starts the gRPC call that corresponds to a request of the JSON gateway.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub(in crate::api) struct Exchange {
 }
 
 impl Exchange {
-    /// `joins`: each message of a stream should be one piece.
+    /// Starts the call, and returns its responses once their headers are ready. If `joins` is set,
+    /// each message of a stream is sent as one piece where possible.
     pub(super) async fn call(
         self,
         route: &'static Route,
@@ -44,7 +45,8 @@ impl Exchange {
         let context = &worker.context;
         let rpc = context.telemetry.metrics.find(&route.grpc_path).ok_or_else(not_found)?;
         head.headers = metadata(&head.headers);
-        // A client of gRPC cancels its call at the deadline. A client of HTTP relies on the server.
+        // A gRPC client cancels its call at the deadline, but an HTTP client does not, so the
+        // deadline is enforced here.
         let deadline = deadline(&head.headers);
         if let (None, Some(timeout)) = (deadline, head.headers.get(&TIMEOUT)) {
             let timeout = String::from_utf8_lossy(timeout.as_bytes());
@@ -90,7 +92,8 @@ fn interruption(worker: Arc<Worker>, deadline: Option<Instant>) -> Interruption 
     })
 }
 
-/// The metadata of gRPC that the headers stand for. Other headers, `Token` too, count for nothing.
+/// Converts HTTP headers to gRPC metadata. Headers that are not listed here, including `Token`, are
+/// dropped unless they have the prefix `Grpc-Metadata-`.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
@@ -102,7 +105,8 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
             metadata.append(name, value.clone());
         }
     }
-    // A browser shows its certificate for any page, so there the certificate names no user.
+    // `Origin` means that a browser sent the request. A browser presents its client certificate on
+    // behalf of any page, so this marker prevents the certificate from authenticating a user.
     if headers.contains_key(header::ORIGIN) {
         metadata.insert(&FROM_GATEWAY, HeaderValue::from_static("*/*"));
     }

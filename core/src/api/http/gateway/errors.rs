@@ -1,5 +1,5 @@
-//! gRPC's errors as HTTP statuses and JSON. They have the keys of etcd 3.7, and also those of etcd
-//! 3.5, which clients still read.
+//! Converts gRPC errors to HTTP statuses and JSON. The JSON has the keys of etcd 3.7, and also the
+//! keys of etcd 3.5, which clients still read.
 
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::Value;
@@ -9,12 +9,12 @@ use tonic::{Code, Status};
 use crate::api::http::response::{json_bytes, retry_after};
 use crate::api::wire::json::requests::INVALID_JSON;
 
-/// Where an error stands in the response, which decides its keys.
+/// The position of an error in the response, which determines its JSON keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::api) enum ErrorForm {
-    /// It is the whole body, as for a unary call.
+    /// The error is the whole body, as for a unary call.
     Body,
-    /// It is the last line of a stream.
+    /// The error is the last line of a stream.
     LastLine,
 }
 
@@ -47,10 +47,11 @@ pub(super) fn json(status: &Status, form: ErrorForm) -> String {
     let http = http_status(status.code());
     let number = http.as_u16();
     let text = http.canonical_reason().unwrap_or_default();
-    let older = format!(r#""grpc_code":{code},"http_code":{number},"http_status":"{text}""#);
-    format!("{{\"error\":{{\"code\":{code},\"message\":{message},{older}}}}}\n")
+    let keys_of_3_5 = format!(r#""grpc_code":{code},"http_code":{number},"http_status":"{text}""#);
+    format!("{{\"error\":{{\"code\":{code},\"message\":{message},{keys_of_3_5}}}}}\n")
 }
 
+/// Builds the HTTP response for an error. The error's metadata becomes `Grpc-Metadata-` headers.
 pub(in crate::api) fn response(status: &Status, form: ErrorForm) -> Response<Body> {
     let mut response = json_bytes(http_status(status.code()), json(status, form).into());
     let headers = response.headers_mut();
@@ -65,6 +66,7 @@ pub(in crate::api) fn response(status: &Status, form: ErrorForm) -> Response<Bod
         headers.insert(header::RETRY_AFTER, retry_after(std::time::Duration::from_millis(millis)));
     }
     for (name, value) in &metadata {
+        // `INVALID_JSON` is an internal marker, which selects the form of the error.
         if name == header::CONTENT_TYPE || name == INVALID_JSON {
             continue;
         }

@@ -1,8 +1,8 @@
-//! Reads a client's websocket frames while their bytes arrive.
+//! Parses a client's websocket frames incrementally, as their bytes arrive.
 //!
-//! The library's reader keeps a whole message, and afterwards its buffer, where the budget for
-//! unfinished requests does not see them. Here it only parses the headers, and data is passed on at
-//! once.
+//! The reader of the websocket library buffers a whole message and keeps that buffer afterwards,
+//! outside the memory budget. The library is therefore used only to parse the frame headers, and
+//! data is passed on at once.
 
 use std::io::Cursor;
 
@@ -26,15 +26,16 @@ pub enum Received {
 #[derive(Debug, Default)]
 pub struct Frames {
     bytes: BytesMut,
-    open: Option<Open>,
+    open: Option<OpenFrame>,
 }
 
 /// A frame whose header has been read.
 #[derive(Debug)]
-struct Open {
+struct OpenFrame {
     opcode: OpCode,
-    /// Begins with the byte for the next byte of the payload.
+    /// The masking key, rotated so that its first byte applies to the next byte of the payload.
     mask: [u8; 4],
+    /// The bytes of the payload that have not been read yet.
     left: u64,
 }
 
@@ -43,13 +44,15 @@ impl Frames {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// `None`: more bytes are needed.
+    /// Returns the next item, or `None` if more bytes are needed. Pongs and empty data frames are
+    /// skipped.
     pub fn take(&mut self) -> Option<Received> {
         loop {
             let Some(open) = &mut self.open else {
                 let mut cursor = Cursor::new(&*self.bytes);
+                // An incomplete header returns `None` here.
                 let parsed = FrameHeader::parse(&mut cursor).transpose()?;
-                self.open = parsed.ok().and_then(|(header, len)| Open::of(&header, len));
+                self.open = parsed.ok().and_then(|(header, len)| OpenFrame::of(&header, len));
                 if self.open.is_none() {
                     return Some(Received::Invalid);
                 }
@@ -82,7 +85,8 @@ impl Frames {
     }
 }
 
-impl Open {
+impl OpenFrame {
+    /// Returns `None` if the header is invalid. A client's frame must have a mask.
     fn of(header: &FrameHeader, len: u64) -> Option<Self> {
         let is_valid = match header.opcode {
             OpCode::Data(Data::Reserved(_)) | OpCode::Control(Control::Reserved(_)) => false,

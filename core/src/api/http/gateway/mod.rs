@@ -1,7 +1,7 @@
 //! The JSON gateway: etcd's RPCs as POST requests below `/v3/` (docs/reference/gateway.md).
 //!
-//! It is a second codec around the calls of gRPC, so rights, limits, metrics and traces need no
-//! code here. `api/wire/json/` converts the messages.
+//! The gateway only translates between JSON and gRPC calls, so rights, limits, metrics and traces
+//! need no code here. `api/wire/json/` converts the messages.
 //!
 //! ```text
 //!  POST or websocket ──► JsonRequests ──► handler ──► gRPC's frames ──► Answers ──► client

@@ -1,4 +1,4 @@
-//! The paths of the gateway, as in etcd.
+//! Maps the paths of the JSON gateway to RPCs. The paths are the same as in etcd.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -10,7 +10,8 @@ use super::errors::ErrorForm;
 use crate::api::wire::json::requests::{INVALID_JSON, IfEmpty};
 use crate::api::wire::json::schema::Method;
 
-/// The path below `/v3/`, and the method. The first method of that name in `RPCS` is meant.
+/// Each path below `/v3/`, with the name of its method. If several services have a method of that
+/// name, the first one in `RPCS` is used.
 const PATHS: &[(&str, &str)] = &[
     ("kv/range", "Range"),
     ("kv/put", "Put"),
@@ -65,7 +66,7 @@ const PATHS: &[(&str, &str)] = &[
     ("election/resign", "Resign"),
 ];
 
-/// Such a stream could never answer.
+/// The error for a watch with an empty body, which would otherwise stay open and never respond.
 const NO_WATCH: &str = "metastore: the body has no request; send {\"create_request\":{\"key\":…}}";
 
 pub(super) struct Route {
@@ -83,25 +84,26 @@ static ROUTES: LazyLock<HashMap<&str, Route>> = LazyLock::new(|| {
     PATHS.iter().filter_map(route).collect()
 });
 
-fn below_root(path: &str) -> Option<&str> {
+fn strip_api_prefix(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
 pub fn is_gateway_path(path: &str) -> bool {
-    below_root(path).is_some()
+    strip_api_prefix(path).is_some()
 }
 
 impl Route {
     pub(super) fn find(path: &str) -> Option<&'static Self> {
-        ROUTES.get(below_root(path)?)
+        ROUTES.get(strip_api_prefix(path)?)
     }
 
     pub(super) fn is_stream(&self) -> bool {
         self.rpc.kind != Kind::Unary
     }
 
-    /// The form of an error before the first response. As in etcd, a stream with a single request
-    /// begins when that has been read.
+    /// The form of an error that occurs before the first response. As in etcd, a server stream
+    /// begins only after its request has been parsed, so invalid JSON is reported as for a unary
+    /// call.
     pub(super) fn error_form(&self, error: &Status) -> ErrorForm {
         match self.rpc.kind {
             Kind::Unary => ErrorForm::Body,
@@ -110,6 +112,7 @@ impl Route {
         }
     }
 
+    /// How a request with an empty body is treated.
     pub(super) fn if_empty(&self) -> IfEmpty {
         match self.rpc.kind {
             Kind::BidiStream if self.rpc.service == WATCH => IfEmpty::Refuse(NO_WATCH),

@@ -1,4 +1,4 @@
-//! Serves one request of the gateway over HTTP.
+//! Serves one request of the JSON gateway over HTTP, or upgrades it to a websocket.
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
@@ -29,10 +29,13 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     if head.method != Method::POST {
         return errors::response(&Status::unimplemented("Method Not Allowed"), ErrorForm::Body);
     }
-    let has_chunks = route.is_stream() && head.version == Version::HTTP_11;
-    // The status of a stream goes out with its first message.
+    // Some clients parse each chunk of an HTTP/1.1 stream by itself, so each message should be one
+    // chunk.
+    let joins_messages = route.is_stream() && head.version == Version::HTTP_11;
+    // The HTTP status is sent only with the first message, so that an earlier error can still set
+    // it.
     let responding = async {
-        let mut answers = exchange.call(route, body, has_chunks).await?;
+        let mut answers = exchange.call(route, body, joins_messages).await?;
         Ok(match answers.next().await? {
             None => json_bytes(StatusCode::OK, Bytes::new()),
             Some(Piece { json, is_last: true }) if !answers.is_stream => {
@@ -55,10 +58,12 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     }
 }
 
-/// An error is the last line. Inside a message it breaks the response off instead, so that the
-/// client does not take a part for the whole.
+/// The remaining chunks of a response. An error between two messages is sent as the last line. An
+/// error inside a message aborts the response instead, so that the client does not mistake a part
+/// for the whole.
 fn chunks(answers: Answers) -> impl Stream<Item = Result<Bytes, Status>> + Send {
     stream::unfold(Some(answers), |answers| async {
+        // The state is `None` after the last chunk, which ends the stream.
         let mut answers = answers?;
         match answers.next().await {
             Ok(None) => None,

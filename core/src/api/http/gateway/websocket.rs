@@ -1,5 +1,5 @@
-//! A call over a websocket. The data of the client's frames is the body of the request, and each
-//! answer is one text message.
+//! Serves a call of the JSON gateway over a websocket. The data of the client's frames is the body
+//! of the request, and each response is one text message.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::api::http::response::text;
 
 const READ_BYTES: usize = 4 << 10;
 /// After the last answer, the client has this time to close its side.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Socket = TokioIo<Upgraded>;
 
@@ -37,7 +37,7 @@ pub(super) fn is_requested(head: &Parts) -> bool {
         && listed(&head.headers, &header::UPGRADE).any(|it| it.eq_ignore_ascii_case("websocket"))
 }
 
-/// The elements of a header that is a list.
+/// The elements of a header whose value is a comma-separated list.
 fn listed<'h>(
     headers: &'h HeaderMap,
     name: &HeaderName,
@@ -46,12 +46,14 @@ fn listed<'h>(
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
+/// Answers the handshake, and spawns the task that serves the call after the upgrade.
 pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
     let Parts { headers, extensions, .. } = &mut exchange.head;
     let key = headers.get(header::SEC_WEBSOCKET_KEY).map(|it| derive_accept_key(it.as_bytes()));
     let key = key.and_then(|key| HeaderValue::try_from(key).ok());
-    let is_known = listed(headers, &header::SEC_WEBSOCKET_VERSION).any(|it| it == "13");
-    let (Some(key), Some(upgrade), true) = (key, extensions.remove::<OnUpgrade>(), is_known) else {
+    let is_version_supported = listed(headers, &header::SEC_WEBSOCKET_VERSION).any(|it| it == "13");
+    let upgrade = extensions.remove::<OnUpgrade>();
+    let (Some(key), Some(upgrade), true) = (key, upgrade, is_version_supported) else {
         let reason = "a websocket needs HTTP/1.1, Sec-WebSocket-Key and version 13\n";
         let mut response = text(StatusCode::BAD_REQUEST, reason);
         response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, 13.into());
@@ -71,23 +73,25 @@ pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
     tokio::spawn(async move {
         if let Ok(socket) = upgrade.await {
             tokio::select! {
+                // A limit requires the connection to be closed.
                 _reason = memory.evicted() => {}
-                () = converse(TokioIo::new(socket), exchange) => {}
+                () = run_call(TokioIo::new(socket), exchange) => {}
             }
         }
     });
     response
 }
 
-/// A browser cannot set headers, so it sends the protocols `Bearer, <token>`. No cookie is taken: a
-/// browser sends it for any page.
+/// Returns the token from the subprotocol list `Bearer, <token>`, which a browser sends because it
+/// cannot set headers. Cookies are not accepted, because a browser sends them on behalf of any
+/// page.
 fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols = listed(headers, &header::SEC_WEBSOCKET_PROTOCOL);
     protocols.skip_while(|it| *it != "Bearer").nth(1)?.parse().ok()
 }
 
-/// The call ends with the socket, and the socket with the call.
-async fn converse(socket: Socket, exchange: Exchange) {
+/// Runs the call. Closing the socket ends the call, and the end of the call closes the socket.
+async fn run_call(socket: Socket, exchange: Exchange) {
     let (reading, writing) = tokio::io::split(socket);
     let writer = Writer(Mutex::new(Some(writing)));
     let (requests, body) = mpsc::channel(1);
@@ -99,13 +103,14 @@ async fn converse(socket: Socket, exchange: Exchange) {
             // Closing a socket with unread bytes resets it, and the client may lose the answers.
             let closing = async { tokio::join!(writer.close(CloseCode::Normal), receiving) };
             if sent.is_ok() {
-                drop(timeout(CLOSING, closing).await);
+                drop(timeout(CLOSE_TIMEOUT, closing).await);
             }
         }
     }
 }
 
-/// Returns when the client has closed the socket, or broken the protocol.
+/// Passes the client's data to `requests`, and answers pings. Returns when the client has closed
+/// the socket or violated the protocol.
 async fn receive(
     mut socket: ReadHalf<Socket>,
     requests: mpsc::Sender<Bytes>,
@@ -115,7 +120,8 @@ async fn receive(
     let mut buffer = vec![0; READ_BYTES];
     let code = loop {
         match frames.take() {
-            // A call that takes no further request has dropped the receiver.
+            // The data is discarded if the call takes no further requests and has dropped the
+            // receiver.
             Some(Received::Data(bytes)) => drop(requests.send(bytes).await),
             Some(Received::Ping(bytes)) => {
                 writer.send_whole(OpCode::Control(Control::Pong), &bytes).await?;
@@ -128,10 +134,10 @@ async fn receive(
             },
         }
     };
-    timeout(CLOSING, writer.close(code)).await?
+    timeout(CLOSE_TIMEOUT, writer.close(code)).await?
 }
 
-/// A long answer is one message of several frames.
+/// Starts the call and sends its responses. A long response is one message of several frames.
 async fn answer(
     exchange: Exchange,
     body: mpsc::Receiver<Bytes>,
@@ -172,7 +178,7 @@ async fn answer(
     }
 }
 
-/// Writes one frame at a time. `None` after the close frame, which is the last.
+/// Writes one frame at a time. The socket is `None` once the close frame has been sent.
 struct Writer(Mutex<Option<WriteHalf<Socket>>>);
 
 impl Writer {

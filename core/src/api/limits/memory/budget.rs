@@ -1,4 +1,9 @@
-//! Counts the bytes of the budget, and gives freed bytes to the calls that wait.
+//! Counts the memory that clients make this member hold, and gives freed memory to the calls that
+//! wait for it.
+//!
+//! The budget is divided into kinds ([`Held`]), each with its own limit (`rules.rs`). A [`Share`]
+//! holds bytes of one kind, usually for one client, and frees them when it is dropped. Small
+//! messages may use a reserve beyond the limit of their kind.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -20,7 +25,7 @@ use super::rules::{
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// A kind stays contended for this time after a call has begun to wait.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
-/// A response that is being made grows in steps of this length.
+/// [`Share::reach`] grows a share in multiples of this length.
 const STEP: usize = 16 << 10;
 
 /// The bytes that one client holds.
@@ -39,7 +44,8 @@ pub struct Budget {
     waiting: ByKind<Waiting>,
 }
 
-/// The calls that wait for one kind. Each is itself charged as a call, which bounds their number.
+/// The calls that wait for memory of one kind. Each is already charged as an open call, which
+/// bounds their number.
 #[derive(Debug, Default)]
 struct Waiting {
     count: AtomicUsize,
@@ -55,7 +61,7 @@ struct Waiter {
     granted: oneshot::Sender<Share>,
 }
 
-/// Leaves the queue when it is dropped.
+/// A call's place in the queue. Dropping the ticket removes the call from the queue.
 struct Ticket<'w> {
     waiting: &'w Waiting,
     number: u64,
@@ -109,13 +115,14 @@ impl Budget {
         self.waiting[kind].count.load(SeqCst)
     }
 
-    /// The connections that fit if each has one stream.
+    /// The number of connections that fit if each has one stream.
     pub fn connections_max(&self) -> usize {
         let has_tls = false;
         self.usage().long_lived_max() / (connection_bytes(has_tls) + CALL_BYTES)
     }
 
-    /// `free` measures how far the process is below its memory limit.
+    /// Checks whether the process can afford its connections. `free` measures how far the process
+    /// is below its memory limit.
     pub fn overcommit(&self, free: impl FnOnce() -> usize) -> Overcommit {
         self.usage().overcommit(free)
     }
@@ -125,10 +132,12 @@ impl Budget {
         self.total_used() > self.total
     }
 
-    /// Whether others wait for memory that a stalled stream of this client may hold.
+    /// Whether others need memory that a stalled stream of this client may hold, so that the stream
+    /// should be reset.
     pub fn needs_memory_of(&self, client: &Holdings, has_watch: bool) -> bool {
         let usage = self.usage();
-        // A call that waits only because of its own client's share needs nothing of other clients.
+        // Waiting calls alone are not enough: a call may wait only because its own client holds too
+        // much, and then it needs nothing from this client. The kind must also be scarce.
         let is_needed = |kind| {
             self.is_contended(kind)
                 && usage.supply(kind, client.held[kind].load(Relaxed)) <= Supply::Scarce
@@ -145,6 +154,7 @@ impl Budget {
         Held::ALL.into_iter().for_each(|kind| self.grant(kind));
     }
 
+    /// Whether a call waits for memory of this kind, or has recently begun to wait.
     fn is_contended(&self, kind: Held) -> bool {
         let last_arrival = *self.waiting[kind].last_arrival.lock();
         self.waiting(kind) > 0 || last_arrival.is_some_and(|at| at.elapsed() < CONTENDED_FOR)
@@ -171,7 +181,8 @@ impl Budget {
             let Some(Waiter { mut share, bytes, granted }) = queue.pop(fits) else { return };
             share.add(bytes);
             if let Err(mut unwanted) = granted.send(share) {
-                // Dropping the bytes with the share would lock the queue again.
+                // The call has given up. Its share is emptied before the drop, which would
+                // otherwise call `grant` and lock the queue again.
                 unwanted.subtract(bytes);
             }
         }
@@ -212,7 +223,8 @@ impl Share {
         share
     }
 
-    /// This share for a watch, which lags for as long as it gets no memory, and does not fail.
+    /// Makes this share wait for memory without a timeout. A watch does not fail for lack of
+    /// memory, but lags until it gets some.
     pub fn for_watch(mut self) -> Self {
         self.is_for_watch = true;
         self
@@ -235,8 +247,8 @@ impl Share {
         self.supply() >= Supply::Ample
     }
 
-    /// Whether others wait for the memory of this share.
-    pub fn is_needed(&self) -> bool {
+    /// Whether memory of this kind is scarce and other calls wait for it.
+    pub fn is_needed_by_others(&self) -> bool {
         self.budget.is_contended(self.kind) && self.supply() <= Supply::Scarce
     }
 
@@ -254,12 +266,12 @@ impl Share {
         self.add_if(self.can_grow(bytes), bytes)
     }
 
-    /// Like [`Self::grow`], whatever the client already holds.
+    /// Like [`Self::grow`], but ignores how much the client already holds.
     pub fn grow_beyond_share(&mut self, bytes: usize) -> bool {
         self.add_if(self.budget.usage().admits(self.kind, 0, bytes), bytes)
     }
 
-    /// Like [`Self::grow`], also beyond the cap of the kind.
+    /// Like [`Self::grow`], but may also exceed the limit of the kind, up to the whole budget.
     pub fn grow_essential(&mut self, bytes: usize) -> bool {
         self.add_if(self.budget.usage().admits_essential(bytes), bytes)
     }
@@ -269,7 +281,8 @@ impl Share {
         self.grow(bytes).then_some(self)
     }
 
-    /// Grows this share to at least `bytes`. Beyond one part, it grows only while memory is ample.
+    /// Grows this share to at least `bytes`, and returns whether that succeeded. Once the share
+    /// holds one part of a response ([`Supply::part_bytes`]), it grows only while memory is ample.
     pub fn reach(&mut self, bytes: usize) -> bool {
         let missing = bytes.saturating_sub(self.bytes);
         if missing == 0 {
@@ -334,7 +347,8 @@ impl Share {
         update(&self.budget.used[self.kind]);
     }
 
-    /// Threads that check at the same time can each exceed a limit by one share.
+    /// Adds the bytes if `fits`, and returns `fits`. The check and the addition are not atomic, so
+    /// each concurrent thread can exceed a limit by one share.
     fn add_if(&mut self, fits: bool, bytes: usize) -> bool {
         if fits {
             self.add(bytes);
@@ -359,7 +373,7 @@ impl Drop for Share {
     }
 }
 
-/// Returns `bytes`, and drops `guard` with the last slice of them.
+/// Wraps `bytes` so that `guard` is dropped when the last slice of them is dropped.
 pub fn guarded(bytes: impl AsRef<[u8]> + Send + 'static, guard: impl Send + 'static) -> Bytes {
     struct Guarded<B, G> {
         bytes: B,

@@ -1,21 +1,24 @@
-//! The order in which waiting calls get memory.
+//! Decides the order in which waiting calls get memory.
 //!
-//! The oldest and the newest call alternate. In the order of arrival alone, a client that reads
-//! would wait until each of thousands before it had taken memory, stalled, and been reset.
+//! A call that continues a response goes first. Among the other calls, the oldest and the newest
+//! alternate. With arrival order alone, a healthy client would wait until each of thousands of
+//! stalled clients before it had taken memory and been reset.
 
 use std::collections::BTreeMap;
 
 /// Whether a call that waits has just used memory of the same kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
-    /// Its client has read the previous part, and gets the next one before other calls.
+    /// The call's client has read the previous part of a response, and gets the next part before
+    /// other calls.
     Continues,
+    /// The call waits for its first memory.
     Begins,
 }
 
 #[derive(Debug)]
 pub(super) struct Queue<W> {
-    /// Both are ordered by arrival.
+    /// The keys of both maps are tickets, which rise in the order of arrival.
     continuing: BTreeMap<u64, W>,
     beginning: BTreeMap<u64, W>,
     last_ticket: u64,

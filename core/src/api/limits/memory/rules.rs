@@ -1,8 +1,9 @@
-//! Decides what fits into the budget, as pure functions of its use.
+//! Decides what fits into the memory budget for clients, as pure functions of its current use
+//! (docs/design/memory.md).
 //!
 //! Connections, streams and calls cannot wait for memory, and are refused at a cap. Messages can
-//! wait. Each kind of message gets a percentage of what the others leave, so no kind waits for
-//! memory that another kind of message holds.
+//! wait. Each kind of message gets a percentage of the memory that connections, streams and calls
+//! leave, so no kind waits for memory that another kind of message holds.
 
 use std::ops::Index;
 
@@ -10,14 +11,17 @@ use std::ops::Index;
 pub const CALL_BYTES: usize = 5 << 10;
 /// A message of up to this length may use the reserve of its kind.
 pub const SMALL_MESSAGE_BYTES: usize = 64 << 10;
-/// The first size of a connection's receive buffer. It takes TCP's first round trip.
+/// The initial size of a connection's receive buffer. It holds what TCP sends in its first round
+/// trip.
 pub const RECEIVE_BUFFER_BYTES: usize = 32 << 10;
-/// The reserve is an eighth of the kind's limit, in addition to that limit.
+/// Each kind has a reserve for small messages. It is an eighth of the kind's limit, in addition to
+/// that limit.
 const RESERVE_DIVISOR: usize = 8;
 /// More memory than this for responses or events would not send them faster. The kernel has a
 /// better use for it as page cache.
 const ENOUGH_BYTES: usize = 64 << 20;
-/// A large budget serves more threads, so a sixty-fourth of it is enough if that is more.
+/// A large budget serves more threads, so a sixty-fourth of the budget replaces [`ENOUGH_BYTES`] if
+/// that is more.
 const ENOUGH_DIVISOR: usize = 64;
 
 /// The memory of a connection with a few streams, once it has used all of its buffers.
@@ -29,7 +33,7 @@ pub const fn connection_bytes(has_tls: bool) -> usize {
     if has_tls { 26 << 10 } else { 16 << 10 }
 }
 
-/// What memory is held for.
+/// The kinds of memory in the budget, by what the memory is held for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
     Connections,
@@ -123,11 +127,13 @@ impl Supply {
     }
 }
 
-/// Whether there are more connections than would fit if each used all of its buffers.
+/// Whether there are more connections than would fit if each used all of its buffers, and what
+/// follows from that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overcommit {
+    /// The connections are charged at most a quarter of the budget, so free memory is not checked.
     None,
-    /// There are, but the process has free memory.
+    /// There are more connections than that, but the process has enough free memory.
     Fits,
     /// No further connection is admitted.
     Full,
@@ -143,13 +149,18 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// The most that connections and streams hold together. The rest keeps calls moving.
+    /// The most that connections and streams may hold together. The rest is left for calls and
+    /// messages.
     pub(super) fn long_lived_max(&self) -> usize {
         self.total / 8 * 7
     }
 
-    /// `free` measures how far the process is below its memory limit. The kernel needs some of that
-    /// for the sockets and the program's pages, and memory grows until connections are closed.
+    /// Checks the process's free memory once connections take more than a quarter of the budget.
+    /// `free` measures how far the process is below its memory limit.
+    ///
+    /// New connections are refused when at most 2/5 of the budget's size is free, and connections
+    /// are closed below 3/8. The margin is large because the kernel needs memory for the sockets
+    /// and the program's pages, and because the use keeps growing until the connections are closed.
     pub(super) fn overcommit(&self, free: impl FnOnce() -> usize) -> Overcommit {
         let beyond = self.used[Held::Connections].saturating_sub(self.total / 4);
         if beyond == 0 {
@@ -184,7 +195,8 @@ impl Usage {
         let least_for_messages = self.total / 16;
         let left = self.total.saturating_sub(self.besides_messages());
         let below_cap = left.saturating_sub(least_for_messages);
-        // A connection that carries long messages takes twice as much as an idle one.
+        // Connections are subtracted a second time, because a connection that carries long messages
+        // takes twice as much as an idle one.
         let for_messages = left.saturating_sub(self.used[Held::Connections]);
         // Buffers can exceed their limit, because a socket is charged when it is already full.
         let rest = for_messages.saturating_sub(self.used[Held::Buffers]).max(least_for_messages);
@@ -198,10 +210,12 @@ impl Usage {
             Held::Buffers => for_messages.max(least_for_messages) / 5,
             Held::Incoming => (rest / 3).min(2 * enough),
             Held::Sockets => (rest / 8).min(2 * enough),
-            // The Raft log and the store each make a copy of a write.
+            // Requests get a small percentage, because the Raft log and the store each make a copy
+            // of a write.
             Held::Requests => (rest / 100 * 8).min(2 * enough),
             Held::Responses => (rest / 100 * 15).min(enough),
-            // Each stream has its own queue, so thousands of them would lag at a fixed cap.
+            // The cap grows with the streams, because each has its own queue, and thousands of them
+            // would lag at a fixed cap.
             Held::Events => (rest / 100 * 15).min(enough + 2 * self.used[Held::Streams]),
         }
     }
@@ -230,12 +244,14 @@ impl Usage {
         self.used[kind] + own + bytes <= self.limit(kind) && self.sum() + bytes <= self.total
     }
 
-    /// Whether the reserve takes another small message, while those hold `small` bytes of the kind.
+    /// Whether the reserve has room for another small message, given that small messages already
+    /// hold `small` bytes of the kind.
     pub(super) fn admits_small(&self, kind: Held, small: usize) -> bool {
         small < self.limit(kind) / RESERVE_DIVISOR
     }
 
-    /// Whether a call fits that must not fail because of other clients' messages and streams.
+    /// Whether an essential call fits. It must not fail because of other clients' messages and
+    /// streams, so only the total budget limits it, and messages are not counted.
     pub(super) fn admits_essential(&self, bytes: usize) -> bool {
         self.besides_messages() + bytes <= self.total
     }

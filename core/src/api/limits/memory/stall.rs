@@ -1,5 +1,5 @@
-//! Decides when a client that makes no progress loses its memory to those that wait. A client may
-//! pause for any time while it harms no other.
+//! Measures how long a client has made no progress, so that its memory can be given to calls that
+//! wait. A client may pause for any length of time while no other client needs its memory.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,7 +11,8 @@ use tokio::time::{Instant, Sleep, sleep};
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs from its first poll. Its owner replaces it after each progress.
+/// Measures the time without progress, starting at its first poll. Its owner replaces it with a new
+/// timer whenever there is progress.
 #[derive(Debug, Default)]
 pub struct StallTimer(Option<Running>);
 
@@ -23,8 +24,9 @@ struct Running {
 }
 
 impl StallTimer {
-    /// Calls `is_over` each second with the time without progress, until it returns `true`. A late
-    /// check counts as one second, because core's own delay is not the client's fault.
+    /// Calls `is_over` each second with the time without progress, and becomes ready when it
+    /// returns `true`. A late check adds only one second, because the server's own delay is not the
+    /// client's fault.
     pub fn poll(&mut self, cx: &mut Context<'_>, is_over: impl Fn(Duration) -> bool) -> Poll<()> {
         let Running { stalled, timer } = self.0.get_or_insert_with(|| Running {
             stalled: CHECK_INTERVAL,

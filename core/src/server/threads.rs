@@ -1,4 +1,4 @@
-//! Starts threads, with and without a runtime for the network.
+//! Starts named threads, with or without a tokio runtime.
 
 use std::sync::mpsc::sync_channel;
 use std::thread::{Builder, JoinHandle};
@@ -7,7 +7,8 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use tokio::runtime::Runtime;
 
-/// How long an idle pool thread stays. mimalloc keeps about 1 MiB for each until it ends.
+/// An idle thread of tokio's blocking pool ends after this time. mimalloc keeps about 1 MiB for
+/// each thread until the thread ends.
 const POOL_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 pub(super) fn spawn(
@@ -20,8 +21,9 @@ pub(super) fn spawn(
     })
 }
 
-/// Starts a thread that serves the network. Returns when its runtime is there: without one the
-/// thread would leave its clients without a response.
+/// Starts a thread that runs `work` with a new runtime, whose blocking pool has at most
+/// `pool_threads` threads. This waits until the runtime is built, so that a failure reaches the
+/// caller instead of leaving clients without a response.
 pub(super) fn spawn_serving(
     name: String,
     pool_threads: usize,
@@ -30,14 +32,15 @@ pub(super) fn spawn_serving(
     spawn_sharing(name, 1, pool_threads, work)
 }
 
-/// As [`spawn_serving`]. If `threads` is more than 1, that many further threads share the tasks.
+/// Like [`spawn_serving`], but if `threads` is more than 1, the runtime runs its tasks on that many
+/// additional worker threads.
 pub(super) fn spawn_sharing(
     name: String,
     threads: usize,
     pool_threads: usize,
     work: impl FnOnce(Runtime) + Send + 'static,
 ) -> Result<(), Fault> {
-    let (sender, made) = sync_channel(1);
+    let (sender, build_result) = sync_channel(1);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     if threads > 1 {
         builder = tokio::runtime::Builder::new_multi_thread();
@@ -50,9 +53,12 @@ pub(super) fn spawn_sharing(
         }
         Err(fault) => drop(sender.send(Err(fault))),
     })?;
-    made.recv().unwrap_or_else(|_gone| Err(Fault::system("a thread ended when it was started")))
+    build_result
+        .recv()
+        .unwrap_or_else(|_gone| Err(Fault::system("a thread ended when it was started")))
 }
 
+/// Builds a runtime that runs its tasks on the calling thread.
 pub(super) fn runtime(pool_threads: usize) -> Result<Runtime, Fault> {
     build(tokio::runtime::Builder::new_current_thread(), pool_threads)
 }

@@ -1,4 +1,5 @@
-//! The calls to one member of the source, each with a timeout. This file also decides which sources
+//! The calls to one member of the source, each with a timeout. The source is the cluster, etcd or
+//! metastore, that a restore copies or that a standby follows. This file also decides which sources
 //! a standby supports, and how their versions differ.
 
 use std::fmt::Display;
@@ -21,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::connect::{self, Access, Watchdog, connect};
-use super::error::{SourceError, Unchanged};
+use super::error::{FailedChange, SourceError};
 use super::failure::{CallFailure, Refusal};
 
 /// The timeout for a call that reads little. etcd's own timeout is 7 seconds.
@@ -30,7 +31,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
 /// A response may contain one large value, or the ids of five million leases.
 pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// The key for calls that need one, and only want the header.
+/// The key for a call that requires a key, but is made only for its response header.
 pub const ANY_KEY: Bytes = Bytes::from_static(b"\0");
 
 /// A client of one member. Its clones share the connection and the token.
@@ -42,22 +43,25 @@ pub struct SourceClient {
     /// The version that the member reports, shortened and escaped.
     pub version: String,
     pub(super) is_grpc_proxy: bool,
-    /// The member has no quorum, so reads are serializable, and watches require no leader.
+    /// A take-over has deprived the source of its quorum. Reads are then serializable, and watches
+    /// require no leader.
     pub is_fenced: bool,
     pub(super) channel: Channel,
     pub(super) watchdog: Arc<Watchdog>,
     login: Option<Login>,
     token: Arc<parking_lot::Mutex<Option<AsciiMetadataValue>>>,
-    /// This is locked during a login, so that calls whose token has expired share the next one.
+    /// This is locked during a login, so that all calls whose token has expired share one new
+    /// login.
     logging_in: Arc<Mutex<()>>,
     /// The renewals that wait for the next batch. The callers bound their number.
     pub(super) renewals: Arc<parking_lot::Mutex<Vec<Renewal>>>,
 }
 
-/// The id of a lease, and who gets its time to live.
+/// The id of a lease, and the channel that receives its new time to live.
 pub(super) type Renewal = (i64, oneshot::Sender<i64>);
 
-/// The result of a login, which is valid at every member of the source. Its `Debug` hides it.
+/// The auth token from a login, which is valid at every member of the source. The value is marked
+/// as sensitive, so `Debug` does not print it.
 #[derive(Debug, Clone)]
 pub struct Token(Option<AsciiMetadataValue>);
 
@@ -69,7 +73,8 @@ pub enum Past {
     Future,
 }
 
-/// Whether auth is on, and the auth revision. A standby with the source's status has its users.
+/// Whether auth is on, and the auth revision. If a standby and its source have equal values, they
+/// have the same users and roles.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct AuthStatus {
     pub is_enabled: bool,
@@ -111,7 +116,8 @@ impl SourceClient {
         Self::connect_with(url, access, None).await
     }
 
-    /// Connects with `token`, if one is given, and then logs in only when the source refuses it.
+    /// Like [`Self::connect`], but if `token` is given, the client logs in only when the source
+    /// refuses that token.
     pub async fn connect_with(
         url: &str,
         access: &Access,
@@ -142,6 +148,7 @@ impl SourceClient {
         client.cluster_id = header.cluster_id;
         client.member_id = header.member_id;
         client.version = harmless(&format!("{:.40}", status.version));
+        // Unlike a member, etcd's gRPC proxy lacks the health service.
         let proxy_refusal = CallFailure::Refused(Refusal::GrpcProxy);
         client.is_grpc_proxy = health.is_err_and(|error| CallFailure::of(&error) == proxy_refusal);
         if client.cluster_id == 0 {
@@ -171,7 +178,7 @@ impl SourceClient {
 
     /// The newest revision, by a linearizable read.
     pub async fn revision(&self) -> Result<i64, SourceError> {
-        let request = pb::RangeRequest { count_only: true, ..self.read_of(ANY_KEY) };
+        let request = pb::RangeRequest { count_only: true, ..self.range_request(ANY_KEY) };
         let send = async |channel, request| KvClient::new(channel).range(request).await;
         Ok(self.call(TIMEOUT, request, send).await?.header.unwrap_or_default().revision)
     }
@@ -189,16 +196,17 @@ impl SourceClient {
                 },
             }
         };
-        self.call(TIMEOUT, pb::RangeRequest { revision, ..self.read_of(key) }, send).await
+        self.call(TIMEOUT, pb::RangeRequest { revision, ..self.range_request(key) }, send).await
     }
 
-    fn read_of(&self, key: Bytes) -> pb::RangeRequest {
+    fn range_request(&self, key: Bytes) -> pb::RangeRequest {
         pb::RangeRequest { key, serializable: self.is_fenced, ..Default::default() }
     }
 
     /// The ids of all leases, including those granted just before this call.
     pub async fn leases(&self) -> Result<Vec<i64>, SourceError> {
-        // The member lists its leases without asking its leader.
+        // The member lists its leases without asking its leader. A linearizable read first makes it
+        // catch up.
         if !self.is_fenced {
             self.revision().await?;
         }
@@ -233,7 +241,7 @@ impl SourceClient {
         Ok(Hashed { hash: response.hash, revision, compacted: response.compact_revision })
     }
 
-    /// Makes a call, and explains its error.
+    /// Makes a call, and converts a failure into a sentence for the operator.
     pub(super) async fn call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         limit: Duration,
@@ -244,18 +252,19 @@ impl SourceClient {
         outcome.map_err(|status| self.explain(&status))
     }
 
-    /// Makes a call that changes the source.
+    /// Makes a call that changes the source. The error also tells whether the change may have been
+    /// executed.
     pub(super) async fn change<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         limit: Duration,
         message: M,
         send: impl Fn(Channel, Request<M>) -> F,
-    ) -> Result<T, Unchanged> {
+    ) -> Result<T, FailedChange> {
         let called = self.try_call(limit, message, send).await;
-        let called = called.map_err(|error| Unchanged { outcome: Outcome::Refused, error })?;
+        let called = called.map_err(|error| FailedChange { outcome: Outcome::Refused, error })?;
         called.map_err(|status| {
             let is_refused = matches!(CallFailure::of(&status), CallFailure::Refused(_));
-            Unchanged {
+            FailedChange {
                 outcome: if is_refused { Outcome::Refused } else { Outcome::Unknown },
                 error: SourceError::of(&self.url, &status),
             }
@@ -263,14 +272,17 @@ impl SourceClient {
     }
 
     fn explain(&self, status: &Status) -> SourceError {
+        // The cluster id is 0 until the first call has succeeded.
         match self.cluster_id {
             0 => SourceError::of_first_call(&self.url, status),
             _ => SourceError::of(&self.url, status),
         }
     }
 
-    /// Makes a call, and repeats it once after a new login if the source refuses the token, which
-    /// it does before it executes the call. The outer error is that of the login.
+    /// Makes a call. If the source refuses the token, this logs in and repeats the call once. That
+    /// is safe, because the source checks the token before it executes a call.
+    ///
+    /// The outer error comes from the login, and the inner error from the call.
     pub(super) async fn try_call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         limit: Duration,
@@ -294,7 +306,8 @@ impl SourceClient {
         Ok(outcome.map(Response::into_inner))
     }
 
-    /// Replaces the token `refused`, unless another call has. There is none while auth is off.
+    /// Logs in to replace the token `refused`, and returns the new token. If another call has
+    /// already replaced it, this returns the current token. While auth is off, the token is `None`.
     async fn log_in(
         &self,
         refused: Option<AsciiMetadataValue>,
@@ -335,7 +348,8 @@ impl SourceClient {
         Ok(token)
     }
 
-    /// Whether a watch from the compacted revision gets its deletes.
+    /// Whether a watch that starts exactly at the compacted revision receives the deletes of that
+    /// revision.
     pub fn keeps_compacted_deletes(&self) -> bool {
         is_at_least(&self.version, [3, 5, 16])
     }
@@ -362,8 +376,9 @@ impl SourceClient {
         Ok(())
     }
 
-    /// Returns `None` if the source is etcd 3.4, and has neither users nor roles. If that version
-    /// has any, this fails, because no call would reveal a changed password.
+    /// Reads the source's auth status. etcd 3.4 lacks that call, so the result is `None` if it has
+    /// neither users nor roles. If etcd 3.4 has any, this fails, because a standby could not detect
+    /// a changed password.
     pub async fn auth_status(&self) -> Result<Option<AuthStatus>, SourceError> {
         if self.reports_auth_revision() {
             let send = async |channel, request| AuthClient::new(channel).auth_status(request).await;
@@ -391,6 +406,7 @@ impl SourceClient {
         match users.and_then(|list| Ok((list.users, roles?.roles))) {
             Ok((users, roles)) => Ok(!users.is_empty() || !roles.is_empty()),
             Err(status) => match CallFailure::of(&status) {
+                // These refusals occur only while auth is on, which requires a user.
                 CallFailure::Refused(Refusal::NoUser | Refusal::Permission) => Ok(true),
                 _ => Err(SourceError::of(&self.url, &status)),
             },
@@ -410,6 +426,7 @@ fn needs_login(status: &Status) -> bool {
     matches!(CallFailure::of(status), CallFailure::Refused(Refusal::Token | Refusal::NoUser))
 }
 
+/// Runs `call`, and fails with `DeadlineExceeded` after `limit`.
 pub(super) async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,

@@ -1,4 +1,5 @@
-//! Opens one connection to a member of the source, and closes it if the member hangs.
+//! Opens one connection to a member of the source, which is the cluster that a restore copies or
+//! that a standby follows. A watchdog closes the connection if the member hangs.
 
 use std::future::Ready;
 use std::io::{self, ErrorKind};
@@ -26,10 +27,10 @@ use super::error::SourceError;
 use crate::rpc::connect;
 use crate::tls::{Connection, Outgoing};
 
-/// The unread bytes of one stream, and so the bytes in flight.
+/// The HTTP/2 window of one stream. It limits the bytes that are in flight or unread.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// The connection's window is that of this many streams, so that streams which are not read never
-/// block the others.
+/// The connection's window is as large as the windows of this many streams together, so that unread
+/// streams never block the others.
 const STREAMS_MAX: u32 = SEGMENTS_MAX as u32 + 8;
 
 /// How core identifies itself to the source, and verifies the source.
@@ -48,8 +49,8 @@ impl Access {
     }
 }
 
-/// The channel never connects again: the next process at the URL may contain other data. The files
-/// of TLS are read for each connection.
+/// Connects to `url`. The channel never reconnects, because the next process at that URL may have
+/// other data. The TLS files are read anew for each connection.
 pub(super) async fn connect(
     url: &str,
     access: &Access,
@@ -60,7 +61,8 @@ pub(super) async fn connect(
     } else {
         None
     };
-    // tonic would make a handshake of its own for `https`, and refuses chains that etcd accepts.
+    // The TLS handshake is made here and not by tonic, which refuses certificate chains that etcd
+    // accepts.
     let endpoint = connect::shared_endpoint(connect::authority(url))
         .map_err(|error| SourceError::of_connection(url, &error))?
         .initial_stream_window_size(STREAM_WINDOW)
@@ -93,7 +95,7 @@ pub(super) async fn connect(
 #[error("it has closed the connection")]
 struct Closed;
 
-/// A connector with one connection.
+/// A connector that hands out its one connection, and fails every later attempt to connect.
 struct Once(Option<Monitored>);
 
 impl Service<Uri> for Once {
@@ -110,11 +112,12 @@ impl Service<Uri> for Once {
     }
 }
 
-/// The watchdog makes its call after this time without a byte.
+/// The watchdog sends a probe when it has received no byte for this time.
 const QUIET: Duration = Duration::from_secs(1);
-/// A member hangs if it then sends nothing for this time.
+/// The watchdog closes the connection if no byte arrives within this time after the probe.
 const HANG_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time is counted in ticks, so that a pause of this process closes nothing.
+/// The watchdog counts ticks instead of reading the clock, so that a pause of this process does not
+/// look like a hang of the member.
 const TICK: Duration = Duration::from_millis(250);
 
 /// Closes the connection to a member that hangs, which ends every call and stream on it. The
@@ -133,10 +136,11 @@ pub(super) struct Watchdog {
 pub(super) struct Activity {
     has_read: AtomicBool,
     is_closed: AtomicBool,
-    /// The task that reads and writes the connection.
+    /// Wakes the task that reads and writes the connection.
     waker: AtomicWaker,
 }
 
+/// A connection that reports its reads to the watchdog, and fails once the watchdog has closed it.
 pub(super) struct Monitored {
     pub connection: Connection,
     pub activity: Arc<Activity>,
@@ -144,11 +148,11 @@ pub(super) struct Monitored {
 
 impl Watchdog {
     pub(super) fn start(channel: Channel, activity: Arc<Activity>) -> Self {
-        Self { _task: JoinSet::from_iter([run(channel, activity)]) }
+        Self { _task: JoinSet::from_iter([close_when_silent(channel, activity)]) }
     }
 }
 
-async fn run(channel: Channel, activity: Arc<Activity>) {
+async fn close_when_silent(channel: Channel, activity: Arc<Activity>) {
     let mut silence = Duration::ZERO;
     let mut probes = JoinSet::new();
     while silence < QUIET + HANG_TIMEOUT {
@@ -170,7 +174,9 @@ pub(super) async fn probe(channel: Channel) -> Result<(), Status> {
 }
 
 impl Monitored {
-    fn open(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut Connection>> {
+    /// Returns the connection unless the watchdog has closed it, and registers the task to be woken
+    /// when the watchdog does.
+    fn check_open(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut Connection>> {
         self.activity.waker.register(context.waker());
         if self.activity.is_closed.load(Ordering::SeqCst) {
             return Err(ErrorKind::TimedOut.into());
@@ -185,7 +191,7 @@ impl AsyncRead for Monitored {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.open(context)?.poll_read(context, buffer))?;
+        ready!(self.check_open(context)?.poll_read(context, buffer))?;
         self.activity.has_read.store(true, Ordering::Relaxed);
         Poll::Ready(Ok(()))
     }
@@ -197,14 +203,14 @@ impl AsyncWrite for Monitored {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.open(context)?.poll_write(context, bytes)
+        self.check_open(context)?.poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.open(context)?.poll_flush(context)
+        self.check_open(context)?.poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.open(context)?.poll_shutdown(context)
+        self.check_open(context)?.poll_shutdown(context)
     }
 }

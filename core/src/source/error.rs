@@ -1,4 +1,5 @@
-//! Why a call to the source has failed, in a sentence.
+//! Explains to the operator, in one sentence, why a call to the source has failed. The source is
+//! the cluster that a restore copies or that a standby follows.
 
 use std::io;
 
@@ -10,11 +11,12 @@ use tonic::{Code, Status};
 use super::failure::{CallFailure, Refusal};
 use crate::tls;
 
-/// The source chooses the text of its errors.
+/// An error text from the source is cut off at this length, because it may be arbitrarily long.
 const TEXT_CHARS_MAX: usize = 300;
 const CREDENTIALS: &str = "give a user with the role root, or a certificate of such a user";
 
-/// The text never contains a password or a token, nor tells whether the call has had an effect.
+/// A failed call. The text never contains a password or a token. The variant does not tell whether
+/// the source has executed the call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// Another attempt may succeed.
@@ -28,9 +30,10 @@ pub enum SourceError {
     Refused(String),
 }
 
-/// A change at the source that has failed.
+/// A failed call that was to change the source. `outcome` tells whether the source may have
+/// executed it nevertheless.
 #[derive(Debug)]
-pub struct Unchanged {
+pub struct FailedChange {
     pub outcome: Outcome,
     pub error: SourceError,
 }
@@ -47,7 +50,9 @@ impl From<SourceError> for Fault {
 }
 
 impl SourceError {
+    /// Explains the status of a failed call.
     pub(super) fn of(url: &str, status: &Status) -> Self {
+        // A status with an underlying error comes from the transport, and not from the server.
         if let Some(error) = std::error::Error::source(status) {
             return Self::of_connection(url, error);
         }
@@ -74,13 +79,14 @@ impl SourceError {
         }
     }
 
+    /// Explains a failure of the connection itself.
     pub(super) fn of_connection(url: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         let root = cause::root(error);
-        let of_io = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
-        if of_io.is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut) {
+        let io_error = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
+        if io_error.is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut) {
             return Self::silent(url);
         }
-        let why = of_io.map_or_else(|| root.to_string(), tls::reason);
+        let why = io_error.map_or_else(|| root.to_string(), tls::reason);
         Self::Lost(format!("the connection to the source {url} has failed: {why}"))
     }
 
@@ -88,10 +94,11 @@ impl SourceError {
         Self::Unavailable(format!("the source {url} does not respond: timeout of the connection"))
     }
 
-    /// A connection that ends at its first call may have reached something else.
+    /// Like [`Self::of`], for the first call on a connection. If the connection ends that early,
+    /// the URL may name the wrong port or scheme, so the sentence says what to check.
     pub(super) fn of_first_call(url: &str, status: &Status) -> Self {
-        let of_http2 = cause::root(status).downcast_ref::<h2::Error>();
-        if of_http2.is_some_and(|error| error.is_library() && error.is_go_away()) {
+        let http2_error = cause::root(status).downcast_ref::<h2::Error>();
+        if http2_error.is_some_and(|error| error.is_library() && error.is_go_away()) {
             return Self::not_etcd(url, "it does not speak HTTP/2");
         }
         match Self::of(url, status) {

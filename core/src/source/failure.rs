@@ -1,4 +1,5 @@
-//! What a failed call proves. Only this file decides whether a write may be sent again.
+//! Classifies a failed call to another cluster (the source) by whether that cluster may have
+//! executed it. Only this file decides whether a write may be sent again.
 //!
 //! A code alone proves nothing: a proxy may send any code after the source has executed the call,
 //! and tonic derives codes from HTTP/2's errors. An ended connection or stream proves nothing
@@ -20,13 +21,14 @@ pub(super) enum CallFailure {
     Refused(Refusal),
     /// The connection or the stream has ended, so the outcome is unknown.
     Lost,
-    /// The source has no space. That is no refusal, because etcd also reports it after a write.
+    /// The source has no space. The outcome is unknown, because etcd may report this error after it
+    /// has executed a write.
     NoSpace,
     /// Any other error, or a timeout. The outcome counts as unknown.
     Other,
 }
 
-/// An error that etcd and metastore send only instead of executing a call.
+/// An error that proves that etcd or metastore has not executed the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// The token is invalid, or older than the last change of users.
@@ -36,15 +38,16 @@ pub(super) enum Refusal {
     Password,
     Permission,
     AuthIsOff,
-    /// etcd has the alarm CORRUPT, or metastore has handed over.
+    /// etcd has the alarm CORRUPT, or metastore has handed its role over to a standby.
     Fenced,
-    /// A standby without forwarding serves no linearizable read.
+    /// The source is itself a standby that does not forward, so it serves no linearizable read.
     StandbyRead,
     Compacted,
     FutureRevision,
     /// A change of members could cost the quorum.
     Unhealthy,
-    /// Every member of etcd has gRPC's health service, and `etcd grpc-proxy` does not.
+    /// The health service is unknown. This identifies `etcd grpc-proxy`, because every member of
+    /// etcd has that service.
     GrpcProxy,
 }
 
@@ -63,8 +66,8 @@ impl CallFailure {
     }
 }
 
-/// Whether the source has the service of a call, but not its method. etcd responds "unknown
-/// service" where an older metastore responds this.
+/// Whether an `Unimplemented` status says that the service exists, but the method does not. This
+/// distinguishes an older metastore from etcd, which responds "unknown service".
 pub(super) fn lacks_only_method(status: &Status) -> bool {
     status.message().starts_with("unknown method /")
 }
@@ -75,6 +78,7 @@ pub(super) fn of_cancel_reason(reason: &str) -> Option<Status> {
     refusals().map(|(known, _)| known).find(is_named).map(Status::from)
 }
 
+/// Every status that proves a refusal. Both its code and its text must match.
 fn refusals() -> impl Iterator<Item = (StaticStatus, Refusal)> {
     // Some of etcd's services send the errors of its auth store without translating them.
     let untranslated = |text| StaticStatus { code: Code::Unknown, text };

@@ -1,5 +1,6 @@
-//! What a client can see of the source's limits, alarms and v2 keys. Nothing here changes the
-//! source, and what cannot be seen counts as absent.
+//! Finds out the source's limits, alarms and v2 keys with ordinary client requests, before a
+//! standby takes over from it. Nothing here changes the source. If a request fails, the thing that
+//! it looks for counts as absent.
 
 use bytes::Bytes;
 use http::header::HOST;
@@ -17,13 +18,14 @@ use super::client::{ANY_KEY, SourceClient, TIMEOUT};
 use super::raw;
 use crate::rpc::connect;
 
-/// No larger request is sent to find a limit.
+/// A limit is found by sending a request that exceeds a given size. Sizes above these two bounds
+/// are not tried.
 const PROBE_BYTES_MAX: usize = 32 << 20;
 const PROBE_OPERATIONS_MAX: usize = 1 << 16;
-/// The part of a page that is read. etcd's metrics take a quarter of a MiB.
+/// An HTTP response is read up to this size. etcd's metrics take a quarter of a MiB.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 
-/// A serializable Range with a field that the source does not know.
+/// A serializable Range of any chosen size. The source ignores the unknown field `padding`.
 #[derive(Clone, prost::Message)]
 struct PaddedRange {
     #[prost(bytes = "bytes", tag = "1")]
@@ -50,8 +52,8 @@ impl SourceClient {
         if status.db_size_quota != 0 {
             return Space { is_full, quota_bytes: Some(status.db_size_quota) };
         }
-        // Before etcd 3.6, only a metric has the quota.
-        let page = self.page("/metrics").await.map(Response::into_body).unwrap_or_default();
+        // Before etcd 3.6, the quota is reported only as a metric.
+        let page = self.fetch_page("/metrics").await.map(Response::into_body).unwrap_or_default();
         let quota =
             page.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
         let quota_bytes = quota.and_then(|text| text.parse::<f64>().ok()).map(|bytes| bytes as i64);
@@ -82,18 +84,20 @@ impl SourceClient {
         self.call(TIMEOUT, pb::TxnRequest { compare, ..<_>::default() }, send).await.is_ok()
     }
 
-    /// Whether the source serves the v2 API, and has keys there or requires a user to tell.
+    /// Whether the source serves the v2 API, and either lists keys there or refuses the list
+    /// without a login.
     pub async fn may_have_v2_keys(&self) -> bool {
-        self.page("/v2/keys/").await.is_some_and(|page| match page.status() {
+        self.fetch_page("/v2/keys/").await.is_some_and(|page| match page.status() {
             StatusCode::OK => page.body().contains("\"nodes\":"),
             other => other == StatusCode::UNAUTHORIZED && page.body().contains("\"errorCode\":"),
         })
     }
 
-    async fn page(&self, path: &'static str) -> Option<Response<String>> {
+    /// Fetches `path` with an HTTP GET. Returns `None` after any failure or a timeout.
+    async fn fetch_page(&self, path: &'static str) -> Option<Response<String>> {
         let reading = async {
             let mut connection = JoinSet::new();
-            let (head, mut body) = self.get_page(path, &mut connection).await?.into_parts();
+            let (head, mut body) = self.send_get(path, &mut connection).await?.into_parts();
             let mut text = Vec::new();
             while text.len() < PAGE_BYTES_MAX
                 && let Some(frame) = body.frame().await
@@ -105,9 +109,9 @@ impl SourceClient {
         timeout(TIMEOUT, reading).await.ok()?
     }
 
-    /// Without TLS, etcd takes all of HTTP/2 for gRPC, so the request needs a connection of its
-    /// own, which runs in `tasks`.
-    async fn get_page(
+    /// Sends the GET request. Without TLS, etcd treats all HTTP/2 as gRPC, so the request then uses
+    /// a separate HTTP/1 connection, whose task is added to `tasks`.
+    async fn send_get(
         &self,
         path: &'static str,
         tasks: &mut JoinSet<()>,

@@ -1,4 +1,5 @@
-//! The connection that all workers of a standby share for the requests that they forward.
+//! A standby is a live copy of another cluster, its source, to which it forwards client requests.
+//! This file holds the connection that all of the standby's workers share for that purpose.
 //! `server/standby/forwarding.rs` opens and checks it.
 
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use super::error::SourceError;
 
 #[derive(Debug, Default)]
 pub struct Link {
+    /// The connection for all requests except lease renewals.
     connected: watch::Sender<Connected>,
-    /// The same for renewals. They also use a connection whose reads fail, or whose history this
-    /// standby cannot continue.
+    /// The connection for lease renewals. It is usually the same as `connected`. But renewals keep
+    /// using a connection even if its reads fail, or if this standby cannot continue its history.
     renewing: watch::Sender<Connected>,
-    /// Asks for a check of the connection, because a request has failed.
+    /// A worker notifies this after a request has failed, to have the connection checked.
     pub suspected: Notify,
     /// The number of reads of the source's revision that have begun.
     reads: AtomicU64,
@@ -32,7 +34,7 @@ struct RevisionRead {
 
 #[derive(Debug, Default, Clone)]
 pub enum Connected {
-    /// A member of the source has not been tried yet.
+    /// There is no connection yet, but some member of the source remains to be tried.
     #[default]
     Soon,
     To(Arc<SourceClient>),
@@ -54,6 +56,7 @@ impl Connected {
 }
 
 impl Link {
+    /// Sets the connection for both renewals and other requests.
     pub fn set(&self, connected: Connected) {
         self.renewing.send_replace(connected.clone());
         self.connected.send_replace(connected);
@@ -67,7 +70,8 @@ impl Link {
         }
     }
 
-    /// With `None`, renewals are treated like all other requests.
+    /// Sets the connection for renewals alone. With `None`, they use the same connection as all
+    /// other requests.
     pub fn set_for_renewals(&self, source: Option<Arc<SourceClient>>) {
         let renewing = match source {
             Some(source) => Connected::To(source),
@@ -87,7 +91,7 @@ impl Link {
         self.renewing.borrow().is_to(source)
     }
 
-    /// Returns when this traffic no longer uses this connection.
+    /// Returns when `traffic` no longer uses the connection `source`.
     pub async fn until_given_up(&self, source: &Arc<SourceClient>, traffic: Traffic) {
         drop(self.subscribe(traffic).wait_for(|now| !now.is_to(source)).await);
     }
@@ -112,8 +116,12 @@ impl Link {
         }
     }
 
-    /// Renews a lease. That it has ended counts only once the source's history is verified: the
-    /// member may have started without its volume. The caller sets the timeout.
+    /// Renews a lease, and returns its time to live, or `None` if it has ended. The caller sets the
+    /// timeout.
+    ///
+    /// `None` is held back until `source` is also the connection for other requests, which means
+    /// that its history is verified. Otherwise a member that has started without its volume could
+    /// report a live lease as ended.
     pub async fn renew(
         &self,
         source: Arc<SourceClient>,
@@ -126,12 +134,12 @@ impl Link {
         Ok(ttl)
     }
 
-    /// The source's revision, by a linearizable read that begins after this call. Calls that arrive
-    /// during one read share the next.
+    /// Returns the source's revision from a linearizable read that begins after this call. All
+    /// calls that arrive during one read share the next read.
     pub async fn revision(&self, source: &SourceClient) -> Result<i64, SourceError> {
-        let begun = self.reads.load(Ordering::SeqCst);
+        let begun_before_call = self.reads.load(Ordering::SeqCst);
         let mut last = self.last_read.lock().await;
-        if last.number <= begun {
+        if last.number <= begun_before_call {
             let number = self.reads.fetch_add(1, Ordering::SeqCst) + 1;
             *last = RevisionRead { number, revision: source.revision().await? };
         }

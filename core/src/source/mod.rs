@@ -4,7 +4,8 @@
 //! and refuses the sources that a standby cannot follow. `failure.rs` decides what a failed call
 //! proves, and `error.rs` explains it to the operator. `relay.rs` and `renewals.rs` send the writes
 //! and the keep-alives that a standby forwards, over the connection in `link.rs`. `take_over.rs`
-//! has the calls of a take-over, and `limits.rs` those of the check before it.
+//! contains the calls with which a standby takes over from its source, and `limits.rs` examines the
+//! source beforehand.
 
 mod client;
 mod connect;
@@ -21,7 +22,7 @@ mod watch;
 
 pub use client::{ANY_KEY, AuthStatus, Hashed, LeaseTime, Past, SourceClient, Token};
 pub use connect::Access;
-pub use error::{SourceError, Unchanged};
+pub use error::{FailedChange, SourceError};
 pub use limits::Space;
 pub use link::{Connected, Link, Traffic};
 pub use raw::framed;

@@ -1,4 +1,5 @@
-//! A call whose response is not decoded as a whole, because it may not fit into memory.
+//! Makes a gRPC call without tonic's codec, and returns the response as raw bytes, part by part.
+//! This is for responses that may be too large to decode in memory.
 
 use std::future::poll_fn;
 
@@ -15,18 +16,19 @@ use tonic::{Code, Status};
 
 use crate::rpc::PREFIX_LEN;
 
-/// A message with gRPC's prefix.
+/// Encodes a message with gRPC's prefix: a compression flag of 0, and the length.
 pub fn framed(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut framed = Vec::with_capacity(PREFIX_LEN + len);
     framed.put_u8(0);
     framed.put_u32(len as u32);
-    // A vector always has space.
+    // Encoding fails only if the buffer is full, and a vector grows.
     let _encoded = message.encode(&mut framed);
     framed.into()
 }
 
-/// Sends the only message of a call. Returns when the head of the response has arrived.
+/// Sends a call with one request message. Returns the response body as soon as the headers have
+/// arrived.
 pub(super) async fn send(
     mut channel: Channel,
     path: &'static str,
@@ -43,13 +45,15 @@ pub(super) async fn send(
     let failed = |error| Status::from_error(Box::new(error));
     poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
     let (head, body) = channel.call(request).await.map_err(failed)?.into_parts();
+    // A status in the headers means that the call has ended without a response message.
     match Status::from_header_map(&head.headers) {
         Some(status) => Err(status),
         None => Ok(body),
     }
 }
 
-/// The next bytes of the response; `None` at its end.
+/// Returns the next bytes of the response, or `None` at its end. An error status in the trailers is
+/// returned as an error.
 pub(super) async fn next(body: &mut Body) -> Result<Option<Bytes>, Status> {
     match body.frame().await.transpose()?.map(Frame::into_data) {
         None => Ok(None),

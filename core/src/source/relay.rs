@@ -1,4 +1,5 @@
-//! Sends a client's write to the source, and receives the response part by part.
+//! Forwards a client's write from a standby to its source, the cluster that it follows. The
+//! response may be large, so only its header is decoded, and the rest is passed on part by part.
 
 use bytes::{Buf, Bytes, BytesMut};
 use metastore_messages::etcdserverpb::ResponseHeader;
@@ -11,9 +12,10 @@ use super::failure::{CallFailure, Refusal};
 use super::raw;
 use crate::rpc::{PREFIX_LEN, status};
 
-/// The key of the field `header`, with which every response of etcd begins.
+/// The protobuf tag of the field `header` (number 1, length-delimited), with which every response
+/// of etcd begins.
 const HEADER_TAG: u8 = (1 << 3) | 2;
-/// The key of a numeric field that follows the header.
+/// The protobuf tag of field number 2 as a varint.
 const SECOND_TAG: u8 = 2 << 3;
 /// The longest encoding of the header.
 const HEADER_BYTES_MAX: usize = 64;
@@ -29,7 +31,8 @@ pub enum Unanswered {
     Fenced(Status),
     /// The source has no space. etcd may have executed the write nevertheless.
     NoSpace,
-    /// The error is for the client. The source may have executed the write.
+    /// Any other failure, with the status to send to the client. The source may have executed the
+    /// write.
     Failed(Status),
 }
 
@@ -37,8 +40,9 @@ pub enum Unanswered {
 #[derive(Debug)]
 pub struct Incoming {
     pub revision: i64,
-    /// The bytes after the header that [`Self::next`] has not returned.
+    /// The number of bytes after the header that [`Self::next`] has yet to return.
     pub left: usize,
+    /// The bytes that were received together with the header, and are not returned yet.
     arrived: Bytes,
     body: Body,
 }
@@ -51,6 +55,7 @@ impl SourceClient {
             let body = raw::send(channel, path, metadata, framed).await?;
             Incoming::open(body).await.map(Response::new)
         };
+        // This error comes from the login after a refused token, so the write was not executed.
         let Ok(outcome) = self.try_call(WRITE_TIMEOUT, framed, send).await else {
             return Err(Unanswered::NotExecuted);
         };
@@ -72,13 +77,15 @@ impl SourceClient {
 }
 
 impl Incoming {
+    /// Reads the beginning of the response, and decodes its header.
     async fn open(mut body: Body) -> Result<Self, Status> {
         let mut arrived = BytesMut::new();
         while arrived.len() < PREFIX_LEN + HEADER_BYTES_MAX {
             match raw::next(&mut body).await {
                 Ok(Some(part)) => arrived.extend_from_slice(&part),
                 Err(status) if arrived.is_empty() => return Err(status),
-                // An error that follows the beginning of a response is no refusal.
+                // Once a response has begun, the write was executed. A later error is therefore not
+                // returned, because it could be mistaken for a refusal.
                 Ok(None) | Err(_) => break,
             }
         }
@@ -87,13 +94,14 @@ impl Incoming {
         Ok(Self { revision, left, arrived, body })
     }
 
-    /// Whether the field after the header is set: `succeeded` of a transaction, or `deleted`. Call
-    /// this before [`Self::next`].
+    /// Whether the field after the header is set. That field is `succeeded` for a transaction, and
+    /// `deleted` for a delete. Call this before [`Self::next`].
     pub fn has_second_field(&self) -> bool {
         self.arrived.first() == Some(&SECOND_TAG)
     }
 
-    /// The next part; `None` at the end. After an error the client cannot know the outcome.
+    /// Returns the next part of the response, or `None` at its end. After an error, the client
+    /// cannot know the outcome of its write.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let part = match std::mem::take(&mut self.arrived) {
             arrived if arrived.is_empty() => within(TIMEOUT, raw::next(&mut self.body)).await,
@@ -104,13 +112,16 @@ impl Incoming {
                 self.left -= part.len();
                 Ok(Some(part))
             }
+            // The message is complete, so an error after it does not matter.
             Ok(None) | Err(_) if self.left == 0 => Ok(None),
             _ => Err(status::CONNECTION_LOST.into()),
         }
     }
 }
 
-/// Removes gRPC's prefix and the header. Returns the revision, and the length of the rest.
+/// Removes gRPC's prefix and the response header from `bytes`. Returns the header's revision, and
+/// the length of the message after the header. Returns `None` unless the message is uncompressed
+/// and begins with a complete header.
 pub fn take_header(bytes: &mut Bytes) -> Option<(i64, usize)> {
     let is_compressed = bytes.try_get_u8().ok()?;
     let len = bytes.try_get_u32().ok()? as usize;

@@ -1,8 +1,10 @@
-//! Renews leases at the source in batches, each on a stream of its own.
+//! Forwards lease renewals from a standby to its source, the cluster that it follows. Renewals are
+//! sent in batches, and each batch uses its own stream.
 //!
 //! etcd serves the requests of a stream in turn, and a follower makes an HTTP call to its leader
-//! for each. With a stream for every renewal, it would open hundreds of connections at once, and
-//! fall behind. With one stream for all, each renewal would wait for all others.
+//! for each request. With a stream for every renewal, the follower would open hundreds of
+//! connections at once, and fall behind. With a single stream, each renewal would wait for all
+//! earlier ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +19,18 @@ use tonic::{Request, Response, Status, Streaming};
 use super::client::{Renewal, SourceClient, TIMEOUT};
 use super::error::SourceError;
 
-/// How long a renewal waits for others.
+/// How long the first renewal waits for others to join its batch.
 const LINGER: Duration = Duration::from_millis(2);
-/// If etcd's members are 30 ms apart, a follower takes two seconds for this many.
+/// The most renewals in a batch. If etcd's members are 30 ms apart, a follower takes two seconds
+/// for a full batch.
 const BATCH_MAX: usize = 64;
-/// A batch ends if a response takes longer. etcd responds about an expired lease only when it has
-/// revoked it, and the leases behind that one must not expire meanwhile.
+/// A batch is abandoned if one response takes longer than this. etcd answers the renewal of an
+/// expired lease only after it has revoked that lease, and the later leases of the batch must not
+/// expire meanwhile.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl SourceClient {
-    /// Renews a lease. Returns its time to live; `None` if it has ended.
+    /// Renews a lease. Returns its time to live, or `None` if the lease has ended.
     pub async fn renew(self: Arc<Self>, id: i64) -> Result<Option<i64>, SourceError> {
         let (reply, replied) = oneshot::channel();
         let is_first = {
@@ -58,7 +62,8 @@ impl SourceClient {
         join_all(batches).await;
     }
 
-    /// Passes each response on as it arrives. `None`: the rest of the batch was dropped.
+    /// Sends a batch, and passes each response to its waiting caller. After a failure or a stall,
+    /// it returns `None` and drops the remaining reply channels, so that those callers retry alone.
     async fn send_batch(&self, batch: Vec<Renewal>) -> Option<()> {
         let starting = self.start_renewing(batch.iter().map(|(id, _reply)| *id).collect());
         let (first, mut rest) = timeout(STALL_TIMEOUT, starting).await.ok()?.ok()?;
@@ -72,7 +77,8 @@ impl SourceClient {
         Some(())
     }
 
-    /// Sends all requests of a stream, and returns the first response with the rest.
+    /// Opens a stream that renews `ids`. Returns the first response, and the stream of the
+    /// remaining responses.
     async fn start_renewing(
         &self,
         ids: Vec<i64>,

@@ -1,4 +1,4 @@
-//! Receives a snapshot of the source.
+//! Downloads a snapshot from another cluster (the source) with etcd's Snapshot call.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -18,21 +18,24 @@ use super::error::SourceError;
 use crate::disk::faults::io_fault;
 use crate::store::etcd::layout::HASH_LEN;
 
-/// The longest wait for a part after the first. metastore sorts its rows before the first.
+/// The timeout for each part after the first. The first part has a much longer timeout, because a
+/// source that is metastore sorts all its rows before it sends anything.
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A snapshot whose first part has arrived.
 #[derive(Debug)]
 pub struct Download {
-    /// The size of the file.
+    /// The size of the whole file, as the source has announced it.
     pub bytes: u64,
     url: String,
     first: Bytes,
     rest: Streaming<pb::SnapshotResponse>,
+    /// Keeps the connection's hang detection running, even if the client is dropped.
     _watchdog: Arc<Watchdog>,
 }
 
 impl SourceClient {
-    /// Returns when the first part has arrived.
+    /// Requests a snapshot, and returns when its first part has arrived.
     pub async fn snapshot(&self) -> Result<Download, SourceError> {
         let send = async |channel, request| {
             let client = MaintenanceClient::new(channel);
@@ -41,7 +44,7 @@ impl SourceClient {
             Ok(Response::new((parts.message().await?.unwrap_or_default(), parts)))
         };
         let (first, rest) = self.call(LONG_TIMEOUT, pb::SnapshotRequest {}, send).await?;
-        // The hash at the end is not counted there.
+        // `remaining_bytes` counts neither this part nor the hash at the end of the file.
         let bytes = first.remaining_bytes.saturating_add((first.blob.len() + HASH_LEN) as u64);
         Ok(Download {
             bytes,
@@ -54,8 +57,8 @@ impl SourceClient {
 }
 
 impl Download {
-    /// Writes the snapshot to `file`, which `path` names in errors. Returns its size. `progress`
-    /// gets the bytes that are written.
+    /// Writes the snapshot to `file`, and returns its size. `path` is used only in errors.
+    /// `progress` is called with the number of bytes written so far.
     pub async fn save(
         mut self,
         file: &File,

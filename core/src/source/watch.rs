@@ -1,5 +1,6 @@
-//! One watcher at the source, on a stream of its own. Dropping it cancels the watcher. Its
-//! responses are decoded event by event.
+//! Watches the source, which is the cluster that a standby follows. Each watcher has its own
+//! stream, and dropping the watcher cancels it. Responses are decoded event by event, so that a
+//! large response need not fit into memory.
 
 use bytes::{Buf, Bytes, BytesMut};
 use metastore_domain::command::{KeyChange, SourcePut};
@@ -49,12 +50,14 @@ struct Responses {
 impl SourceClient {
     /// Watches all keys from the revision `first` on.
     pub async fn watch(&self, first: i64) -> Result<Watch, SourceError> {
-        self.watch_until(ANY_KEY, first).await
+        self.watch_range(ANY_KEY, first).await
     }
 
-    /// The compacted revision, which must be above 1: otherwise etcd would read all its history.
+    /// Finds the source's compacted revision by watching from revision 1, which the source refuses.
+    /// Call this only if the compacted revision is known to be above 1; otherwise etcd would read
+    /// all its history.
     pub async fn compacted(&self) -> Result<i64, SourceError> {
-        let mut watch = self.watch_until(Bytes::new(), 1).await?;
+        let mut watch = self.watch_range(Bytes::new(), 1).await?;
         match tokio::time::timeout(TIMEOUT, watch.next()).await {
             Ok(Ok(Watched::Compacted { compacted })) => Ok(compacted),
             Ok(Err(error)) => Err(error),
@@ -64,7 +67,9 @@ impl SourceClient {
         }
     }
 
-    async fn watch_until(&self, range_end: Bytes, start: i64) -> Result<Watch, SourceError> {
+    /// Watches the keys from `\0` up to `range_end`, from the revision `start` on. As in etcd's
+    /// API, an end of `\0` means all keys, and an empty end means only the first key.
+    async fn watch_range(&self, range_end: Bytes, start: i64) -> Result<Watch, SourceError> {
         let key = ANY_KEY;
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision: start, ..Default::default() };
@@ -125,7 +130,8 @@ impl Watch {
                 Ok(Watched::Compacted { compacted })
             }
             Decoded::End(response) if response.canceled => Err(cancellation(&response)),
-            // The rest of its revision would be lost.
+            // Fragments were not requested. `End` would declare a revision complete, and the events
+            // in its later fragments would be lost.
             Decoded::End(response) if response.fragment => {
                 Err(Status::unknown("it sends fragments"))
             }
@@ -149,7 +155,7 @@ fn change(event: mvccpb::Event) -> Option<Watched> {
     Some(Watched::Change { revision: mod_revision, change })
 }
 
-/// The field `events` of `WatchResponse`.
+/// The protobuf field number of `events` in `WatchResponse`.
 const EVENTS: u32 = 11;
 /// A field begins with at most two varints.
 const HEAD_BYTES_MAX: usize = 20;
@@ -173,9 +179,11 @@ pub struct Undecodable;
 #[derive(Debug, Default)]
 pub struct WatchDecoder {
     buffer: BytesMut,
-    /// The bytes of the current message that are not decoded. `None`: between two messages.
+    /// The number of bytes of the current message that are not decoded yet, or `None` between two
+    /// messages.
     left: Option<usize>,
-    rest: pb::WatchResponse,
+    /// The fields of the current message that were decoded so far, except its events.
+    other_fields: pb::WatchResponse,
 }
 
 impl WatchDecoder {
@@ -184,10 +192,11 @@ impl WatchDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Returns `None` if the decoder needs more bytes.
+    /// Returns the next event or the end of a response, or `None` if the decoder needs more bytes.
     pub fn pop(&mut self) -> Result<Option<Decoded>, Undecodable> {
         loop {
             let Some(left) = self.left else {
+                // A message begins with gRPC's prefix: a compression flag, and the length.
                 let Some(&[flag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
                 // The call accepts no compression.
                 if flag != 0 {
@@ -199,7 +208,7 @@ impl WatchDecoder {
             };
             if left == 0 {
                 self.left = None;
-                return Ok(Some(Decoded::End(std::mem::take(&mut self.rest))));
+                return Ok(Some(Decoded::End(std::mem::take(&mut self.other_fields))));
             }
             let Some(head) = self.buffer.get(..left.min(HEAD_BYTES_MAX)) else { return Ok(None) };
             let FieldHead { number, head_len, len } = field_head(head).ok_or(Undecodable)?;
@@ -210,7 +219,7 @@ impl WatchDecoder {
             // The field is decoded from a slice, so that a key does not keep the buffer in memory.
             let event = match field.get(head_len..) {
                 Some(content) if number == EVENTS => mvccpb::Event::decode(content).map(Some),
-                _ => self.rest.merge(field).map(|()| None),
+                _ => self.other_fields.merge(field).map(|()| None),
             };
             self.buffer.advance(len);
             self.left = Some(left - len);
@@ -224,9 +233,9 @@ impl WatchDecoder {
 /// What the first bytes of a protobuf field say about it.
 struct FieldHead {
     number: u32,
-    /// The bytes before the content.
+    /// The length of the part before the content.
     head_len: usize,
-    /// All bytes of the field.
+    /// The length of the whole field.
     len: usize,
 }
 
@@ -236,6 +245,7 @@ fn field_head(head: &[u8]) -> Option<FieldHead> {
     let (number, kind) = decode_key(&mut rest).ok()?;
     let content = match kind {
         WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        // An event must be length-delimited.
         _ if number == EVENTS => return None,
         WireType::Varint => {
             // The value counts as part of the head.

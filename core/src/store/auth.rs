@@ -1,7 +1,9 @@
-//! The bytes of the rows of users, roles and tokens.
+//! Encodes and decodes the RocksDB rows of users, roles and tokens, and the *switch* row, which
+//! records whether auth is on, and the auth revision.
 //!
-//! They are in the column `meta`: a release without users refuses a directory or a snapshot with a
-//! column that it does not know, even an empty one.
+//! These rows are in the column family `meta` and have none of their own. An earlier release
+//! without users would refuse a directory or a snapshot with an unknown column family, even an
+//! empty one.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,12 +21,13 @@ const USER: &[u8] = b"auth/user/";
 const ROLE: &[u8] = b"auth/role/";
 pub(super) const TOKEN: &[u8] = b"token/";
 const CLOCK: &[u8] = b"token-clock";
-/// The rows of the switch, the users and the roles.
+/// The key range of the switch, the users and the roles. `0` is the byte after `/`.
 pub(super) const TABLES: Range<&[u8]> = b"auth/"..b"auth0";
-/// The rows of the tokens and of their clock.
+/// The key range of the tokens and of their clock.
 pub(super) const TOKENS: Range<&[u8]> = CLOCK..b"token0";
 
-/// The parts of the row's key, and its value; `None` if the row is to be removed.
+/// Returns the row's key, as two parts to concatenate, and its value. The value is `None` if the
+/// row is to be removed.
 pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
     match row {
         &Row::Switch(Switch { is_enabled, revision, disabled_at, changes }) => {
@@ -38,6 +41,8 @@ pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
     }
 }
 
+/// Returns `None` if the row is damaged. That includes values that are never stored, such as an
+/// empty name or an auth revision of 0.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
     let name = |bytes| str::from_utf8(bytes).ok().filter(|it| !it.is_empty()).map(Arc::from);
     Some(if key == SWITCH {

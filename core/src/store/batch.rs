@@ -1,4 +1,5 @@
-//! Writes that become visible together, and the rows that each change writes.
+//! A batch of RocksDB writes that become visible together, and the translation of the state
+//! machine's mutations into those writes.
 
 use std::ops::Range;
 
@@ -18,11 +19,11 @@ use super::{auth, role};
 const WRITE_HEAD_BYTES: usize = 8;
 /// Bytes that RocksDB adds to a batch.
 const BATCH_HEAD_BYTES: usize = 16;
-/// Memory that an empty batch keeps for the next writes.
+/// [`Batch::clear`] keeps up to this much memory in each of two buffers, for the next writes.
 const KEPT_BYTES: usize = 8 << 20;
 
-/// A list of writes. Keys and small values are copied into one buffer; large values are shared with
-/// the entry that brought them.
+/// A list of writes. Keys and small values are copied into one buffer. Large values are not copied,
+/// but share the memory of the log entry that contained them.
 #[derive(Debug, Default, Clone)]
 pub struct Batch {
     buffer: Vec<u8>,
@@ -31,6 +32,8 @@ pub struct Batch {
     shared: Vec<Bytes>,
 }
 
+/// One write. `key` and `value` are ranges in the batch's `buffer`. For a range delete, they are
+/// the start and the end of the deleted range.
 #[derive(Debug, Clone)]
 struct Write {
     column: Column,
@@ -72,16 +75,17 @@ impl Batch {
         self.buffer.len() + shared + self.writes.len() * WRITE_HEAD_BYTES + BATCH_HEAD_BYTES
     }
 
-    /// Sorts the writes by column and key, which makes them cheaper: RocksDB finds the position of
-    /// each key near that of the one before. Writes of the same key stay in order. A batch that
-    /// deletes a range stays as it is.
+    /// Sorts the writes by column and key. That makes them cheaper, because RocksDB finds the
+    /// position of each key near the previous key. Writes of the same key stay in order. A batch
+    /// that deletes a range is not sorted.
     pub fn sort(&mut self) {
         let Self { buffer, writes, .. } = self;
         if writes.iter().any(|write| write.kind == Kind::DeleteRange) {
             // Sorting could move a write across a range delete that covers its key.
             return;
         }
-        // Cheap, and after it most columns are sorted already: their keys begin with a revision.
+        // Sorting by column alone is cheap. Most columns are then already in order, because their
+        // keys begin with a revision.
         writes.sort_by_key(|write| write.column as u8);
         for column in writes.chunk_by_mut(|a, b| a.column == b.column) {
             column.sort_by_key(|write| buffer.get(write.key.clone()));
@@ -97,6 +101,7 @@ impl Batch {
         self.writes.shrink_to(KEPT_BYTES / size_of::<Write>());
     }
 
+    /// Adds a put. The key and the value are each given as parts, which are concatenated.
     pub fn put(&mut self, column: Column, key: &[&[u8]], value: &[&[u8]]) {
         self.push(column, Kind::Put, key, value);
     }
@@ -134,7 +139,7 @@ impl Batch {
         })
     }
 
-    /// The row of the last write, if that is a put of a small value.
+    /// The column and the key of the last write, if that write is a put of a small value.
     pub fn last_put(&self) -> Option<(Column, &[u8])> {
         let last = self.writes.last().filter(|write| write.kind == Kind::Put)?;
         Some((last.column, self.buffer.get(last.key.clone())?))
@@ -176,7 +181,8 @@ impl Batch {
                 self.put(Column::Lease, &[&encode_number(*id)], &[&row[0], &row[1]]);
             }
             Mutation::RemoveLease { id } => self.delete(Column::Lease, &[&encode_number(*id)]),
-            // The row `meta/state` records it. `Store::reclaim` removes the old rows later.
+            // A compaction writes nothing here. The row `meta/state` records the compacted
+            // revision, and `Store::reclaim` removes the old rows later.
             Mutation::Compacted { .. } => {}
             Mutation::SetAlarms(alarms) => {
                 self.put(Column::Meta, &[META_ALARMS], &[&codec::encode_alarms(alarms)]);
@@ -186,6 +192,7 @@ impl Batch {
                 self.put(Column::Members, &[&id], &[&codec::encode_member(member)]);
             }
             Mutation::RemoveMember { id } => {
+                // An empty row marks the member as removed.
                 self.put(Column::Members, &[&id.to_be_bytes()], &[]);
             }
             Mutation::Mark { unix_ms, revision } => {
@@ -225,6 +232,8 @@ impl Batch {
         }
     }
 
+    /// Writes the event. If the change has ended (overwritten or deleted) a version, this also
+    /// indexes that version in `history`.
     fn log_event(&mut self, event: &LoggedEvent) {
         let at = encode_position(event.at);
         let head = codec::encode_event_head(event);
@@ -232,11 +241,12 @@ impl Batch {
             self.put(Column::Events, &[&at], &[&head, &event.key]);
             return;
         };
-        let made = encode_position(ended.modified);
-        self.put(Column::History, &[&codec::escape_key(&event.key), &at], &[&made]);
-        self.put(Column::Events, &[&at], &[&head, &event.key, &made, &ended.fields]);
+        let written_at = encode_position(ended.modified);
+        self.put(Column::History, &[&codec::escape_key(&event.key), &at], &[&written_at]);
+        self.put(Column::Events, &[&at], &[&head, &event.key, &written_at, &ended.fields]);
+        // The ended version has a large value in `values`, which a compaction may now free.
         if ended.fields().apart.is_some() {
-            self.put(Column::Garbage, &[&made], &[&at]);
+            self.put(Column::Garbage, &[&written_at], &[&at]);
         }
     }
 

@@ -1,6 +1,8 @@
-//! The keys and values of rows as bytes, and back. `columns.rs` has the layouts.
+//! Encodes and decodes the keys and values of RocksDB rows. `columns.rs` describes the layouts. A
+//! *position* is the revision of a change together with its index in that revision. A change *ends*
+//! the version that it overwrites or deletes.
 //!
-//! A decoder refuses all bytes that its encoder does not make. Such a row is damaged, and the
+//! A decoder refuses any bytes that its encoder cannot produce. Such a row is damaged, and the
 //! member stops.
 
 use bytes::Bytes;
@@ -41,8 +43,8 @@ pub fn encode_position(at: Revision) -> [u8; POSITION_LEN] {
     bytes
 }
 
-/// Refuses negative numbers: their bytes sort behind all others, and a cursor would never reach
-/// them.
+/// Decodes a position. Negative numbers are refused, because their bytes sort after all others,
+/// which breaks the order that cursors rely on.
 pub fn decode_position(bytes: &[u8]) -> Option<Revision> {
     let (main, sub) = bytes.split_at_checked(8)?;
     let main = decode_number(main)?;
@@ -50,7 +52,8 @@ pub fn decode_position(bytes: &[u8]) -> Option<Revision> {
     (main >= 0 && sub >= 0).then_some(Revision::new(main, sub))
 }
 
-/// A user key as the first part of a longer key. Escaped keys sort like the keys, whatever follows
+/// Escapes a user key for use as the first part of a longer key: each byte 00 becomes 00 FF, and
+/// the terminator 00 01 is appended. Escaped keys sort like the original keys, whatever follows
 /// them.
 pub fn escape_key(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 2 + POSITION_LEN);
@@ -59,8 +62,8 @@ pub fn escape_key(key: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The escaped key without its end. It sorts before the escaped form of `key` and of all keys
-/// behind it.
+/// Like [`escape_key`], without the terminator. The result sorts before the escaped forms of `key`
+/// and of all greater keys.
 pub fn escape_key_start(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + POSITION_LEN);
     escape_into(key, &mut out);
@@ -96,7 +99,8 @@ pub fn split_history_key(bytes: &[u8]) -> Option<(&[u8], Revision)> {
     Some((escaped, decode_position(at)?))
 }
 
-/// Decodes a row and checks its fields.
+/// Decodes a stored version, which is a position followed by the fields of a `KeyValue`, and checks
+/// those fields.
 pub fn decode_version(row: Bytes) -> Option<Version> {
     let modified = decode_position(row.get(..POSITION_LEN)?)?;
     let fields = row.slice(POSITION_LEN..);
@@ -104,7 +108,8 @@ pub fn decode_version(row: Bytes) -> Option<Version> {
     (decoded.modified == modified.main).then_some(Version { modified, fields })
 }
 
-/// The part of a row of `events` before the user key.
+/// Encodes the part of a row of `events` before the user key: the kind, the totals of rows and
+/// bytes that are no longer live, and the length of the key.
 pub fn encode_event_head(event: &LoggedEvent) -> [u8; 21] {
     let mut head = [0; 21];
     let (kind, rest) = head.split_at_mut(1);
@@ -118,14 +123,14 @@ pub fn encode_event_head(event: &LoggedEvent) -> [u8; 21] {
     head
 }
 
-/// A row of `events`. It is borrowed, because most readers look at the key and go on.
+/// A row of `events`. It borrows its bytes, because most readers only look at the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EventRow<'r> {
     pub at: Revision,
     pub is_delete: bool,
     pub dead: DeadTotals,
     pub key: &'r [u8],
-    /// The row that the change ended. Empty when the key did not exist before.
+    /// The encoded version that the change ended. It is empty if the key did not exist before.
     pub ended: &'r [u8],
 }
 
@@ -145,7 +150,7 @@ pub fn row_of_latest<'a>(key: &'a [u8], row: &'a [u8]) -> Result<RowRef<'a>, Fau
     decode_row(key, row).ok_or_else(|| damaged_row(Column::Latest, key))
 }
 
-/// Decodes a row of any column, without a check of its fields.
+/// Decodes a stored version from any column, without a check of its fields.
 pub fn decode_row<'a>(key: &'a [u8], row: &'a [u8]) -> Option<RowRef<'a>> {
     let (modified, fields) = row.split_at_checked(POSITION_LEN)?;
     Some(RowRef { key, modified: decode_position(modified)?, fields })
@@ -189,6 +194,7 @@ pub fn encode_alarms(alarms: &Alarms) -> Vec<u8> {
 
 pub fn decode_alarms(bytes: &[u8]) -> Option<Alarms> {
     let mut raised = Vec::new();
+    // Each alarm consists of the member id (8 bytes), the kind (1) and the cause (1).
     for row in bytes.chunks(10) {
         let (member, [kind, cause]) = row.split_at_checked(8)? else {
             return None;
@@ -232,6 +238,7 @@ pub fn encode_member(member: &Member) -> Vec<u8> {
         is_joining: member.is_joining,
         incarnation: member.incarnation,
     };
+    // Serializing strings, numbers and booleans cannot fail.
     serde_json::to_vec(&row).unwrap_or_default()
 }
 
@@ -248,7 +255,8 @@ pub fn decode_member(key: &[u8], bytes: &[u8]) -> Option<Member> {
     })
 }
 
-/// The fault for a row that does not decode. User keys may be secret, so it has only their length.
+/// Builds the fault for a row that does not decode. User keys may be secret, so the message shows
+/// only their length.
 pub fn damaged_row(column: Column, key: &[u8]) -> Fault {
     let row = match column {
         Column::Latest | Column::History | Column::LeaseKeys | Column::Counts => {

@@ -1,8 +1,8 @@
 //! All columns, and the layout of their rows. Read this file first to understand stored bytes.
 //!
 //! RocksDB calls a column a column family. Numbers are big endian, so that the order of bytes is
-//! the order of numbers. These bytes stay as they are for ever: numbers of columns and layouts are
-//! never used again for something else, and [`FORMAT`] guards the directory.
+//! the order of numbers. The layouts are permanent: a column's number or layout is never reused for
+//! something else, and [`FORMAT`] keeps a release from opening a format that it does not know.
 //! `docs/reference/storage-format.md` has examples.
 //!
 //! The table uses these terms:
@@ -10,6 +10,7 @@
 //! * *position*: the revision of a change and its index in that revision, 8 + 8 bytes;
 //! * *row*: a position, then fields 2 to 6 of `mvccpb.KeyValue`. In place of a large value it has
 //!   the length and the checksum, and the value is in `values` (`domain/src/kv/version.rs`);
+//! * a change *ends* the version that it overwrites or deletes, and that version is then *dead*;
 //! * *escaped key*: each byte 00 is written as 00 FF, and 00 01 follows at the end. So the order
 //!   stays that of the keys, and no key is the beginning of another.
 //!
@@ -30,8 +31,10 @@
 
 /// The format of a data directory. Older formats are migrated to it before the store is opened.
 pub const FORMAT: u32 = 2;
-/// The format in `IDENTITY` while the raft log may be compressed, so that earlier releases refuse
-/// the directory. The rows, and so snapshots and backups, keep [`FORMAT`]. Its next value is 4.
+/// The format that the file `IDENTITY` states if the raft log may be compressed. It makes earlier
+/// releases, which cannot read such a log, refuse the directory. The rows do not change, so
+/// snapshots and backups still state [`FORMAT`]. Because 3 is taken, the next value of [`FORMAT`]
+/// must be 4.
 pub const FORMAT_COMPRESSED_LOG: u32 = 3;
 
 /// A column. Its number is its index in [`Column::ALL`].
@@ -40,10 +43,10 @@ pub const FORMAT_COMPRESSED_LOG: u32 = 3;
 pub enum Column {
     /// The live version of each key.
     Latest = 0,
-    /// For each key the changes that ended its versions, until a compaction.
+    /// For each key, the changes that ended its versions. Compactions remove the old rows.
     History = 1,
-    /// One row for each change, with the version that it ended. For watchers that lag, and for
-    /// reads of older revisions. Compactions remove the oldest rows.
+    /// One row for each change, with the version that it ended. Watchers that lag and reads of
+    /// older revisions use it. Compactions remove the oldest rows.
     Events = 2,
     /// Only creations and deletions of keys, for counts at older revisions. Compactions remove the
     /// oldest rows.
@@ -53,14 +56,14 @@ pub enum Column {
     Lease = 5,
     LeaseKeys = 6,
     Members = 7,
-    /// The number of live keys in each chunk of neighbouring keys. Counted from `latest`, and not
-    /// the same on each member.
+    /// The number of live keys in each chunk of neighbouring keys. It is derived from `latest`, and
+    /// the chunks may differ between members.
     Counts = 8,
     Meta = 9,
-    /// Large values, each written once. A value can go when its version ended at or before the
-    /// compacted revision.
+    /// Large values, each written once. A value may be removed once its version has ended at or
+    /// before the compacted revision.
     Values = 10,
-    /// Rows of `values` whose versions have ended. Not the same on each member.
+    /// Lists the rows of `values` whose versions have ended. It may differ between members.
     Garbage = 11,
 }
 
@@ -99,8 +102,8 @@ impl Column {
     }
 }
 
-/// `meta`: applied entry, revisions and totals (`state.rs`). In every batch that completes log
-/// entries.
+/// `meta`: the applied entry, the revisions and the totals (`state.rs`). Every batch that completes
+/// log entries writes this row.
 pub const META_STATE: &[u8] = b"state";
 /// `meta`: the voters and the learners, as raft-rs encodes its `ConfState`.
 pub const META_CONFIGURATION: &[u8] = b"configuration";
@@ -111,11 +114,13 @@ pub const META_LINEAGE: &[u8] = b"lineage";
 pub const META_ALARMS: &[u8] = b"alarms";
 /// `meta`: [`FORMAT`], 4 bytes.
 pub const META_FORMAT: &[u8] = b"format";
-/// `meta`: empty. The release that has created the cluster can read a compressed raft log.
+/// `meta`: an empty marker. It exists if the release that created the cluster can read a compressed
+/// raft log.
 pub const META_COMPRESS_LOG: &[u8] = b"compress-log";
 /// `meta`: the feature level (`domain/src/machine/level.rs`), 4 bytes. Without the row it is 1.
 pub const META_LEVEL: &[u8] = b"level";
-/// `meta`: empty. The cluster has had users or roles. At level 2 that holds without the row.
+/// `meta`: an empty marker that the cluster has had users or roles. Feature level 2 implies the
+/// same, even if the row is missing.
 pub const META_HAS_USERS: &[u8] = b"has-users";
 /// `meta`: the role of a standby (`role.rs`). A primary lacks the row.
 pub const META_STANDBY: &[u8] = b"standby";

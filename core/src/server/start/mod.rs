@@ -1,6 +1,8 @@
-//! The start, up to the open data. `facts.rs` reads the disk and the settings into a value,
-//! `domain/src/cluster/start/` decides, and `steps.rs` performs each step, with `restores.rs`.
-//! `explain.rs` and `waits.rs` contain what an operator reads about it.
+//! Everything that a member does from the start of the process until its data is open.
+//!
+//! `facts.rs` reads the disk and the settings, `domain/src/cluster/start/` chooses the next step
+//! from these facts, and `steps.rs` performs that step. `restores.rs` performs the steps that
+//! restore data. `explain.rs` and `waits.rs` tell the operator why a start is refused or waits.
 
 pub(super) mod explain;
 mod facts;

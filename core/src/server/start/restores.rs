@@ -1,6 +1,9 @@
-//! The steps that fill an empty directory with a restore: `METASTORE_RESTORE_FROM`, the first copy
-//! of a standby, and its promotion. A failure does not end the process: the page says why, and the
-//! member tries again.
+//! The steps of a start that fill an empty data directory by a restore. There are three: the
+//! restore from `METASTORE_RESTORE_FROM`, the first copy that a standby makes of its source, and
+//! the promotion of a standby, which restores its own data as a new cluster.
+//!
+//! A failure does not end the process. The status page shows the reason, and the member tries again
+//! after a pause.
 
 use std::time::Duration;
 
@@ -18,14 +21,17 @@ use crate::server::pod::token;
 use crate::source::Access;
 use crate::store::directory::Aside;
 
-/// The pause after a failure doubles between these two: an attempt may download the whole source.
+/// The pause doubles with each failure, from `PAUSE_MIN` to `PAUSE_MAX`, because every attempt may
+/// download the whole source.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// An attempt to copy that fails at once costs the source little, and it may start at any moment.
+/// After a standby's first copy has failed, the pause is at most `PAUSE_FACTOR` times the duration
+/// of that attempt, or `PAUSE_MAX_CHEAP` if that is longer. An attempt that fails at once costs the
+/// source little, and a source that is down may start at any moment.
 const PAUSE_MAX_CHEAP: Duration = Duration::from_secs(8);
 const PAUSE_FACTOR: u32 = 9;
 
-/// The attempts of one process.
+/// Spaces out the restore attempts of this process.
 #[derive(Default)]
 pub(super) struct Attempts {
     pause: Duration,
@@ -38,8 +44,10 @@ struct Failure {
 }
 
 impl Attempts {
-    /// Performs `step`. If the last attempt has only just failed, returns why.
-    pub(super) async fn next(
+    /// Attempts `step`, and returns `None` whether the attempt succeeds or fails: the caller reads
+    /// the disk again. During the pause after a failure, this makes no attempt, and returns the
+    /// reason for that failure.
+    pub(super) async fn attempt(
         &mut self,
         opening: &Opening,
         step: &StartStep,
@@ -61,7 +69,8 @@ impl Attempts {
         status.set_replay(0, 0);
         match outcome {
             Ok(restored) => {
-                // Nearly every restore has this one, so it does not stay on the status page.
+                // Nearly every restore causes this warning, so it is logged, but not shown on the
+                // status page.
                 if let Some(warning) = restored.revision_warning("METASTORE_RESTORE_BUMP_REVISION")
                 {
                     tracing::warn!("{warning}");
@@ -89,7 +98,7 @@ impl Attempts {
     }
 }
 
-// The three attempts block. After an error, the start waits and shows the reason.
+// The next three functions block. Their error is the reason that the start shows while it waits.
 
 fn restore_from(opening: &Opening) -> Result<Restored, Waiting> {
     let waiting = Waiting::no_pod_has_data("this one records the restore token");
@@ -100,6 +109,7 @@ fn restore_from(opening: &Opening) -> Result<Restored, Waiting> {
     tracing::info!(from, to = until.to_string(), "no pod has data, so this one restores it");
     let identity_file = opening.settings.backup.identity_file.clone();
     let source = RestoreSource { until, identity_file, ..source(opening, from) };
+    // The default value is passed as `None`.
     let bump_revision = Some(restore.bump_revision).filter(|it| *it != restore::BUMP_REVISION);
     run(opening, &Request { source, bump_revision, follows: false })
         .map_err(|fault| format!("the restore has failed: {fault}").into())
@@ -135,7 +145,7 @@ fn run(Opening { directory, status, .. }: &Opening, request: &Request) -> Result
     status.set_waiting("opening the source");
     status.update(|state| state.phase = Phase::Restoring);
     restore::run_in(request, directory, &|progress: Progress| {
-        // The startup probe passes when this number grows.
+        // The startup probe passes while `progress.done` grows.
         status.set_replay(progress.done, progress.total);
         status.set_waiting(&in_words(progress));
     })

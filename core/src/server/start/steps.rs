@@ -1,4 +1,9 @@
-//! The loop of a start: read the disk, ask for the next step, perform it.
+//! The loop of a start: it reads the disk, asks the domain for the next step, and performs that
+//! step, until the data is open.
+//!
+//! A member runs either on a host or as a pod of a StatefulSet. A pod asks its *siblings*, which
+//! are the other pods, whether they have data. The *listed* members are the cluster's first
+//! members, which the settings or DNS name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +31,8 @@ use crate::store::snapshot::Checkpoint;
 
 /// The pause before a member on a host asks the others again.
 const ROUND: Duration = Duration::from_millis(250);
-/// How long core waits for a port or a directory of another process, and how often it tries.
+/// If another process holds a port or the data directory, core tries again every `TAKEN_RETRY`,
+/// until `TAKEN_TIMEOUT` has passed.
 const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
 const TAKEN_RETRY: Duration = Duration::from_millis(50);
 
@@ -37,8 +43,8 @@ pub(crate) struct Start {
     peers: Option<PeerThread>,
     responses: Responses,
     attempts: Attempts,
-    /// The last reason of a wait in the log.
-    logged: String,
+    /// The reason for waiting that was logged last.
+    logged_reason: String,
     /// This start could not set damaged data aside, so a restart would not help.
     keeps_damage: bool,
 }
@@ -52,14 +58,14 @@ impl Start {
             peers: None,
             responses: Responses::default(),
             attempts: Attempts::default(),
-            logged: String::new(),
+            logged_reason: String::new(),
             keeps_damage: false,
         }
     }
 
     /// Takes steps until the data is open. It may be cancelled at any moment, as by a crash.
     pub(crate) async fn run(&mut self) -> Result<(Opened, PeerThread), Fault> {
-        let mut before = None;
+        let mut previous_facts = None;
         let opened = loop {
             let disk = self.opening.blocking(|it| Ok(facts::disk(&it.settings))).await?;
             let wishes =
@@ -76,8 +82,9 @@ impl Start {
                         .blocking(move |it| open::create(it, &first_members, &list))
                         .await?;
                 }
-                // A restore that has failed is repeated after a pause.
-                _ if before.as_ref() == Some(&facts) && !step.restores() => {
+                // If the previous step has changed no fact, the loop would never end. A failed
+                // restore is the exception: it is repeated after a pause.
+                _ if previous_facts.as_ref() == Some(&facts) && !step.restores() => {
                     return Err(Fault::unusable(format!(
                         "core could not {step}; check the files in METASTORE_DATA_DIR"
                     )));
@@ -85,13 +92,13 @@ impl Start {
                 _ => self.perform(&step, &facts).await?,
             }
             self.known.note(&step);
-            before = Some(facts);
+            previous_facts = Some(facts);
         };
         let peers = self.peers.take().ok_or_else(|| Fault::system("the peer port is not open"))?;
         Ok((opened, peers))
     }
 
-    /// Performs the steps that need other members.
+    /// Performs one step. The steps that need only the disk are passed to [`perform_locally`].
     async fn perform(&mut self, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
         let opening = &self.opening.clone();
         let Opening { settings, directory, status, .. } = opening;
@@ -116,7 +123,7 @@ impl Start {
             StartStep::Agree(list) => self.responses.agree(directory, list)?,
             StartStep::Join(pods) => self.join(pods).await,
             StartStep::Restore | StartStep::Copy | StartStep::Promote => {
-                if let Some(failure) = self.attempts.next(opening, step).await? {
+                if let Some(failure) = self.attempts.attempt(opening, step).await? {
                     self.wait(failure).await;
                 }
             }
@@ -155,7 +162,9 @@ impl Start {
             self.first_members.name = name;
         }
 
-        // Such a member must be called before it asks for a snapshot.
+        // If the peer URLs come from the data directory and not from the settings, the directory
+        // may be a copy. Such a member may fetch a snapshot only after another member has called
+        // it, so its peer port must be open.
         let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
         let listen = &settings.listen;
         let has_peers = self.first_members.members.len() > 1 || awaits_call;
@@ -165,7 +174,8 @@ impl Start {
         Ok(())
     }
 
-    /// From here on this member tells the others that it has no data.
+    /// Returns the directory's incarnation (its random id) and this member's handshake. From now
+    /// on, the peer port tells the other members that this member has no data.
     fn introduce(&self) -> Result<(Incarnation, Introduction), Fault> {
         let incarnation = self.opening.directory.incarnation()?;
         let me = bootstrap::introduction(&self.opening.settings, &self.first_members, &incarnation);
@@ -175,6 +185,7 @@ impl Start {
         Ok((incarnation, me))
     }
 
+    /// Asks the other pods, or on a host the other members, whether they have data.
     async fn ask_siblings(&mut self, is_restored: bool) -> Result<(), Fault> {
         let settings = Arc::clone(&self.opening.settings);
         let Some(pod) = &settings.pod else {
@@ -191,7 +202,8 @@ impl Start {
         Ok(())
     }
 
-    /// Tries once to join at these pods, or else at the listed members that have data.
+    /// Tries once to join the cluster through the pods with these ordinals. If `pods` is empty, it
+    /// tries the listed members that have data. After a failure, it pauses.
     async fn join(&mut self, pods: &[u32]) {
         let settings = Arc::clone(&self.opening.settings);
         let pod = if pods.is_empty() { None } else { settings.pod.as_ref() };
@@ -214,31 +226,36 @@ impl Start {
         self.wait(why.into()).await;
     }
 
-    /// Says on the page what the start waits for, and in the log if that has changed.
+    /// Shows on the status page what the start waits for, logs the reason if it has changed, and
+    /// sleeps for one round.
     async fn wait(&mut self, waiting: Waiting) {
         let reason = waiting.reason.clone();
         // Set in every round, because an attempt to join overwrites the text.
         self.opening.status.update(|state| state.waiting = waiting);
-        if reason != self.logged {
+        if reason != self.logged_reason {
             tracing::info!(reason, "the first start waits");
-            self.logged = reason;
+            self.logged_reason = reason;
         }
         sleep(if self.opening.settings.pod.is_some() { discovery::ROUND } else { ROUND }).await;
     }
 
-    /// A damaged store restarts a member of a cluster, and other damage or a removal restarts a
-    /// pod: that is `Ok`. Every other fault ends the process.
+    /// Decides how the process continues after a fault. `Ok` means that it restarts, and an error
+    /// that it exits.
+    ///
+    /// A member of a cluster restarts to repair a damaged store. A pod also restarts, and joins
+    /// again, after other damage or after its removal from the cluster.
     pub(crate) fn after_fault(&self, fault: Fault) -> Result<(), Fault> {
         let rejoin = |fault| rejoin::after(fault, &self.opening, self.keeps_damage);
         if !self.known.is_listening {
-            // The data may still be that of an earlier release.
+            // This early in the start, the data may still be in an earlier release's format, so no
+            // repair is attempted.
             return rejoin(fault);
         }
         self.opening.status.update(|state| {
             state.fault = fault.to_string();
             state.phase = Phase::Faulted;
         });
-        // Frees the ballast if the disk is full, so that the next start has space.
+        // The ballast files reserve disk space. Deleting them lets the next start write.
         if fault.is_disk_full() {
             open::free_ballast(&self.opening);
         }
@@ -314,13 +331,15 @@ fn perform_locally(opening: &Opening, step: &StartStep, facts: &Facts) -> Result
     }
 }
 
-/// The member has its cluster: measures how fast the disk syncs, and removes temporary files.
+/// Prepares to open the data, once the member's cluster is known. It measures how fast the disk
+/// syncs, and removes temporary files.
 fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     let Opening { settings, directory, status, .. } = opening;
     status.set_waiting("");
     status.update(|state| state.phase = Phase::Opening);
     if is_damaged {
-        // Whichever files the member continues with, a check says whether they are intact.
+        // The member continues either with a snapshot or with its old files. In both cases, a check
+        // must show whether they are intact.
         status.update(|state| state.is_check_requested = true);
     }
     if settings.pod.is_some() {
@@ -341,8 +360,8 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     opening.incoming().tidy()
 }
 
-/// Tries for two seconds to take a port or a directory: a process that was killed a moment ago
-/// still has them.
+/// Calls `take`, and repeats it for two seconds while the port or the directory is in use. A
+/// process that was killed a moment ago may still hold them.
 pub(crate) async fn take_with_retry<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
     let until = Instant::now() + TAKEN_TIMEOUT;
     loop {

@@ -1,4 +1,5 @@
-//! What a start waits for, in words and as the facts by which the sidecar decides.
+//! Describes what a start waits for. A description consists of a sentence for the operator, and of
+//! fields from which the sidecar learns whether this pod has data.
 
 use metastore_domain::cluster::siblings::{Replicas, Siblings};
 use metastore_domain::cluster::start::{Facts, Wait};
@@ -12,7 +13,8 @@ use crate::server::pod::discovery::{described, with_replicas};
 
 const RESTORED: &str = "this pod was restored, and all others must run without data";
 
-/// `responses` are those of the listed members.
+/// Describes the wait `why`. `responses` come from the cluster's first members, which the settings
+/// or DNS list.
 pub(super) fn describe(
     settings: &Settings,
     facts: &Facts,
@@ -30,6 +32,7 @@ pub(super) fn describe(
             let first = first_member(settings, facts);
             format!("no member has data, and {first} copies the source; see its log").into()
         }
+        // On a host, the remaining waits occur only with restored data.
         (_, None) => restored::explain(settings, siblings).into(),
         (Wait::KnownCluster, _) => Waiting::this_pod_has_no_data(
             "no pod of the cluster that it was joining responds; scale the StatefulSet up again, \
@@ -44,7 +47,8 @@ pub(super) fn describe(
             format!("{RESTORED}: {}", described(pod, silent, siblings)).into()
         }
         (Wait::Silent(silent), Some(pod)) => {
-            // Released sidecars read the pods from this sentence.
+            // Sidecars of earlier releases parse the pods' names from this sentence, so its wording
+            // must stay.
             let why = format!("these pods may have some: {}", described(pod, silent, siblings));
             Waiting { silent_pods: names(pod, silent), ..Waiting::this_pod_has_no_data(&why) }
         }
@@ -63,6 +67,7 @@ pub(super) fn describe(
     }
 }
 
+/// Describes the wait of a member that may join a cluster, but must not create one.
 fn only_joins(settings: &Settings) -> Waiting {
     if settings.follow.promote.is_some() {
         return Waiting::no_pod_has_data(NOTHING_TO_PROMOTE);
@@ -76,6 +81,7 @@ fn only_joins(settings: &Settings) -> Waiting {
     reason.into()
 }
 
+/// The name of the member that makes a standby's first copy: pod 0, or the first listed member.
 fn first_member(settings: &Settings, facts: &Facts) -> String {
     if let Some(pod) = &settings.pod {
         return pod.name_of(0);
@@ -112,7 +118,8 @@ mod tests {
         describe(&settings, &facts, &Responses::default(), why)
     }
 
-    /// What the rollout controller of 0.2.0 and 0.3.0 concludes.
+    /// The rollout controller of 0.2.0 and 0.3.0 concludes from these phrases that a pod has no
+    /// data.
     fn has_a_released_phrase(waiting: &Waiting) -> bool {
         ["this pod has no data", "no pod has data"].iter().any(|it| waiting.reason.contains(it))
     }

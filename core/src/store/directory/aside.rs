@@ -1,13 +1,15 @@
-//! Sets a member's data aside, so that its directory can join the cluster as a new member.
+//! Moves a member's data into the subdirectory `set-aside`, so that the member can join the cluster
+//! as a new member without deleting that data. The file `REJOIN` requests the move.
 //!
 //! | step | after a crash that follows it |
 //! |---|---|
 //! | `REJOIN` is written, with the reason | the data is whole, and the next start decides again |
 //! | the data moves to `set-aside.part`, entry by entry | the next start moves the rest |
-//! | `REJOIN` follows it | the next start goes on |
+//! | `REJOIN` moves there last | the next start finishes the move |
 //! | `set-aside.part` becomes `set-aside`, in place of an older one | the directory has no data |
 //!
-//! Without its `REJOIN`, `set-aside` is a data directory that core can open.
+//! If an operator deletes the `REJOIN` in `set-aside`, core can open `set-aside` as a data
+//! directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,10 +23,11 @@ use super::record::{Record, sync};
 use super::stage::Stage;
 use crate::disk::faults::io_fault;
 
-/// The places for data that is set aside, in a data directory that this process has locked.
+/// Manages `set-aside` in a data directory that this process has locked.
 #[derive(Debug, Clone)]
 pub struct Aside {
     data_dir: PathBuf,
+    /// The subdirectory `set-aside`.
     kept: Stage,
 }
 
@@ -53,11 +56,12 @@ impl Aside {
         reason(&Record::of(&self.data_dir, Name::Rejoin))
     }
 
-    /// Leaves the directory without data. To be called again after a crash. Durable on return.
+    /// Moves the data to `set-aside`, and deletes any data that was set aside earlier. Call this
+    /// again after a crash. Durable on return.
     pub fn set_aside(&self) -> Result<(), Fault> {
         let part = Stage::of(&self.data_dir, Name::SettingAside);
         self.kept.refuse_foreign()?;
-        // First, because a full disk may have no space for a directory.
+        // Older data is deleted first, because a full disk may have no space for a new directory.
         self.kept.remove()?;
         Stage::of(&self.data_dir, Name::Incoming).remove()?;
         Record::of(&self.data_dir, Name::Joining).mark()?;
@@ -74,8 +78,8 @@ impl Aside {
         Some(KeptData { reason: reason(&record), at: record.written_at()? })
     }
 
-    /// Deletes the data, and keeps the record of why and when it was set aside. Returns whether
-    /// there was any.
+    /// Deletes the data that was set aside, but keeps the record of why and when. Returns whether
+    /// there was any such data.
     pub fn free_space(&self) -> Result<bool, Fault> {
         let large = [Name::State, Name::Log];
         let is_there = large.iter().any(|name| self.kept.has(*name));
@@ -88,8 +92,8 @@ impl Aside {
     }
 }
 
-/// A crash of an earlier release may have left the file empty; the member then finds the reason
-/// again.
+/// Reads the reason from a `REJOIN` file, or returns `None` if there is no known reason. A crash of
+/// an earlier release may have left the file empty. The member then detects the reason again.
 fn reason(record: &Record) -> Option<Rejoin> {
     let text = record.text()?;
     let all = [Rejoin::Left, Rejoin::Removed, Rejoin::Damaged, Rejoin::Promoted];

@@ -1,4 +1,10 @@
-//! Writes the files `member` and `GUARD`. `proto/messages/src/data_dir/guard.rs` explains them.
+//! Writes the files `member` and `GUARD` in the data directory.
+//!
+//! etcd keeps its data in a directory named `member`, so a file of that name keeps etcd from
+//! starting here. Scripts written for etcd remove or replace `member` to reset or restore a member,
+//! and core must not serve its old data after that. So `GUARD` proves that `member` has existed,
+//! and both files contain the same *stamp*: a random id and a counter. See also
+//! `proto/messages/src/data_dir/guard.rs`.
 
 use std::path::Path;
 
@@ -9,15 +15,16 @@ use metastore_messages::data_dir::guard::{Change, NOTICE, Stamp, read};
 use super::record::Record;
 use crate::disk::faults::io_fault;
 
-/// Gives both files a new stamp, unless a script has changed `member` or has emptied the directory:
-/// the next start must find what the script has left.
+/// Writes a new stamp to both files. It does nothing if a script has changed `member` or has
+/// emptied the directory, so that the next start still detects what the script did.
 pub(super) fn renew(directory: &Path) {
     if directory.join(Name::Identity).exists() && Change::in_directory(directory).is_none() {
         write_or_warn(directory);
     }
 }
 
-/// For new data, to which the files of earlier data must not apply.
+/// Writes both files for newly created data. The old `GUARD` is removed first, so that the stamp of
+/// earlier data does not apply.
 pub(super) fn begin(directory: &Path) -> Result<(), Fault> {
     Record::of(directory, Name::Guard).remove()?;
     write_or_warn(directory);
@@ -44,12 +51,12 @@ fn write(directory: &Path) -> Result<(), Fault> {
         member.mark()?;
     }
     let text = read(&member.path()).map_err(|error| io_fault(&member.path(), "read", &error))?;
-    // An operator's own file of that name is left alone, and so no stamp is recorded.
+    // If `member` is an operator's own file, it is left unchanged, and `GUARD` records no stamp.
     let mut recorded = String::new();
     if text.is_empty() || text.starts_with(NOTICE) {
         member.write(format!("{NOTICE}{stamp}"))?;
         recorded = stamp.to_string();
     }
-    // Replaced like `member`, so that both have the same owner and mode.
+    // `GUARD` is replaced in the same way as `member`, so that both have the same owner and mode.
     record.write(recorded)
 }

@@ -1,4 +1,6 @@
-//! The data directory: is it ours, does another process use it, and which member does it belong to?
+//! Locks the data directory, after checking that it does not belong to another program, and reads
+//! and writes the two files that identify it. `IDENTITY` names the member that the data belongs to.
+//! `VOLUME` contains the directory's [`Incarnation`].
 
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};
@@ -33,6 +35,7 @@ pub struct Identity {
     pub name: String,
 }
 
+/// The contents of the file `IDENTITY`.
 #[derive(Serialize, Deserialize)]
 struct Sealed {
     identity: Identity,
@@ -43,34 +46,36 @@ struct Sealed {
 /// Identifies a data directory. A new directory at the same path is a different incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// Random.
+    /// A random number other than 0.
     pub number: u64,
-    /// The incarnations of the cluster's first members, in the order of their names. Empty: not
-    /// agreed yet.
+    /// The incarnation numbers of the cluster's first members, in the order of the members' names.
+    /// It is empty until those members have agreed to create the cluster.
     pub agreed: Vec<u64>,
     /// The settings that the first members agreed on. They determine the ids and the initial state,
     /// even if the settings change later.
     #[serde(default)]
     pub environment: Option<Environment>,
-    /// The directory has had data. Without that data it must not pass for the same incarnation: its
-    /// member may have acknowledged entries.
+    /// The directory has had data. If that data is lost, the directory must get a new incarnation,
+    /// because its member may have acknowledged entries that it no longer has.
     #[serde(default)]
     pub is_used: bool,
-    /// The peer URLs of this member's settings at the last start. Empty: the member was alone, or
-    /// has not started yet.
+    /// The peer URLs in this member's settings at the last start. It is empty if the member was
+    /// alone, or has not started yet.
     #[serde(default)]
     pub advertised: Vec<String>,
     /// The URLs in the member list that may lead to the cluster from which this directory was
     /// copied (`server/cluster/relocation.rs`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_urls: Vec<String>,
-    /// A start had other peer URLs than `advertised`, and the member list may contain them.
+    /// The member has started with peer URLs that differ from `advertised`, so the member list may
+    /// already contain the new URLs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_moving: bool,
 }
 
 impl Incarnation {
-    /// Earlier releases do not set `is_used`, but store the peer URLs once they have data.
+    /// Whether the directory has ever had data. Earlier releases do not set `is_used`, but they
+    /// store `advertised` once they have data.
     fn has_had_data(&self) -> bool {
         self.is_used || !self.advertised.is_empty()
     }
@@ -85,8 +90,8 @@ pub struct Environment {
 }
 
 impl Directory {
-    /// Creates the directory if it does not exist, and locks it. Writes nothing into the directory
-    /// of another program.
+    /// Creates the directory if it does not exist, and locks it. If it contains another program's
+    /// files, this fails without writing anything.
     pub fn take(path: &Path) -> Result<Self, Fault> {
         create_durably(path).map_err(|error| directory_fault(path, &error))?;
         if let Some(foreign) = data_dir::foreign(path).map_err(|it| io_fault(path, "read", &it))? {
@@ -107,7 +112,8 @@ impl Directory {
                      METASTORE_DATA_DIR to another directory"
                 )));
             }
-            // Some network file systems have no locks: two processes could write the same data.
+            // Any other error is fatal too. On a network file system without locks, two processes
+            // could write the same data.
             locked => locked.map_err(|error| io_fault(&lock_path, "lock", &error.into()))?,
         }
         Ok(Self { path: path.to_path_buf(), _lock: lock })
@@ -138,8 +144,8 @@ impl Directory {
         identity(&self.path)
     }
 
-    /// The incarnation of this directory. Its number is drawn at the first call, and again if the
-    /// data was lost.
+    /// Returns the incarnation of this directory. If there is none yet, or if the data was lost,
+    /// this draws a new number and writes it to `VOLUME`.
     pub fn incarnation(&self) -> Result<Incarnation, Fault> {
         if let Some(incarnation) = read_incarnation(&self.path)? {
             return Ok(incarnation);
@@ -153,7 +159,8 @@ impl Directory {
         Ok(incarnation)
     }
 
-    /// Records that the directory has data. To be called before its member answers any other.
+    /// Records that the directory has data. Call this before the member responds to any other
+    /// member.
     pub fn mark_used(&self) -> Result<(), Fault> {
         let incarnation = self.incarnation()?;
         if incarnation.has_had_data() {
@@ -178,8 +185,8 @@ impl Directory {
         Ok(())
     }
 
-    /// To be called before the first data is written. After a crash between here and
-    /// [`Self::finish`] the next start begins from nothing.
+    /// Marks the directory as being created. Call this before the first data is written. After a
+    /// crash between this call and [`Self::finish`], the next start discards the unfinished data.
     pub fn begin(&self) -> Result<(), Fault> {
         self.discard_unfinished()?;
         self.record(Name::Creating).mark()
@@ -193,7 +200,8 @@ impl Directory {
     }
 
     /// Creates or renews the file `member` beside the data. etcd needs that name for a directory,
-    /// and so refuses to start. A copy of the file from before this call is then outdated.
+    /// and so refuses to start here. The file gets a new stamp, so an older copy of it can be
+    /// detected.
     pub fn guard(&self) {
         guard::renew(&self.path);
     }
@@ -207,8 +215,9 @@ impl Directory {
     }
 }
 
-/// Reads the identity, and changes nothing. `None`: the directory has no data, or only unfinished
-/// data. Other data without an identity is refused, because it may belong to any member.
+/// Reads the identity, and changes nothing. Returns `None` if the directory has no data, or only
+/// unfinished data. Finished data without an identity is refused, because it may belong to any
+/// member.
 pub fn identity(directory: &Path) -> Result<Option<Identity>, Fault> {
     let Some(identity) = identity_of_any_format(directory)? else { return Ok(None) };
     let path = directory.join(Name::Identity);
@@ -226,7 +235,7 @@ pub fn identity(directory: &Path) -> Result<Option<Identity>, Fault> {
     }
 }
 
-/// As [`identity`], but accepts each format.
+/// Like [`identity`], but accepts any storage format.
 pub fn identity_of_any_format(directory: &Path) -> Result<Option<Identity>, Fault> {
     let record = Record::of(directory, Name::Identity);
     let unusable = |why: &dyn Display| damaged(format!("{}: {why}", record.path().display()));
@@ -251,7 +260,8 @@ pub fn cluster_id(directory: &Path) -> Option<u64> {
     Some(identity.cluster_id)
 }
 
-/// `None`: the directory has no incarnation yet, or has lost the data of the one that it had.
+/// Reads the file `VOLUME`. Returns `None` if the directory has no incarnation yet, or if it has
+/// had data and has lost that data.
 pub fn read_incarnation(directory: &Path) -> Result<Option<Incarnation>, Fault> {
     let record = Record::of(directory, Name::Volume);
     let Some(text) = record.read()? else { return Ok(None) };
@@ -267,6 +277,7 @@ fn has_identity(directory: &Path) -> Result<bool, Fault> {
 }
 
 fn checksum(identity: &Identity) -> u32 {
+    // Serializing strings and numbers cannot fail.
     crc32c::crc32c(&serde_json::to_vec(identity).unwrap_or_default())
 }
 

@@ -1,4 +1,4 @@
-//! The data directory. [`Name`] has every name in it.
+//! The data directory. [`Name`] lists all files and subdirectories in it.
 //!
 //! | type | what it does |
 //! |---|---|

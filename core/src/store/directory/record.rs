@@ -1,8 +1,8 @@
 //! Small files whose presence or text must survive a crash.
 //!
-//! A setting that acts once (`FORCED`, `RECOVERED`, `RESTORE-TOKEN`) has such a file with the value
-//! that was used. The file is written before the member serves, and a start compares the setting
-//! with it.
+//! Some settings must act only once, such as a forced recovery. For each of them, a file (`FORCED`,
+//! `RECOVERED` or `RESTORE-TOKEN`) records the value that was used. The file is written before the
+//! member serves, and each start compares the setting with the recorded value.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -34,7 +34,7 @@ impl Record {
         self.path().exists()
     }
 
-    /// `None`: the file does not exist.
+    /// Returns `None` if the file does not exist.
     pub fn read(&self) -> Result<Option<Vec<u8>>, Fault> {
         match fs::read(self.path()) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -42,12 +42,13 @@ impl Record {
         }
     }
 
-    /// `None` also if the file cannot be read.
+    /// Returns `None` if the file does not exist or cannot be read.
     pub fn text(&self) -> Option<String> {
         fs::read_to_string(self.path()).ok()
     }
 
-    /// 0 without the file, and 1 for an empty one. `None`: it cannot be read.
+    /// Reads the number in the file. A missing file counts as 0, and an empty file as 1. Returns
+    /// `None` if the file cannot be read or parsed.
     pub fn number(&self) -> Option<u32> {
         match self.text().as_deref().map(str::trim) {
             None if !self.exists() => Some(0),
@@ -56,6 +57,7 @@ impl Record {
         }
     }
 
+    /// Writes a number for [`Self::number`]. The number 1 is stored as an empty file.
     pub fn write_number(&self, number: u32) -> Result<(), Fault> {
         if number == 1 { self.mark() } else { self.write(format!("{number}\n")) }
     }
@@ -64,21 +66,23 @@ impl Record {
         self.path().metadata().ok()?.modified().ok()
     }
 
-    /// Makes the file empty. That needs no free block, so it usually works on a full disk. Durable
-    /// on return.
+    /// Creates the file as an empty marker, or truncates it. That needs no free block, so it
+    /// usually works on a full disk. Durable on return.
     pub fn mark(&self) -> Result<(), Fault> {
         write_synced(&self.path(), &[])?;
         sync(&self.directory)
     }
 
-    /// A crash leaves the old text or the new one. Durable on return.
+    /// Replaces the contents atomically: a crash leaves either the old text or the new text.
+    /// Durable on return.
     pub fn write(&self, text: impl AsRef<[u8]>) -> Result<(), Fault> {
         let temporary = self.directory.join(format!(".{}.new", self.name));
         write_synced(&temporary, text.as_ref())?;
         self.replace_with(&temporary)
     }
 
-    /// Renames a durable file of the same directory. Durable on return.
+    /// Replaces this file by renaming `file`, which must be synced and in the same directory.
+    /// Durable on return.
     pub fn replace_with(&self, file: &Path) -> Result<(), Fault> {
         fs::rename(file, self.path()).map_err(|error| io_fault(&self.path(), "rename", &error))?;
         sync(&self.directory)

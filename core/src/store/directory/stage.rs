@@ -1,14 +1,16 @@
-//! Data is replaced in one way: it is assembled in a subdirectory, one durable file decides, and
-//! renames swap it in. After a crash the swap is repeated.
+//! Replaces the contents of the data directory safely. The new data is assembled in a subdirectory,
+//! called a *stage*, and renames then swap it in. One durable file is the commit point of the
+//! replacement. An interrupted swap can be repeated after a crash.
 //!
-//! | stage | the file that decides |
+//! | stage | commit point |
 //! |---|---|
 //! | `incoming/` | its `COMPLETE`; for a member that joins, `IDENTITY` after the swap |
 //! | `restoring/` | `IDENTITY`, after the swap |
 //! | `migration/` | `IDENTITY` with the new format, before the swap |
 //! | `set-aside.part/` | the stage itself; the swap moves the data out |
 //!
-//! An operator may use these names, too. So a stage removes only the entries of [`Name::staged`].
+//! An operator may have created a directory with one of these names. So a stage removes only the
+//! entries that core writes there, which [`Name::staged`] lists.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -52,7 +54,8 @@ impl Stage {
         create_durably(&self.path).map_err(|error| io_fault(&self.path, "create", &error))
     }
 
-    /// Whether the entry exists, and is of the kind that core creates.
+    /// Whether the entry exists with the type (file or directory) that core gives it, or is a
+    /// symbolic link.
     pub fn has(&self, name: Name) -> bool {
         let found = self.path.join(name).symlink_metadata();
         found.is_ok_and(|it| it.is_symlink() || it.is_dir() == name.is_directory())
@@ -95,8 +98,9 @@ impl Stage {
         drop(fs::remove_dir(&self.path));
     }
 
-    /// Replaces these entries of the data directory with the staged ones, in this order. Skips
-    /// those that an earlier call has moved. Durable on return.
+    /// Replaces these entries of the data directory with the staged entries, in this order. An
+    /// entry that is missing from the stage is skipped, because an earlier call may have moved it.
+    /// Durable on return.
     pub fn swap_in(&self, names: impl IntoIterator<Item = Name>) -> Result<(), Fault> {
         swap(&self.path, &self.data_dir, names)
     }
@@ -120,7 +124,7 @@ fn swap(from: &Path, to: &Path, names: impl IntoIterator<Item = Name>) -> Result
         // A power cut must not keep a later rename without this one.
         sync(to)?;
     }
-    // The process before this one may have renamed without a sync.
+    // An earlier process may have crashed between a rename and its sync.
     sync(to)?;
     sync(from)
 }

@@ -1,38 +1,45 @@
-//! How much memory and how many threads and open files RocksDB gets. Its memory follows the size of
+//! Decides how much memory and how many threads and open files RocksDB gets. Its memory grows with
 //! the data, up to a share of what the process may use.
+//!
+//! Three column families matter here: `latest` contains the live version of each key, `history`
+//! indexes the older versions, and `values` contains the large values.
 
 use metastore_messages::free_space::{keep_free_bytes, rewriting_bytes};
 
 const MIB: u64 = 1 << 20;
 /// The block cache of a small store.
 const CACHE_BYTES_MIN: u64 = 32 * MIB;
-/// The most that the block cache takes in a small container.
+/// The block cache may grow to at least this size, however little memory the process has.
 const CACHE_BYTES_USUAL: u64 = 64 * MIB;
-/// Memory for rows that are not flushed, of all columns together. With less, `latest` would be
+/// The usual minimum for the memtables of all columns together. With less, `latest` would be
 /// flushed and compacted more often, and a put would write more bytes.
 const MEMTABLE_BYTES_MIN: u64 = 48 * MIB;
-/// A restart after a crash applies again what was in the memtables.
+/// The maximum for the memtables. It bounds the restart after a crash, which must apply their
+/// contents again from the Raft log.
 const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
-/// The least memory of core besides its cache: 48 MiB for memtables, 80 MiB for the program and the
-/// Raft log, and 128 MiB for clients.
+/// The minimum memory that core needs besides its block cache: 48 MiB for memtables, 80 MiB for the
+/// program and the Raft log, and 128 MiB for clients.
 pub const MEMORY_BESIDES: u64 = 256 * MIB;
-/// Compactions get one thread for this many processors, and for this much memory.
+/// Each compaction thread requires both this many processors and `MEMORY_PER_THREAD`.
 const PROCESSORS_PER_THREAD: u64 = 4;
 const MEMORY_PER_THREAD: u64 = 512 * MIB;
 const COMPACTION_THREADS_MAX: u8 = 12;
-/// Three column families are compacted all the time: `latest`, `history` and `values`.
+/// The most compactions that run at once. Only three column families are compacted all the time:
+/// `latest`, `history` and `values`.
 const COMPACTIONS_MAX: u8 = 3;
 /// Compactions run at the same time only if the volume keeps this much space free for each.
 const SHARED_COMPACTION_BYTES_MIN: u64 = 128 * MIB;
-/// Until a compaction is finished, the disk has its old files and its new ones. So it takes at most
-/// 8 files, which together fit into the space that core keeps free for it: 1 to 64 MiB each.
+/// The number of files into which a compaction's share of the free space is divided, which makes
+/// each file 1 to 64 MiB. A compaction must fit into that share, because the disk holds both its
+/// old and its new files until it is finished.
 const FILES_OF_COMPACTION: u64 = 8;
-/// For a volume below 40 MiB, or one whose size is not known.
+/// The space that compactions may use on a volume below 40 MiB, or of unknown size.
 const COMPACTION_BYTES_MIN: u64 = 8 * MIB;
-/// The least and the most table files that stay open.
+/// The bounds of the limit on open table files.
 pub const OPEN_TABLES_MIN: u16 = 512;
 pub const OPEN_TABLES_MAX: u16 = 16_384;
-/// One file stays open for this much memory, because an open file of `values` holds its index.
+/// One open file is allowed for each such amount of memory, because an open file of `values` keeps
+/// its index in memory.
 const MEMORY_PER_OPEN_FILE: u64 = MIB / 2;
 
 /// The bounds of what one database may use.
@@ -63,7 +70,7 @@ pub(super) struct DataBytes {
 }
 
 impl Budget {
-    /// A cache of exactly this size, and the least of everything else.
+    /// A budget with a cache of exactly this size, and the minimum of everything else.
     pub fn fixed(cache_bytes: u64) -> Self {
         Self::of_process(0, 1).with_cache(cache_bytes)
     }
@@ -83,12 +90,13 @@ impl Budget {
         }
     }
 
-    /// The same with at most `most` open files.
+    /// Limits the open files to `most`.
     pub fn with_open_files(self, most: u16) -> Self {
         Self { open_files: self.open_files.min(most), ..self }
     }
 
-    /// The compactions on a volume of `volume_bytes`.
+    /// Divides the threads, and the space kept free on a volume of `volume_bytes`, among the
+    /// compactions.
     pub(super) fn compactions(&self, volume_bytes: u64) -> Compactions {
         let bytes = rewriting_bytes(keep_free_bytes(volume_bytes)).max(COMPACTION_BYTES_MIN);
         let fitting = (bytes / SHARED_COMPACTION_BYTES_MIN).clamp(1, COMPACTIONS_MAX.into()) as u8;
@@ -102,24 +110,25 @@ impl Budget {
         }
     }
 
-    /// The same with a cache that does not follow the data.
+    /// Fixes the size of the cache, so that it does not grow with the data.
     pub fn with_cache(self, cache_bytes: u64) -> Self {
         Self { cache_bytes_min: cache_bytes, cache_bytes_max: cache_bytes, ..self }
     }
 
-    /// The same with at most `most` bytes of memtables, even if that is less than the usual least.
+    /// Limits the memtables to `most` bytes, even if that is below the usual minimum.
     pub fn with_memtables(self, most: u64) -> Self {
         Self { memtable_bytes_max: self.memtable_bytes_max.min(most), ..self }
     }
 
-    /// Space for the live rows, and for the indexes and the most used blocks of all other files.
+    /// The cache size for this much data. It holds all live rows, and a sixteenth of the other
+    /// files, for their indexes and most used blocks.
     pub(super) fn cache_bytes(&self, data: DataBytes) -> u64 {
         let others = data.all.saturating_sub(data.latest);
         (data.latest + others / 16).clamp(self.cache_bytes_min, self.cache_bytes_max)
     }
 
-    /// Flushed rows are merged with those of `latest`. The larger that is, the more a large flush
-    /// saves.
+    /// The memtable size for this much data. It grows with `latest`, because flushed rows are
+    /// merged into that column, and fewer flushes save more work if the column is large.
     pub(super) fn memtable_bytes(&self, data: DataBytes) -> u64 {
         (data.latest / 8).max(MEMTABLE_BYTES_MIN).min(self.memtable_bytes_max)
     }

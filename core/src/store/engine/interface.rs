@@ -13,9 +13,9 @@ use crate::store::columns::Column;
 
 /// Sorted rows. An error is a [`Fault`]: the member stops.
 ///
-/// Functions whose names begin with `drop` remove rows from the disk for good, also from RocksDB
-/// snapshots, and no crash brings them back. So the record of the compaction that allows it must be
-/// durable before.
+/// Functions whose names begin with `drop` remove rows from the disk permanently, even from RocksDB
+/// snapshots, and no crash brings them back. So the record of the compaction that allows the
+/// removal must be durable before such a call.
 pub trait Engine: Send + Sync {
     /// Writes the whole batch or nothing. Readers see it on return. It becomes durable when all
     /// columns are flushed, which the engine may do by itself, and never before an earlier batch.
@@ -27,26 +27,28 @@ pub trait Engine: Send + Sync {
     /// Reads a row as a crash at this moment would leave it.
     fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
-    /// Reads of the newest rows. Two reads may see different moments.
+    /// Returns a reader of the newest rows. Two of its reads may see different moments.
     fn newest(&self) -> &dyn Reads;
 
-    /// Reads a newest row if that needs no file. It cannot see the kernel's page cache.
+    /// Reads the newest value of a row from the engine's own memory. Returns [`NotCached`] if that
+    /// would require a file read, even one that the kernel's page cache could serve.
     fn cached(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, NotCached> {
         self.newest().get_pinned(column, key).map_err(|_fault| NotCached)
     }
 
-    /// Reads that all see the rows of this moment.
+    /// Returns a reader whose reads all see the rows of this moment.
     fn snapshot(&self) -> Box<dyn Reads + '_>;
 
-    /// Allows the engine to drop rows of `history` whose versions ended at or before `revision`.
+    /// Allows the engine to drop the rows of `history` whose versions were overwritten or deleted
+    /// at or before `revision`.
     fn release_history(&self, revision: i64);
 
     /// Drops all rows that [`Self::release_history`] allows. Returns when they are gone. Works with
     /// low priority, one file after the other.
     fn drop_released_history(&self) -> Result<(), Fault>;
 
-    /// Drops rows up to and including the key `last`, as far as that needs no rewriting: whole
-    /// files.
+    /// Drops the files that contain only keys up to and including `last`. Such rows may remain in a
+    /// file that also contains later keys.
     fn drop_until(&self, column: Column, last: &[u8]) -> Result<(), Fault>;
 
     /// The files of a column.
@@ -62,12 +64,13 @@ pub trait Engine: Send + Sync {
         u64::MAX
     }
 
-    /// Writes a file again without the rows of `keys`, which ascend. If `file` spans several files,
-    /// they are merged. Returns `false` when that was not possible now, as on a full disk.
+    /// Rewrites a file without the rows of `keys`, which must be in ascending order. If the key
+    /// range of `file` covers several files, they are merged. Returns `false` if the rewrite has
+    /// failed, as on a full disk.
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault>;
 
-    /// Rewrites the files that have deleted rows, in all columns, and those whose compaction was
-    /// deferred, to free their space. An engine without files has nothing to do.
+    /// Frees space by rewriting, in all columns, the files that contain deleted rows or whose
+    /// compaction was deferred. An engine without files has nothing to do.
     fn reclaim_deleted(&self) -> Result<(), Fault> {
         Ok(())
     }
@@ -97,7 +100,7 @@ pub trait Engine: Send + Sync {
     /// Bytes in files and in memory.
     fn physical_bytes(&self) -> u64;
 
-    /// Makes a directory with the files of this moment. They are links to those of the store.
+    /// Creates a directory of hard links to the store's current files.
     fn checkpoint(&self, _path: &Path) -> Result<(), Fault> {
         Err(Fault::system("this store has no files"))
     }
@@ -121,7 +124,7 @@ pub struct Stall {
     pub failures: u64,
 }
 
-/// A file with neighbouring rows of one column.
+/// A table (SST) file, which contains a key range of one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableFile {
     /// The lowest key.
@@ -140,10 +143,11 @@ pub type Pinned<'r> = Box<dyn AsRef<[u8]> + 'r>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotCached;
 
-/// What values are read for.
+/// The kind of reader for which values are read ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// They go first: a watcher that gets them more slowly than clients write never catches up.
+    /// A watcher. Its reads have priority, because a watcher that reads more slowly than clients
+    /// write never catches up.
     Events,
     List,
 }
@@ -177,7 +181,8 @@ pub trait Reads {
     /// not wait for them.
     fn read_ahead(&self, _values: &[&[u8]], _purpose: Purpose) {}
 
-    /// A cursor over the keys from `from` on and below `to`. It is on the first of them.
+    /// An ascending cursor over the keys from `from` (inclusive) to `to` (exclusive). It starts on
+    /// the first of these keys.
     fn cursor<'r>(
         &'r self,
         column: Column,
@@ -187,8 +192,9 @@ pub trait Reads {
         self.cursor_in(Order::Ascending, column, from, to)
     }
 
-    /// As [`Self::cursor`], to read much of a column once: it adds nothing to the cache. Rows that
-    /// are dropped after the call stay visible to it, and keep their space until it ends.
+    /// Like [`Self::cursor`], but it adds nothing to the cache, so it suits reading much of a
+    /// column once. Rows that are dropped after the call stay visible to the cursor, and keep their
+    /// disk space until the cursor is dropped.
     fn scan<'r>(
         &'r self,
         column: Column,
@@ -203,7 +209,7 @@ pub trait Reads {
         None
     }
 
-    /// A cursor over the same keys in either order. It is on the first key in that order.
+    /// Like [`Self::cursor`], in the given order. It starts on the first key in that order.
     fn cursor_in<'r>(
         &'r self,
         order: Order,
@@ -215,7 +221,7 @@ pub trait Reads {
 
 /// A position in a column. "Next" and "after" are meant in the order of the cursor.
 pub trait Cursor {
-    /// The row under the cursor. `None` behind the last one.
+    /// The key and the value under the cursor, or `None` after the last row.
     fn row(&self) -> Option<(&[u8], &[u8])>;
 
     /// Moves to the next row.

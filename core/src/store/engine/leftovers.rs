@@ -1,5 +1,6 @@
-//! Unfinished files that a RocksDB flush or compaction left on a full disk. RocksDB removes them
-//! when it opens, but it must write first, and these files may occupy the space that it needs.
+//! Removes the unfinished files that a RocksDB flush or compaction has left on a full disk. RocksDB
+//! would remove them itself when it opens the database. But it must write first, and these files
+//! may occupy the space that it needs for that.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -21,14 +22,14 @@ pub fn remove(store: &Path) -> Result<u64, Fault> {
     let files = opened.and_then(|db| db.live_files()).map_err(|error| fault(store, &error))?;
     let used: HashSet<_> =
         files.iter().map(|file| file.name.trim_start_matches('/').to_owned()).collect();
-    let broken = |error| io_fault(store, "remove unfinished files from", &error);
+    let removal_fault = |error| io_fault(store, "remove unfinished files from", &error);
     let mut bytes = 0;
-    for file in std::fs::read_dir(store).map_err(broken)? {
-        let file = file.map_err(broken)?;
+    for file in std::fs::read_dir(store).map_err(removal_fault)? {
+        let file = file.map_err(removal_fault)?;
         let name = file.file_name().to_string_lossy().into_owned();
         if name.ends_with(".sst") && !used.contains(&name) {
             bytes += file.metadata().map_or(0, |metadata| metadata.len());
-            std::fs::remove_file(file.path()).map_err(broken)?;
+            std::fs::remove_file(file.path()).map_err(removal_fault)?;
         }
     }
     Ok(bytes)

@@ -1,8 +1,10 @@
-//! Decides how many files of `latest` may wait in level 0 for a compaction.
+//! Decides how many files may wait in RocksDB's level 0 before they are compacted. This applies to
+//! the column family `latest`, which contains the live version of each key.
 //!
 //! Each waiting file slows reads down. But a compaction rewrites the whole next level, however few
-//! files it merges into it. Flushes follow the bytes that are written, so the choice depends on the
-//! ratio of those bytes to the rows that are read.
+//! files it merges, so waiting for more files makes writes cheaper. The choice therefore depends on
+//! whether writes or reads prevail. To compare them, each read is weighted as a number of written
+//! bytes.
 
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,19 +13,20 @@ use parking_lot::Mutex;
 
 /// The number of files that starts a compaction if reads prevail, and in a new process.
 pub(super) const FILES_FOR_READS: u8 = 2;
-/// The same if writes prevail.
+/// The number of files that starts a compaction if writes prevail.
 const FILES_FOR_WRITES: u8 = 8;
-/// The further files cost a lookup about as much as they save on this many written bytes. Each put
-/// looks up its key, so puts of small values count as reads.
+/// The weight of one lookup. The additional waiting files cost a lookup about as much time as they
+/// save on this many written bytes. Each put looks up its key, so puts of small values count in
+/// favour of reads.
 const LOOKUP_BYTES: i64 = 1024;
-/// The same for one row of a scan.
+/// The weight of one scanned row.
 const SCANNED_ROW_BYTES: i64 = 64;
-/// The choice changes only when one side leads by this much: about one flush.
+/// The choice changes only when writes or reads lead by this many bytes, which is about one flush.
 const LEAD_BYTES: i64 = 32 << 20;
 
 #[derive(Debug)]
 pub(super) struct LevelZero {
-    /// Written bytes minus the weight of reads, since the last [`Self::change`].
+    /// Written bytes minus the weight of reads, since the last [`Self::update_choice`].
     recent: AtomicI64,
     chosen: Mutex<Choice>,
 }
@@ -46,15 +49,15 @@ impl Default for LevelZero {
 
 impl LevelZero {
     /// Counts the bytes of all columns, because they are flushed together.
-    pub(super) fn wrote(&self, bytes: usize) {
+    pub(super) fn record_write(&self, bytes: usize) {
         self.add(bytes, 1);
     }
 
-    pub(super) fn looked_up(&self, keys: usize) {
+    pub(super) fn record_lookups(&self, keys: usize) {
         self.add(keys, -LOOKUP_BYTES);
     }
 
-    pub(super) fn scanned(&self, rows: usize) {
+    pub(super) fn record_scan(&self, rows: usize) {
         self.add(rows, -SCANNED_ROW_BYTES);
     }
 
@@ -62,12 +65,14 @@ impl LevelZero {
         self.recent.fetch_add((count as u64).cast_signed() * weight, Relaxed);
     }
 
-    /// The new number of files that starts a compaction, if it has changed.
-    pub(super) fn change(&self) -> Option<u8> {
+    /// Adds the recent reads and writes to the lead, and chooses again. Returns the number of files
+    /// that starts a compaction, if that number has changed.
+    pub(super) fn update_choice(&self) -> Option<u8> {
         let Choice { lead, files } = &mut *self.chosen.lock();
         *lead = (*lead + self.recent.swap(0, Relaxed)).clamp(-LEAD_BYTES, LEAD_BYTES);
         let wanted = if *lead > 0 { FILES_FOR_WRITES } else { FILES_FOR_READS };
-        if lead.abs() != LEAD_BYTES || *files == wanted {
+        let is_decisive = lead.abs() == LEAD_BYTES;
+        if !is_decisive || *files == wanted {
             return None;
         }
         *files = wanted;
@@ -81,9 +86,9 @@ mod tests {
 
     /// An overwrite looks up its key, and writes the new row and the old one.
     fn overwrite(level: &LevelZero, puts: usize, value_bytes: usize) -> Option<u8> {
-        level.looked_up(puts);
-        level.wrote(puts * 2 * (value_bytes + 100));
-        level.change()
+        level.record_lookups(puts);
+        level.record_write(puts * 2 * (value_bytes + 100));
+        level.update_choice()
     }
 
     #[test]
@@ -100,10 +105,10 @@ mod tests {
         for puts in [100_000, 100_000_000] {
             let level = LevelZero::default();
             assert_eq!(overwrite(&level, puts, 2000), Some(FILES_FOR_WRITES));
-            level.scanned(1_000_000);
-            assert_eq!(level.change(), None);
-            level.scanned(100_000);
-            assert_eq!(level.change(), Some(FILES_FOR_READS));
+            level.record_scan(1_000_000);
+            assert_eq!(level.update_choice(), None);
+            level.record_scan(100_000);
+            assert_eq!(level.update_choice(), Some(FILES_FOR_READS));
         }
     }
 }

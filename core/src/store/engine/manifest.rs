@@ -15,23 +15,27 @@ use super::rocks_calls::set_db_option;
 use super::rocks_options::MANIFEST_BYTES;
 use crate::cgroup;
 
-/// The target of the warning in the log. Commands print it too.
+/// The `tracing` target of the warning. Command-line tools print messages with this target too.
 pub const LOG_TARGET: &str = "manifest";
-/// A smaller file is not the reason if memory runs out.
+/// No warning is given up to this size, because such a file is not the reason if memory runs out.
 const LARGE_BYTES: u64 = 32 << 20;
 /// The approximate size of a table's record, without its first and last key.
 const RECORD_BYTES: usize = 128;
-/// A MANIFEST of this many times the records of the live tables is mostly obsolete. RocksDB itself
-/// replaces it at six times, as long as the number of tables does not fall.
+/// A MANIFEST counts as mostly obsolete if it is this many times larger than the records of the
+/// live tables. RocksDB itself replaces it at a ratio of six, unless the number of tables has
+/// fallen.
 const OBSOLETE_RATIO: usize = 12;
-/// By how many percent RocksDB lets a new MANIFEST grow, and its default.
+/// The option that sets by how many percent a MANIFEST may grow before RocksDB replaces it, and the
+/// option's default.
 const GROWTH_OPTION: &CStr = c"max_manifest_space_amp_pct";
 const GROWTH_DEFAULT: &CStr = c"500";
 
-/// Call this before the database in `directory` is opened: if memory runs out during the open, the
-/// kernel kills core, and nothing is logged.
+/// Logs a warning if reading the MANIFEST in `directory` may exceed the memory limit. Call this
+/// before the database is opened: if memory runs out during the open, the kernel kills core, and
+/// nothing is logged.
 pub(crate) fn warn_if_too_large(directory: &Path) {
-    /// A start may open a database several times.
+    /// The file that was last warned of. A start may open a database several times, and should warn
+    /// only once.
     static WARNED_OF: Mutex<Option<PathBuf>> = Mutex::new(None);
     let Some((path, bytes)) = current(directory) else { return };
     if bytes <= LARGE_BYTES {
@@ -57,13 +61,15 @@ pub(crate) fn warn_if_too_large(directory: &Path) {
 /// Calls `flush`, and has RocksDB replace a MANIFEST that is mostly obsolete when it records the
 /// new tables.
 ///
-/// RocksDB derives its limit from the tables at the last replacement. After thousands of them were
-/// merged, every backup would therefore upload their records for a year.
+/// RocksDB derives its own size limit from the tables that existed at the last replacement. If
+/// thousands of those tables are merged later, the limit stays high, and every backup could upload
+/// their obsolete records for a year.
 pub(super) fn replace_if_obsolete<T>(db: &DB, flush: impl FnOnce() -> T) -> T {
     if !is_mostly_obsolete(db) {
         return flush();
     }
-    // RocksDB applies the option even if it cannot write its `OPTIONS` file.
+    // An error is only logged, because RocksDB applies the option even if it cannot write its
+    // `OPTIONS` file.
     let allow_growth = |percent| {
         if let Err(error) = set_db_option(db, GROWTH_OPTION, percent) {
             tracing::debug!(error, "RocksDB cannot record a changed option");
@@ -85,7 +91,8 @@ fn is_mostly_obsolete(db: &DB) -> bool {
         && db.live_files().is_ok_and(|files| bytes > OBSOLETE_RATIO * live_bytes(files))
 }
 
-/// The path and the size of the MANIFEST in use. RocksDB itself reports one that is missing.
+/// The path and the size of the MANIFEST in use. Errors are ignored here, because RocksDB reports a
+/// missing file when it opens the database.
 fn current(directory: &Path) -> Option<(PathBuf, u64)> {
     let name = fs::read_to_string(directory.join("CURRENT")).ok()?;
     let path = directory.join(name.trim_end());

@@ -1,5 +1,5 @@
-//! An engine in memory, for tests and for the simulator. A crash may lose what was not flushed, the
-//! newest batches first.
+//! A storage engine in memory, for tests and for the simulator. A simulated crash may lose the
+//! batches that were not flushed, beginning with the newest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,6 +27,7 @@ struct Columns {
 /// The rows that cannot be read: the number of the column, and the key.
 type Damage = Arc<BTreeSet<(usize, Vec<u8>)>>;
 
+/// Fails if the row was marked as damaged.
 fn check(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
     if !damage.is_empty() && damage.contains(&(column as usize, key.to_vec())) {
         return Err(
@@ -37,7 +38,7 @@ fn check(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
 }
 
 const COLUMNS: usize = Column::ALL.len();
-/// Four neighbouring rows count as a file.
+/// [`Engine::files`] reports each run of this many rows as one file.
 const FILE_ROWS: usize = 4;
 
 #[derive(Debug, Default)]
@@ -54,8 +55,8 @@ pub struct MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// A crash. Of the batches since the last flush, the first `kept` survive, as if the engine had
-    /// flushed them by itself.
+    /// Simulates a crash. The first `kept` batches since the last flush survive, as if the engine
+    /// had flushed them by itself.
     pub fn crash(&self, kept: usize) {
         let mut state = self.state.lock();
         let mut survived = state.flushed.clone();
@@ -65,11 +66,11 @@ impl MemoryEngine {
         *state = State { newest: survived.clone(), flushed: survived, unflushed: Vec::new() };
     }
 
-    /// A crash with a planted bug: the column `torn` was not flushed together with the others, and
-    /// has only the first `kept_of_torn` batches.
+    /// Like [`Self::crash`], but simulates a bug in which the columns are not flushed atomically:
+    /// the column `torn` keeps the first `kept_of_torn` batches instead of the first `kept`.
     #[cfg(debug_assertions)]
     pub fn crash_unevenly(&self, kept: usize, torn: Column, kept_of_torn: usize) {
-        let flushed = {
+        let torn_rows = {
             let state = self.state.lock();
             let mut survived = state.flushed.clone();
             state.unflushed.iter().take(kept_of_torn).for_each(|batch| survived.apply(batch));
@@ -77,14 +78,15 @@ impl MemoryEngine {
         };
         self.crash(kept);
         let mut state = self.state.lock();
-        let State { newest, flushed: other, .. } = &mut *state;
-        for columns in [newest, other] {
-            *columns.rows_mut(torn) = Rows::clone(&flushed);
+        let State { newest, flushed, .. } = &mut *state;
+        for columns in [newest, flushed] {
+            *columns.rows_mut(torn) = Rows::clone(&torn_rows);
         }
     }
 
-    /// Damages a row, as a flipped bit in a table does: a read of it fails, and so does
-    /// [`Engine::verify`], also after a crash and in a copy. Nothing else notices.
+    /// Marks a row as damaged, like a flipped bit in a table file. Reads of that row and
+    /// [`Engine::verify`] then fail, even after a crash and in a copy. All other calls still
+    /// succeed.
     pub fn damage(&self, column: Column, key: &[u8]) {
         let mut state = self.state.lock();
         let State { newest, flushed, .. } = &mut *state;
@@ -212,6 +214,7 @@ impl Engine for MemoryEngine {
 
     fn verify(&self) -> Result<(), Fault> {
         let damage = Arc::clone(&self.state.lock().newest.damage);
+        // Checking the first damaged key in every column yields the fault that a read would return.
         let Some((_, key)) = damage.first() else { return Ok(()) };
         Column::ALL.iter().try_for_each(|column| check(&damage, *column, key))
     }
@@ -250,7 +253,8 @@ impl Reads for Columns {
     }
 
     fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
-        // RocksDB returns wrong rows for keys that are out of order, without an error.
+        // RocksDB silently returns wrong rows for keys that are out of order, so tests must catch
+        // such a caller here.
         assert!(keys.is_sorted_by(|key, next| key < next), "{} keys out of order", keys.len());
         keys.iter().map(|key| self.get(column, key)).collect()
     }

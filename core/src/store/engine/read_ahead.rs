@@ -1,8 +1,9 @@
 //! Brings the values that a reader needs next into the page cache.
 //!
-//! The values of a list lie all over the files, and RocksDB reads one block after the other. A disk
-//! serves many reads in the time of one, so a fixed pool of threads reads the next values and
-//! discards them. The reader never waits for the pool, and reads every value itself.
+//! The values of a list (a range read) are scattered over the files, and RocksDB reads one block
+//! after the other. A disk serves many concurrent reads in the time of one, so a fixed pool of
+//! threads reads the next values and discards them. The reader never waits for the pool, and reads
+//! every value itself.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,19 +17,20 @@ use crate::disk::cache_misses::blocks_read;
 use crate::disk::sharing::log_needs_share;
 
 const THREADS: usize = 16;
-/// The threads that read for lists while the raft log needs its share of the volume. Each read in
-/// flight delays a sync, and fewer would leave the lists less than half of a cloud's usual volume.
+/// At most this many threads read for lists while the raft log needs its share of the disk, that
+/// is, while the log is in use on a slow volume. Each read in flight delays a sync of the log. With
+/// fewer threads, lists would get less than half the throughput of a typical cloud volume.
 const SHARING_THREADS: usize = 4;
 /// A longer queue loses its oldest keys, which their reader has probably passed.
 const QUEUE_MAX: usize = 256;
-/// Read-ahead doubles the cost of a cached value. So only this many values are read ahead for each
-/// one that came from the disk.
+/// Each value that had to come from the disk (a miss) allows this many values to be read ahead.
+/// Without misses nothing is read ahead, because that would double the cost of a cached value.
 const TOKENS_PER_MISS: usize = 8;
-/// The kernel counts blocks of 512 bytes, and a miss reads at least 4 KiB. So the misses of a read
-/// of many values may be overestimated.
+/// Converts the kernel's count of 512-byte blocks into misses. A miss reads at least 4 KiB but may
+/// read more, so the misses of a read of many values may be overestimated.
 const BLOCKS_PER_MISS: usize = 8;
 
-/// It has no threads before [`Self::start`]. They end when this is dropped.
+/// The pool. Its threads are created by [`Self::start`], and end when the pool is dropped.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
     shared: Arc<Shared>,
@@ -48,13 +50,14 @@ struct Shared {
 struct Queue {
     for_events: VecDeque<Vec<u8>>,
     for_lists: VecDeque<Vec<u8>>,
-    /// The threads that are reading for lists.
+    /// The number of threads that are reading for lists.
     list_reads: usize,
     is_closed: bool,
 }
 
 impl Queue {
-    /// The purpose of the next read. `None` if no read may begin now.
+    /// Chooses the queue for the next read, or returns `None` if no read may begin now.
+    /// `is_sharing` tells whether the raft log needs its share of the disk.
     fn next_purpose(&self, is_sharing: bool) -> Option<Purpose> {
         if !self.for_events.is_empty() {
             return Some(Purpose::Events);
@@ -85,8 +88,8 @@ impl ReadAhead {
         }
     }
 
-    /// Queues as many keys as there are tokens. The reader reaches the first keys soonest, so the
-    /// last ones are preferred.
+    /// Queues as many keys as there are tokens. If there are too few tokens, the last keys are
+    /// queued, because the reader is about to read the first keys itself.
     pub(super) fn request(&self, keys: &[&[u8]], purpose: Purpose) {
         let tokens = self.shared.change_tokens(|tokens| tokens.saturating_sub(keys.len()));
         let (_left_out, keys) = keys.split_at(keys.len().saturating_sub(tokens));
@@ -125,19 +128,20 @@ impl Drop for ReadAhead {
 impl Shared {
     fn work(&self, read: impl Fn(&[u8])) {
         let mut blocks = blocks_read();
-        let mut done = None;
-        while let Some((key, purpose)) = self.next(done) {
+        let mut finished = None;
+        while let Some((key, purpose)) = self.take_next(finished) {
             read(&key);
-            done = Some(purpose);
+            finished = Some(purpose);
             let before = std::mem::replace(&mut blocks, blocks_read());
             self.record_misses(1, blocks.saturating_sub(before));
         }
     }
 
-    /// Ends this thread's last read, and waits for a key. Returns `None` when the queue is closed.
-    fn next(&self, done: Option<Purpose>) -> Option<(Vec<u8>, Purpose)> {
+    /// Waits for the next key to read, or returns `None` when the queue is closed. `finished` is
+    /// the purpose of this thread's previous read, which stops counting as in flight.
+    fn take_next(&self, finished: Option<Purpose>) -> Option<(Vec<u8>, Purpose)> {
         let mut queue = self.queue.lock();
-        if done == Some(Purpose::List) {
+        if finished == Some(Purpose::List) {
             queue.list_reads -= 1;
         }
         let purpose = loop {
@@ -168,7 +172,8 @@ impl Shared {
         self.change_tokens(|tokens| (tokens + misses * TOKENS_PER_MISS).min(QUEUE_MAX));
     }
 
-    /// Returns the number of tokens before the change.
+    /// Applies `change` to the number of tokens, and returns the previous number. If the number
+    /// stays the same, nothing is written.
     fn change_tokens(&self, change: impl Fn(usize) -> usize) -> usize {
         let changed = |tokens| Some(change(tokens)).filter(|new| *new != tokens);
         let result = self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);

@@ -1,7 +1,7 @@
-//! The engine of production: RocksDB, with a column family for each [`Column`].
+//! The storage engine used in production: RocksDB, with a column family for each [`Column`].
 //!
-//! Its write-ahead log is off. All columns are flushed in one step, so the files always show one
-//! moment, and the raft log has all that came later.
+//! RocksDB's write-ahead log is off. All columns are flushed atomically, so the files always show
+//! one moment, and the raft log contains all later writes.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ use super::rocks_calls::compact_files;
 use super::rocks_flush;
 use super::rocks_options::{Memory, Removals, of_column, of_database};
 use super::rocks_rows::FileRows;
-use super::rocks_verify::{read_files, read_open};
+use super::rocks_verify::{verify_files, verify_open};
 use super::small_files;
 use super::warm_order::{self, Table};
 use super::write_load::WriteLoad;
@@ -99,7 +99,8 @@ impl RocksEngine {
         Ok(engine)
     }
 
-    /// The rows of a database that was opened for reading. It may lack columns that are not read.
+    /// Wraps a database that was opened read-only. It may lack the columns that the caller does not
+    /// read.
     pub(crate) fn read_only(db: DB) -> Self {
         Self {
             db: Arc::new(db),
@@ -121,7 +122,8 @@ impl RocksEngine {
         })
     }
 
-    /// Writes the rows of a range again. The filter of the column decides about each of them.
+    /// Compacts a key range, down to the last level. The column's compaction filter decides which
+    /// rows are kept.
     fn rewrite(&self, column: Column, first: &[u8], last: &[u8]) -> Result<(), Fault> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
@@ -131,7 +133,8 @@ impl RocksEngine {
         Ok(())
     }
 
-    /// Whether any of `keys`, which ascend, has a row. One seek skips a whole run of missing keys.
+    /// Whether any of `keys` has a row. The keys must be in ascending order, so that one seek skips
+    /// a whole run of missing keys.
     fn has_any(&self, column: Column, keys: &[Bytes]) -> Result<bool, Fault> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -174,7 +177,7 @@ fn family_of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFam
 /// As [`Engine::verify`], for a database that no process writes to. Changes none of its files.
 pub fn verify_closed(path: &Path) -> Result<(), Fault> {
     manifest::warn_if_too_large(path);
-    read_files(path).map_err(|error| fault(path, &error))
+    verify_files(path).map_err(|error| fault(path, &error))
 }
 
 /// Opens a database. `known` are the columns of this program, in the order of their numbers.
@@ -198,9 +201,9 @@ fn open_columns(
 
 /// Refuses a database with the wrong columns.
 ///
-/// A column that came later may be missing: RocksDB creates it. A column of the first version must
-/// be there: if it was lost, it must not come back empty. An unknown column belongs to a newer
-/// version, and this one would not keep it up to date.
+/// A column that a later version has added may be missing, and RocksDB creates it. The first
+/// [`FIRST_COLUMNS`] columns must exist, because a lost column must not come back empty. An unknown
+/// column belongs to a newer version, and this version would not keep it up to date.
 fn check_columns(path: &Path, found: &[String], known: &[&str]) -> Result<(), Fault> {
     let path = path.display();
     let is_known = |name: &String| name == DEFAULT_COLUMN || known.contains(&name.as_str());
@@ -215,7 +218,7 @@ fn check_columns(path: &Path, found: &[String], known: &[&str]) -> Result<(), Fa
 
 /// RocksDB returns errors of the operating system as text.
 const IO_ERRORS: [(&str, ErrorKind); 5] = [
-    // RocksDB needs a file that does not exist. That is damage: the disk works.
+    // A missing file counts as damage to the data, and not as a failure of the disk.
     ("No such file or directory", ErrorKind::NotFound),
     ("Permission denied", ErrorKind::PermissionDenied),
     ("Read-only file system", ErrorKind::ReadOnlyFilesystem),
@@ -241,8 +244,8 @@ impl Engine for RocksEngine {
     fn write(&self, batch: &Batch) -> Result<(), Fault> {
         let families = self.families()?;
         let bytes = batch.encoded_bytes();
-        self.level_zero.wrote(bytes);
-        self.write_load.wrote(bytes);
+        self.level_zero.record_write(bytes);
+        self.write_load.record_write(bytes);
         let mut writes = WriteBatch::with_capacity_bytes(bytes);
         for (column, write) in batch.iter() {
             let family = family_of(&families, column);
@@ -258,7 +261,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        self.write_load.flushed();
+        self.write_load.record_flush();
         let families = self.families()?;
         manifest::replace_if_obsolete(&self.db, || rocks_flush::flush(&self.db, &families))
             .map_err(|error| self.fault(&error))
@@ -297,7 +300,8 @@ impl Engine for RocksEngine {
         let mut left = self.files(Column::History)?;
         while let Some(file) = left.pop() {
             self.rewrite(Column::History, &file.first, &file.last)?;
-            // That has also replaced the files that overlap it: often all of them.
+            // The rewrite has also replaced the files that overlap this file, which are often all
+            // the others.
             let live = self.files(Column::History)?;
             left.retain(|file| live.contains(file));
         }
@@ -333,6 +337,7 @@ impl Engine for RocksEngine {
     }
 
     fn files_to_warm(&self, bytes_max: u64) -> Vec<PathBuf> {
+        // Warming is optional, so after an error no file is chosen.
         let tables = self.db.live_files().unwrap_or_default().into_iter().map(|file| Table {
             name: file.name,
             column: file.column_family_name,
@@ -347,6 +352,7 @@ impl Engine for RocksEngine {
     }
 
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {
+        // The compaction filter removes the rows of these keys during the rewrite.
         self.removals.values.write().clone_from(&keys);
         self.rewrite(column, &file.first, &file.last)?;
         self.removals.values.write().clear();
@@ -378,7 +384,7 @@ impl Engine for RocksEngine {
 
     fn compact_tombstones(&self, column: Column) -> Result<(), Fault> {
         const TOMBSTONES_MIN: u64 = 512;
-        if self.write_load.is_busy(Instant::now()) {
+        if self.write_load.measure_is_busy(Instant::now()) {
             return Ok(());
         }
         let files = || self.db.live_files().map_err(|error| self.fault(&error));
@@ -386,10 +392,13 @@ impl Engine for RocksEngine {
         chosen.retain(|file| {
             file.column_family_name == column.name() && file.num_deletions >= TOMBSTONES_MIN
         });
-        // Scans skip most tombstones of this process, but none from before its start.
+        // The first call rewrites every chosen file, because scans can skip most tombstones that
+        // this process has written, but none from before its start.
         let is_first = !self.has_compacted_tombstones.swap(true, Ordering::Relaxed);
         if !is_first && !chosen.is_empty() {
-            // A small file may overlap the whole column, which the next backup would upload again.
+            // Later calls wait until the tombstones amount to a quarter of the rows. Even a small
+            // file may overlap the whole column, which would be rewritten, and uploaded again by
+            // the next backup.
             let tombstones: u64 = chosen.iter().map(|file| file.num_deletions).sum();
             let rows: u64 = self.files(column)?.iter().map(|file| file.rows).sum();
             if tombstones < rows / 4 {
@@ -397,7 +406,7 @@ impl Engine for RocksEngine {
             }
         }
         for file in chosen {
-            // A rewrite also replaces the files that overlap its own.
+            // An earlier rewrite in this loop may already have replaced this file.
             if files()?.iter().any(|live| live.name == file.name)
                 && let (Some(first), Some(last)) = (file.start_key, file.end_key)
             {
@@ -415,14 +424,15 @@ impl Engine for RocksEngine {
         // RocksDB itself bounds the number of files in level 0.
         files.retain(|file| file.level > 0);
         files.sort_by(|a, b| (level(a), &a.start_key).cmp(&(level(b), &b.start_key)));
-        let rules = small_files::rules(self.write_load.is_busy(Instant::now()));
+        let rules = small_files::rules(self.write_load.measure_is_busy(Instant::now()));
         let merge = |files: &[LiveFile]| {
             let sizes: Vec<_> = files.iter().map(|file| file.size as u64).collect();
             let chosen =
                 rules.iter().find_map(|rule| rule.choose(&sizes, self.file_bytes_max()))?;
             let family = self.db.cf_handle(&files.first()?.column_family_name)?;
-            // Another compaction may have taken one of the files. RocksDB treats damage and errors
-            // of the disk as in its own compactions: the next write reports them.
+            // An error is ignored, because another compaction may have taken one of the files. If
+            // the cause is damage or the disk, RocksDB reports it at the next write, as it does for
+            // its own compactions.
             compact_files(&self.db, family, files.get(chosen)?).ok()
         };
         files.chunk_by(|a, b| level(a) == level(b)).find_map(merge).is_some()
@@ -436,7 +446,7 @@ impl Engine for RocksEngine {
     }
 
     fn verify(&self) -> Result<(), Fault> {
-        read_open(&self.db).map_err(|error| fault(self.db.path(), &error))
+        verify_open(&self.db).map_err(|error| fault(self.db.path(), &error))
     }
 
     fn tune(&self) {
@@ -446,7 +456,7 @@ impl Engine for RocksEngine {
         let latest = self.db.property_int_value_cf(family, ESTIMATE_LIVE_DATA_SIZE);
         let latest = latest.ok().flatten().unwrap_or_default();
         memory.fit(DataBytes { latest, all: self.sum(TOTAL_SST_FILES_SIZE) });
-        if let Some(files) = self.level_zero.change() {
+        if let Some(files) = self.level_zero.update_choice() {
             let trigger = [("level0_file_num_compaction_trigger", &*files.to_string())];
             // RocksDB applies the option even if it cannot write its `OPTIONS` file, which core
             // never reads.

@@ -1,4 +1,5 @@
-//! Calls of RocksDB's C API for which the crate has no function. Errors are RocksDB's texts.
+//! Wraps the calls of RocksDB's C API that the crate `rocksdb` lacks. An error is RocksDB's
+//! message.
 #![expect(unsafe_code, reason = "the crate rocksdb does not wrap these calls")]
 
 use std::ffi::{CStr, CString, c_char};
@@ -23,7 +24,7 @@ pub(super) fn verify_checksums(db: &DB) -> Result<(), String> {
             &raw mut error,
         );
         librocksdb_sys::rocksdb_readoptions_destroy(options);
-        outcome(error)
+        take_error(error)
     }
 }
 
@@ -78,7 +79,7 @@ pub(super) fn compact_files(
             null_mut(),
             &raw mut error,
         );
-        outcome(error)
+        take_error(error)
     }
 }
 
@@ -96,14 +97,16 @@ pub(super) fn set_db_option(db: &DB, name: &CStr, value: &CStr) -> Result<(), St
             &raw const value,
             &raw mut error,
         );
-        outcome(error)
+        take_error(error)
     }
 }
 
+/// Converts RocksDB's error pointer into a result, and frees the message.
+///
 /// # Safety
 ///
 /// `error` is null, or a C string that RocksDB has allocated for the caller.
-unsafe fn outcome(error: *mut c_char) -> Result<(), String> {
+unsafe fn take_error(error: *mut c_char) -> Result<(), String> {
     if error.is_null() {
         return Ok(());
     }

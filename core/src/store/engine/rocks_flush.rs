@@ -1,8 +1,9 @@
 //! A flush of all columns that returns only when it is complete.
 //!
-//! RocksDB 11.8's atomic flush can return early while an earlier flush runs:
-//! `AtomicFlushMemTables` pairs the column families with their memtable IDs in the order of a hash
-//! map, so it may wait for the wrong memtables. Its checkpoints have the same flaw.
+//! RocksDB 11.8's atomic flush can return early while an earlier flush runs: `AtomicFlushMemTables`
+//! pairs the column families with their memtable IDs in the order of a hash map, so it may wait for
+//! the wrong memtables. Its checkpoints have the same flaw. So after RocksDB's flush has returned,
+//! this module polls until the memtables are really flushed.
 
 use std::time::Duration;
 
@@ -33,16 +34,18 @@ fn immutable_memtables(db: &DB, family: &ColumnFamily) -> Result<u64, Error> {
     Ok(db.property_int_value_cf(family, NUM_IMMUTABLE_MEM_TABLE)?.unwrap_or_default())
 }
 
-/// Returns the error that has stopped RocksDB's flushes, if any. The default column family is
-/// empty, so this writes no file. Like any flush, it waits behind a stalled write; if that write
-/// can never end, `server/maintenance/stall.rs` stops the member.
+/// Returns the error that has stopped RocksDB's flushes, if any. To obtain it, this flushes the
+/// default column family, which is empty, so no file is written. Like any flush, it waits behind a
+/// stalled write. If that write can never end, `server/maintenance/stall.rs` stops the member.
 fn check_background_work(db: &DB) -> Result<(), Error> {
     db.flush()
 }
 
-/// The immutable memtables of a column. They are flushed oldest first. Under heavy writes there may
-/// always be some, so this waits only for those that were there at the start.
+/// Tracks when the immutable memtables that a column had at the start are flushed. RocksDB flushes
+/// the oldest first. Waiting for a count of zero would not do, because under heavy writes there may
+/// always be newer ones.
 struct Backlog {
+    /// How many of the original memtables are not yet known to be flushed.
     awaited: u64,
     last_count: u64,
 }
@@ -52,7 +55,8 @@ impl Backlog {
         Self { awaited: count, last_count: count }
     }
 
-    /// A new memtable can hide that an old one has left. That only prolongs the wait.
+    /// Takes the current number of immutable memtables, and counts each decrease as a flush. A new
+    /// memtable can hide that an old one was flushed, but that only prolongs the wait.
     fn observe(&mut self, count: u64) {
         self.awaited = self.awaited.saturating_sub(self.last_count.saturating_sub(count));
         self.last_count = count;

@@ -1,4 +1,8 @@
 //! The options of RocksDB: memory, files, and which rows its compactions remove.
+//!
+//! The column family `latest` contains the live version of each key, and `history` indexes the
+//! older versions. `events`, `births` and `values` (the large values) are keyed by revision, so new
+//! rows are added at their end.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,18 +21,19 @@ use crate::store::codec;
 use crate::store::columns::Column;
 
 const MIB: usize = 1 << 20;
-/// RocksDB divides a cache into equal shards, by its size at creation. So a cache is created this
-/// many times smaller than it may become: while it is small, a shard must still hold the Bloom
-/// filter of a file. Its table is made for entries of 450 bytes, and has room for that growth.
+/// The block cache is created with at least its maximum size divided by this factor, and is resized
+/// later. RocksDB fixes the number of shards at creation. A cache created at its maximum would have
+/// so many shards that, while it is small, a shard could not hold a file's Bloom filter. The
+/// cache's hash table is sized for entries of 450 bytes, so it has room for this growth.
 const CACHE_GROWTH: u64 = 16;
-/// Four times the default of RocksDB: a scan looks up a quarter of the blocks.
+/// Four times RocksDB's default, so that a scan looks up only a quarter as many blocks.
 const BLOCK_BYTES: usize = 16 << 10;
 /// A block of `values` contains one or two values. A block is read and decompressed whole, but its
 /// values are seldom needed together. Smaller blocks would enlarge the index, which is in memory.
 const VALUE_BLOCK_BYTES: usize = 8 << 10;
 /// One key in 16 is stored whole in an index of `values`, and the others as differences.
 const INDEX_RESTART_INTERVAL: i32 = 16;
-/// The Bloom filter of a memtable, which tells that a key is not there without a search.
+/// The size of a memtable's Bloom filter, which saves the search for a key that is absent.
 const MEMTABLE_BLOOM_BYTES: f64 = MIB as f64;
 /// Removes the blocks of a deleted file from the cache, which would otherwise fill up with them.
 /// RocksDB gives up on a file when it expects less than 5 % of its blocks there. The crate has no
@@ -41,9 +46,9 @@ const SORTED_LOOKUPS: &str = "memtable_batch_lookup_optimization=true";
 /// numbers. For columns in the order of revisions that would be a waste: their files are deleted
 /// whole. The value is a delay in seconds. The crate has no function for this option.
 const NEVER_REWRITTEN: &str = "bottommost_file_compaction_delay=4294967295";
-/// A flush or a compaction hands the next piece of its file to the disk only when the disk has
-/// written the last one. Otherwise a sync of the raft log would wait behind the whole file. The
-/// crate has no function for this option.
+/// Makes a flush or a compaction wait until the disk has written one piece of a file before it
+/// hands over the next piece. Otherwise a sync of the raft log would wait behind the whole file.
+/// The crate has no function for this option.
 const ONE_PIECE_AT_A_TIME: &str = "strict_bytes_per_sync=true";
 /// RocksDB replaces its MANIFEST at this size, or at six times the size of a new one if that is
 /// more. Every start reads the file, and every backup uploads it.
@@ -61,21 +66,23 @@ const COMPRESSION: [DBCompressionType; 7] = [
     DBCompressionType::Lz4,
 ];
 
-/// The rows that compactions remove. The engine changes it, and the filters of two columns read it.
+/// Tells the compaction filters of `history` and `values` which rows to remove. The engine updates
+/// it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Removals {
-    /// Rows of `history` go when their version ended at or before this revision.
+    /// A row of `history` is removed if its version was overwritten or deleted at or before this
+    /// revision.
     pub history_until: Arc<AtomicI64>,
-    /// Rows of `values` go when their key is in this list, which ascends.
+    /// A row of `values` is removed if its key is in this sorted list.
     pub values: Arc<RwLock<Vec<Bytes>>>,
 }
 
-/// What all columns share.
+/// The block cache, the memtable budget and the compaction limits, which all columns share.
 pub(super) struct Memory {
     budget: Budget,
     pub compactions: Compactions,
     pub cache: Cache,
-    /// Flushes the memtables when they have nearly filled it.
+    /// Triggers a flush when the memtables have nearly used up their budget.
     pub memtables: WriteBufferManager,
 }
 
@@ -115,7 +122,8 @@ pub(super) fn of_database(
     memory: &Memory,
 ) -> Result<Options, rocksdb::Error> {
     let mut options = Options::default();
-    // Otherwise RocksDB would sync the whole file after each piece.
+    // On a file system that cannot sync part of a file (ZFS), this option would make RocksDB sync
+    // the whole file after each piece.
     if path.parent().is_some_and(syncs_ranges) {
         options = options.get_options_from_string(ONE_PIECE_AT_A_TIME)?;
     }
@@ -124,7 +132,8 @@ pub(super) fn of_database(
     options.set_atomic_flush(true);
     options.set_write_buffer_manager(&memory.memtables);
     options.set_paranoid_checks(true);
-    // A full buffer is a few bytes short of its size, and must count as a piece.
+    // Files are written in pieces of `PIECE_BYTES`. A full buffer is a few bytes short of that
+    // size, so the sync threshold is set lower, to make every full buffer trigger a sync.
     options.set_writable_file_max_buffer_size(PIECE_BYTES as u64);
     options.set_bytes_per_sync(PIECE_BYTES as u64 / 2);
     options.set_compaction_readahead_size(PIECE_BYTES);
@@ -145,7 +154,8 @@ pub(super) fn of_database(
 
 /// Options of a database that is opened only for reading, and of its columns.
 pub(in crate::store) fn for_reading() -> Options {
-    /// Each open table keeps its index in memory. RocksDB reserves ten of these for other files.
+    /// The limit is low, because each open table keeps its index in memory. RocksDB reserves ten of
+    /// the 74 for files other than tables.
     const OPEN_FILES: i32 = 74;
     let mut options = Options::default();
     // With several shards, a table whose shard is full would be opened again for each value.
@@ -205,8 +215,8 @@ pub(super) fn of_column(
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_target_file_size_base(memory.compactions.file_bytes);
     options.set_max_compaction_bytes(memory.compactions.bytes_each);
-    // That bound does not hold for a flushed file. Its keys may lie anywhere, and then all of the
-    // next level is written again.
+    // The limit above does not apply to the compaction of a flushed file, whose keys may overlap
+    // the whole base level. So the base level itself is kept small enough.
     options.set_max_bytes_for_level_base(memory.compactions.bytes_each / 2);
     match column {
         Column::Events | Column::Births | Column::Values => {

@@ -14,22 +14,26 @@ use super::RocksEngine;
 use crate::store::columns::Column;
 
 impl RocksEngine {
-    /// The column family in which `keys` keys are about to be looked up.
-    fn family_for_lookups(&self, column: Column, keys: usize) -> Result<&ColumnFamily, Fault> {
+    /// Returns the column family for a lookup of `key_count` keys. Lookups in `latest` are also
+    /// counted, because the mix of reads and writes decides when its level 0 is compacted.
+    fn family_for_lookups(&self, column: Column, key_count: usize) -> Result<&ColumnFamily, Fault> {
         if column == Column::Latest {
-            self.level_zero.looked_up(keys);
+            self.level_zero.record_lookups(key_count);
         }
         self.family(column)
     }
 
+    /// Looks up `keys`, which must be in ascending order, and applies `convert` to each row that
+    /// exists.
     fn multi_get<'e, T>(
         &'e self,
         column: Column,
         keys: &[&[u8]],
         mut options: ReadOptions,
-        take: impl Fn(DBPinnableSlice<'e>) -> T,
+        convert: impl Fn(DBPinnableSlice<'e>) -> T,
     ) -> Result<Vec<Option<T>>, Fault> {
         const ARE_SORTED: bool = true;
+        // A list or a watch reads each large value only once, so those values are not cached.
         options.fill_cache(column != Column::Values);
         let family = self.family_for_lookups(column, keys.len())?;
         let read =
@@ -40,13 +44,14 @@ impl RocksEngine {
         };
         let mut rows = Vec::with_capacity(keys.len());
         for row in found {
-            rows.push(row.map_err(|error| self.fault(&error))?.map(&take));
+            rows.push(row.map_err(|error| self.fault(&error))?.map(&convert));
         }
         Ok(rows)
     }
 }
 
-/// Brings a row of `values` into the page cache. An error is left to the read that needs the row.
+/// Reads a row of `values` only to bring it into the page cache. An error is ignored, because the
+/// read that needs the row will report it.
 pub(super) fn load_value(db: &DB, key: &[u8]) {
     if let Some(family) = db.cf_handle(Column::Values.name()) {
         let mut options = ReadOptions::default();
@@ -185,6 +190,8 @@ fn uncached(from: &[u8], to: Option<&[u8]>) -> ReadOptions {
     options
 }
 
+/// The options of a cursor from `from` to `to`. An ascending cursor gets no lower bound, because it
+/// starts with a seek to `from`.
 fn bounded(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
     let mut options = ReadOptions::default();
     if order == Order::Descending {
@@ -201,6 +208,7 @@ struct RocksCursor<'r, D: DBAccess> {
     iterator: DBRawIteratorWithThreadMode<'r, D>,
     column: Column,
     order: Order,
+    /// The number of rows that the cursor has advanced. It is reported when the cursor is dropped.
     steps: usize,
 }
 
@@ -208,14 +216,14 @@ impl<D: DBAccess> Drop for RocksCursor<'_, D> {
     fn drop(&mut self) {
         if self.column == Column::Latest {
             // The first seek costs as much as a lookup.
-            self.engine.level_zero.looked_up(1);
-            self.engine.level_zero.scanned(self.steps);
+            self.engine.level_zero.record_lookups(1);
+            self.engine.level_zero.record_scan(self.steps);
         }
     }
 }
 
 impl<'r, D: DBAccess> RocksCursor<'r, D> {
-    /// `iterator` was made with the bounds of the cursor.
+    /// Positions `iterator` on its first row. It must have been created with the cursor's bounds.
     fn new(
         engine: &'r RocksEngine,
         mut iterator: DBRawIteratorWithThreadMode<'r, D>,
@@ -232,8 +240,8 @@ impl<'r, D: DBAccess> RocksCursor<'r, D> {
         Ok(cursor)
     }
 
-    /// An iterator becomes invalid at the end and at an error. Only its status tells which of the
-    /// two.
+    /// Fails if the iterator has met an error. An iterator becomes invalid both at its end and
+    /// after an error, and only its status tells them apart.
     fn check(&self) -> Result<(), Fault> {
         if self.iterator.valid() {
             return Ok(());

@@ -1,8 +1,8 @@
-//! The number of rows in a file.
+//! Finds the number of rows in a table file of RocksDB.
 //!
 //! When RocksDB opens a database, it reads that number from only 20 files of each column, and
-//! reports 0 for the others from then on. The crate has no function that reads it. So it is
-//! estimated here, once for each such file.
+//! reports 0 for the other files from then on. The crate has no function that reads the number from
+//! a file. So this module estimates it, once for each such file.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,8 @@ use rocksdb::{ColumnFamily, DB, Error, LiveFile, Range, ReadOptions};
 /// How much of a file is read for its estimate: up to 32 blocks.
 const SAMPLE_BYTES: usize = 256 << 10;
 
-/// Estimates by the name of the file. Only files from before the start have one.
+/// A cache of the estimates, by file name. Only files that existed when the database was opened
+/// need an estimate.
 #[derive(Debug, Default)]
 pub(super) struct FileRows(Mutex<HashMap<String, u64>>);
 
@@ -35,6 +36,7 @@ fn estimate(db: &DB, family: &ColumnFamily, file: &LiveFile) -> Result<u64, Erro
     let (Some(first), Some(last)) = (&file.start_key, &file.end_key) else { return Ok(0) };
     let mut options = ReadOptions::default();
     options.fill_cache(false);
+    // The bound is exclusive, so it is the smallest key after `last`.
     options.set_iterate_upper_bound([&last[..], &[0]].concat());
     let mut cursor = db.raw_iterator_cf_opt(family, options);
     cursor.seek(first);

@@ -1,4 +1,4 @@
-//! Reads every block of RocksDB's files, and checks its checksum. Errors are RocksDB's texts.
+//! Reads every block of RocksDB's files, and verifies its checksum. An error is RocksDB's message.
 //!
 //! RocksDB checks a block only when it reads it: neither an open nor a checkpoint does. A scan of
 //! the rows is not enough either, because it skips filters, deleted ranges and cached blocks.
@@ -17,41 +17,45 @@ use super::rocks_calls::{limit_verification, verify_checksums};
 use super::rocks_options::for_reading;
 use crate::disk::sharing::log_needs_share;
 
-/// The rate of a check that begins while the raft log needs its share of the volume. It is half of
-/// what a cloud's usual volume delivers.
+/// The read rate of a verification that begins while the raft log is in use on a slow volume. It is
+/// half the throughput of a typical cloud volume.
 const SHARING_BYTES_PER_SECOND: i64 = 64 << 20;
 
-/// Verifies a database that is in use, by a checkpoint: the open database would take the index of a
-/// table from its cache, and would not read its manifest again.
-pub(super) fn read_open(db: &DB) -> Result<(), String> {
+/// Verifies a database that is in use. This opens a checkpoint of the database, because the open
+/// database would take table indexes from its cache, and would not read its MANIFEST again. If no
+/// checkpoint can be made, the open database is verified instead.
+pub(super) fn verify_open(db: &DB) -> Result<(), String> {
     let path = db.path();
     let name = format!("verify-{:x}", rand::random::<u64>());
     let links = path.with_file_name(Name::Checkpoints.as_str()).join(name);
     let verified = if link_files(db, &links) {
+        // An error names the store's own file, and not its temporary link.
         let [links, path] = [links.as_path(), path].map(Path::to_string_lossy);
-        read_files(Path::new(&*links)).map_err(|error| error.replace(&*links, &path))
+        verify_files(Path::new(&*links)).map_err(|error| error.replace(&*links, &path))
     } else {
         verify_checksums(db)
     };
-    // The next start removes what is left.
+    // If the removal fails, the next start removes the checkpoint.
     drop(fs::remove_dir_all(&links));
     verified
 }
 
-/// Makes a checkpoint without a flush. Returns `false` if the disk is full, a file is missing, or
-/// the file system has no hard links: there RocksDB would copy all files.
+/// Creates a checkpoint at `links`, without a flush. Returns `false` if the disk is full, a file is
+/// missing, or the file system has no hard links.
 fn link_files(db: &DB, links: &Path) -> bool {
     const NEVER_FLUSH: u64 = u64::MAX;
-    links.parent().is_some_and(|parent| fs::create_dir_all(parent).is_ok())
+    // Without hard links RocksDB would copy all files, so one link is tried first.
+    let can_link = links.parent().is_some_and(|parent| fs::create_dir_all(parent).is_ok())
         && fs::hard_link(db.path().join("CURRENT"), links).is_ok()
-        && fs::remove_file(links).is_ok()
+        && fs::remove_file(links).is_ok();
+    can_link
         && Checkpoint::new(db)
             .and_then(|it| it.create_checkpoint_with_log_size(links, NEVER_FLUSH))
             .is_ok()
 }
 
 /// Opens the files for reading and without a cache, and reads all of them.
-pub(super) fn read_files(path: &Path) -> Result<(), String> {
+pub(super) fn verify_files(path: &Path) -> Result<(), String> {
     let mut table = BlockBasedOptions::default();
     table.disable_cache();
     let mut options = for_reading();

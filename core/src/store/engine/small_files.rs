@@ -5,29 +5,35 @@
 
 use std::ops::Range;
 
-/// Adjacent files are merged if there are enough of them within a number of bytes.
+/// A run of adjacent files may be merged if it has at least `files_min` files, with a total size of
+/// at most `bytes_max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rule {
     files_min: usize,
     bytes_max: u64,
 }
 
-/// These merges cost next to nothing beside a flush of full memtables.
+/// This rule always applies. Its merges cost next to nothing compared with a flush of full
+/// memtables.
 const TINY: Rule = Rule { files_min: 4, bytes_max: 256 << 10 };
-/// Under sustained load, these merges would rewrite history shortly before it is compacted.
+/// This rule applies only to a quiet store. Under sustained load, it would rewrite history shortly
+/// before that history is compacted.
 const SMALL: Rule = Rule { files_min: 8, bytes_max: 16 << 20 };
-/// RocksDB's checks of a merge take quadratic time, during which every range read waits.
+/// The most files in one merge. RocksDB's checks of a merge take quadratic time, during which every
+/// range read waits.
 const FILES_MAX: usize = 256;
 
-/// The rules that apply, the one that merges more first.
+/// The rules to try, in order. The rule that merges more comes first.
 pub(super) fn rules(is_busy: bool) -> &'static [Rule] {
     if is_busy { &[TINY] } else { &[SMALL, TINY] }
 }
 
 impl Rule {
-    /// The first files to merge among adjacent ones of these sizes. None of them may be much larger
-    /// than the others. So each merge at least doubles the file that a row is in: a row is
-    /// rewritten, and uploaded again by a backup, only a few times.
+    /// Given the sizes of adjacent files, returns the indexes of the first run to merge.
+    ///
+    /// No file of the run may be much larger than the others, so each merge at least doubles the
+    /// size of the file that a row is in. A row is therefore rewritten, and uploaded again by a
+    /// backup, only a few times.
     pub(super) fn choose(self, sizes: &[u64], file_bytes_max: u64) -> Option<Range<usize>> {
         (0..sizes.len()).find_map(|start| {
             let mut total = 0;
@@ -39,7 +45,9 @@ impl Rule {
                 if total > self.bytes_max.min(file_bytes_max) {
                     break;
                 }
-                if count >= self.files_min && largest * self.files_min as u64 <= 2 * total {
+                // The result must be at least `files_min / 2` times the size of the largest input.
+                let is_balanced = largest * self.files_min as u64 <= 2 * total;
+                if count >= self.files_min && is_balanced {
                     chosen = Some(start..start + count);
                 }
             }

@@ -11,14 +11,16 @@ const GROWING: [Column; 5] =
 /// A table file of RocksDB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Table {
-    /// It contains a number that grows with each new file.
+    /// The file name. It contains a number that grows with each new file.
     pub name: String,
     pub column: String,
     pub bytes: u64,
 }
 
-/// The first tables that fit into `bytes_max`: those of the live rows, which every request reads,
-/// and then the others, the newest first.
+/// Chooses tables with a total size of at most `bytes_max`, the most useful first. The tables of
+/// the live data come first, because every request reads them. The tables of the [`GROWING`]
+/// columns follow. Within each group, newer tables come first. A table that does not fit into the
+/// remaining space is skipped.
 pub(super) fn choose(mut tables: Vec<Table>, bytes_max: u64) -> Vec<Table> {
     tables.sort_by_cached_key(|table| {
         let grows = GROWING.iter().any(|column| column.name() == table.column);

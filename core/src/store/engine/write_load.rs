@@ -1,6 +1,7 @@
-//! Tells a busy store from a quiet one, with a leaky bucket of the written bytes.
+//! Decides whether the store is busy with writes, using a leaky bucket of the written bytes.
 //!
-//! RocksDB's own compactions keep a busy store tidy, and more of them would slow it down.
+//! A busy store skips optional compactions. RocksDB's own compactions keep it tidy, and additional
+//! ones would slow it down.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,18 +9,19 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// What a quiet store may write in a second, and for each flush that core asks for.
+/// The bucket leaks this many bytes each second.
 const BYTES_PER_SECOND: f64 = 65_536.0;
+/// The bucket also leaks this many bytes for each flush that core requests.
 const BYTES_PER_FLUSH: u64 = 4 << 20;
 /// A store is busy while the bucket is more than half full.
 const BUCKET_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct WriteLoad {
-    /// Both count from the last [`Self::is_busy`].
+    /// This counter and the next are reset by each call of [`Self::measure_is_busy`].
     written_bytes: AtomicU64,
     flushes: AtomicU64,
-    /// `None` before the first such call.
+    /// This is `None` before the first measurement.
     bucket: Mutex<Option<Bucket>>,
 }
 
@@ -30,16 +32,17 @@ struct Bucket {
 }
 
 impl WriteLoad {
-    pub(super) fn wrote(&self, bytes: usize) {
+    pub(super) fn record_write(&self, bytes: usize) {
         self.written_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub(super) fn flushed(&self) {
+    pub(super) fn record_flush(&self) {
         self.flushes.fetch_add(1, Relaxed);
     }
 
-    /// Writes before the first call do not count, because they replay the log.
-    pub(super) fn is_busy(&self, now: Instant) -> bool {
+    /// Updates the bucket with the writes and flushes since the last call, and returns whether the
+    /// store is busy. Writes before the first call do not count, because they replay the raft log.
+    pub(super) fn measure_is_busy(&self, now: Instant) -> bool {
         let written = self.written_bytes.swap(0, Relaxed);
         let flushed = self.flushes.swap(0, Relaxed) * BYTES_PER_FLUSH;
         let mut bucket = self.bucket.lock();
@@ -67,11 +70,11 @@ mod tests {
         let mut now = Instant::now();
         let mut is_busy_after = |flushes, mib: usize, seconds| {
             for _ in 0..flushes {
-                load.wrote(mib << 20);
-                load.flushed();
+                load.record_write(mib << 20);
+                load.record_flush();
                 now += Duration::from_secs(seconds);
             }
-            load.is_busy(now)
+            load.measure_is_busy(now)
         };
         assert!(!is_busy_after(1, 200, 1), "a replay");
         assert!(!is_busy_after(1000, 3, 0));

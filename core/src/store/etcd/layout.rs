@@ -4,7 +4,7 @@
 //! bbolt's numbers are little endian, as x86-64 and arm64 write them. etcd's numbers inside keys
 //! and values are big endian.
 //!
-//! | what | fields |
+//! | structure | fields, with their sizes in bytes |
 //! |---|---|
 //! | page header | id (8), flags (2), count (2), overflow (4): the number of further pages |
 //! | meta, after the header | magic (4), version (4), page size (4), flags (4), page of the root bucket (8), its sequence (8), page of the freelist (8), number of pages (8), transaction (8), checksum (8) |
@@ -21,7 +21,7 @@ pub const PAGE_HEADER_LEN: usize = 16;
 /// An element of a leaf or of a branch. Keys and values follow the last element.
 pub const ELEMENT_LEN: usize = 16;
 pub const BUCKET_HEADER_LEN: usize = 16;
-/// The bytes of a meta that its checksum covers.
+/// The number of bytes of a meta page, after its header, that the checksum covers.
 pub const META_SUMMED_LEN: usize = 56;
 
 pub const PAGE_BRANCH: u16 = 1;
@@ -38,14 +38,15 @@ pub const HASH_LEN: usize = 32;
 
 pub const BUCKET_ALARM: &[u8] = b"alarm";
 pub const BUCKET_AUTH: &[u8] = b"auth";
-/// Name to `authpb.Role`.
+/// Maps a role's name to its `authpb.Role`.
 pub const BUCKET_ROLES: &[u8] = b"authRoles";
-/// Name to `authpb.User`.
+/// Maps a user's name to its `authpb.User`.
 pub const BUCKET_USERS: &[u8] = b"authUsers";
 pub const BUCKET_CLUSTER: &[u8] = b"cluster";
-/// [`revision_key`] to `mvccpb.KeyValue`. The value of a delete has only the key.
+/// Maps a [`revision_key`] to a `mvccpb.KeyValue`. For a delete, that message contains only the
+/// key.
 pub const BUCKET_KEY: &[u8] = b"key";
-/// Id (8) to [`Lease`].
+/// Maps a lease id (8 bytes) to its [`Lease`].
 pub const BUCKET_LEASE: &[u8] = b"lease";
 pub const BUCKET_MEMBERS: &[u8] = b"members";
 pub const BUCKET_MEMBERS_REMOVED: &[u8] = b"members_removed";
@@ -80,12 +81,13 @@ pub struct Lease {
     pub id: i64,
     #[prost(int64, tag = "2")]
     pub ttl: i64,
-    /// What was left at the last checkpoint; 0 without one.
+    /// The time that remained at the last lease checkpoint, or 0 if there was no checkpoint.
     #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
 }
 
-/// The key of the row that a put has written.
+/// The key of a put in the bucket `key`: the main revision (8 bytes), `_`, and the sub-revision (8
+/// bytes).
 pub fn revision_key(at: Revision) -> [u8; REVISION_KEY_LEN] {
     let mut key = [REVISION_SEPARATOR; REVISION_KEY_LEN];
     key[..8].copy_from_slice(&at.main.to_be_bytes());

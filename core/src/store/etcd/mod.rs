@@ -1,5 +1,5 @@
-//! etcd's files: `write/` makes a snapshot file of a store, and `read/` a store of a snapshot or of
-//! a member's database.
+//! Converts between this store and etcd's files. `write/` exports the store as an etcd snapshot
+//! file. `read/` builds a store from an etcd snapshot, or from the database of an etcd member.
 
 pub mod layout;
 pub mod read;

@@ -16,7 +16,7 @@ use super::settle;
 use crate::server::standby::leases::Leases;
 use crate::server::standby::revisions;
 use crate::server::standby::session::{Failure, Session};
-use crate::source::Unchanged;
+use crate::source::FailedChange;
 
 /// An attempt is undone if the source has a leader for this long. After a member has reconnected,
 /// etcd refuses removals for 5 seconds.
@@ -44,8 +44,8 @@ struct Failed {
     why: String,
 }
 
-impl From<Unchanged> for Failed {
-    fn from(Unchanged { outcome, error }: Unchanged) -> Self {
+impl From<FailedChange> for Failed {
+    fn from(FailedChange { outcome, error }: FailedChange) -> Self {
         Self { outcome, why: error.to_string() }
     }
 }

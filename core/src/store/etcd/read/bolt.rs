@@ -1,7 +1,8 @@
 //! Walks the trees of a bbolt file, and checks each number before it is used.
 //!
-//! Memory is one page for each level of a tree. A walk reads at most as many pages as the file has,
-//! so pages that loop cost no more time than a sound file of that size.
+//! A walk keeps one page in memory for each level of the tree. It reads at most as many pages as
+//! the file contains, so a file whose pages form a loop takes no longer than an intact file of the
+//! same size.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -15,9 +16,11 @@ use super::packed;
 use super::page::{Element, Header, META_LEN, Meta, PAGE_SIZES, elements};
 use crate::store::etcd::layout::BUCKET_HEADER_LEN;
 
-/// A branch has at least two children, and etcd's have about a hundred.
+/// A deeper tree counts as damaged. etcd's branches have about a hundred children, so real trees
+/// are far shallower.
 const DEPTH_MAX: usize = 24;
-/// bbolt does not split a leaf of up to four rows, and etcd advises against requests above 10 MiB.
+/// A larger leaf counts as damaged. bbolt does not split a leaf of up to four rows, and etcd
+/// advises against requests above 10 MiB.
 const LEAF_BYTES_MAX: u64 = 128 << 20;
 const BRANCH_BYTES_MAX: u64 = 1 << 20;
 /// The pages before this one are the two metas.
@@ -49,7 +52,8 @@ pub struct Bolt<'i> {
     meta: Meta,
 }
 
-/// A row of a bucket. Key and value keep the memory of their page.
+/// A row of a bucket. `key` and `value` are slices of their page, and keep all of its `page_bytes`
+/// in memory.
 #[derive(Debug)]
 pub(super) struct Row {
     pub page: u64,
@@ -64,7 +68,8 @@ type Visit<'v> = &'v mut dyn FnMut(Row) -> Result<(), Fault>;
 impl<'i> Bolt<'i> {
     /// Reads the metas. `name` stands for the file in errors, and `len` is its size in bytes.
     pub fn open(input: &'i dyn Input, len: u64, name: &str) -> Result<Self, Fault> {
-        // The outer error is that of the disk. The inner one says why these bytes are no meta.
+        // The outer error is a failed read. The inner error says why the bytes are not a valid meta
+        // page.
         let meta_at = |offset: u64| -> Result<Result<Meta, &str>, Fault> {
             let mut page = [0; META_LEN];
             if offset + META_LEN as u64 > len {
@@ -73,9 +78,11 @@ impl<'i> Bolt<'i> {
             input.read_at(&mut page, offset).map_err(|error| unreadable(name, offset, &error))?;
             Ok(Meta::decode(&page))
         };
-        // As in bbolt, the newer meta counts, and the other one if a crash has torn it.
+        // As in bbolt, the newer of the two meta pages is used, or the older one if a crash has
+        // torn the newer.
         let mut newest = meta_at(0)?;
-        // The second meta is on the second page. If the first is torn, the page size is unknown.
+        // The second meta is at the offset of one page size. If the first meta is torn, the page
+        // size is unknown, so every possible size is tried.
         for size in PAGE_SIZES {
             if newest.is_ok_and(|meta| meta.page_size != size) {
                 continue;
@@ -91,6 +98,8 @@ impl<'i> Bolt<'i> {
         }
 
         let meta = newest.map_err(|why| {
+            // Without a valid meta, the file may be an archive or encrypted, which needs other
+            // advice.
             let mut head = vec![0; len.min(packed::HEAD_BYTES) as usize];
             match input.read_at(&mut head, 0).ok().and_then(|()| packed::advice(&head)) {
                 Some(advice) => Fault::corrupt(format!("{name}: {advice}")),
@@ -107,7 +116,7 @@ impl<'i> Bolt<'i> {
         Ok(bolt)
     }
 
-    /// The size of the pages, free ones included.
+    /// The total size of all pages, including the free pages.
     pub fn bytes(&self) -> u64 {
         self.meta.pages.saturating_mul(self.meta.page_size)
     }
@@ -116,6 +125,7 @@ impl<'i> Bolt<'i> {
         &self.name
     }
 
+    /// Builds the fault for damage in this file.
     pub(super) fn damaged(&self, what: impl Display) -> Fault {
         let name = &self.name;
         Fault::corrupt(format!("{name}: {what}; use another copy, or save a new snapshot"))
@@ -146,7 +156,7 @@ impl<'i> Bolt<'i> {
     /// Visits the buckets in the order of their names.
     pub(super) fn buckets(&self, visit: Visit<'_>) -> Result<(), Fault> {
         let mut bucket = |row: Row| if row.is_bucket { visit(row) } else { Ok(()) };
-        self.walk(&mut bucket).page(0, self.meta.root)
+        self.walk(&mut bucket).visit_page(0, self.meta.root)
     }
 
     /// Visits the rows of one of the [`Self::buckets`].
@@ -164,10 +174,13 @@ impl<'i> Bolt<'i> {
             visit(row)
         };
         if root != 0 {
-            return self.walk(&mut plain).page(page, root);
+            return self.walk(&mut plain).visit_page(page, root);
         }
+        // A root of 0 marks an inline bucket, whose only leaf follows the bucket's header.
         match Header::decode(&value) {
-            Ok(header) if header.is_leaf => self.walk(&mut plain).node(page, &value, header),
+            Ok(header) if header.is_leaf => {
+                self.walk(&mut plain).visit_elements(page, &value, header)
+            }
             _ => Err(self.damaged_at(page, "a small bucket has no leaf")),
         }
     }
@@ -183,7 +196,8 @@ impl<'i> Bolt<'i> {
         }
     }
 
-    /// Reads the page `id`, which is below the number of pages, with its overflow.
+    /// Reads the page `id` together with its overflow pages. The caller has checked that `id` is
+    /// inside the file.
     fn read(&self, id: u64) -> Result<(Bytes, Header), Fault> {
         let Meta { page_size, pages, .. } = self.meta;
         let read = |buffer: &mut [u8], offset| {
@@ -216,15 +230,18 @@ struct Walk<'w> {
     visit: Visit<'w>,
     /// The pages from the root to the present one.
     path: Vec<u64>,
+    /// How many more pages the walk may read. If it runs out, some page was reached twice.
     pages_left: u64,
-    /// The key of the last row.
+    /// The key of the row that was visited last.
     last: Bytes,
-    /// The next row may not have a lower key: its branches say so.
+    /// The highest branch key so far. No later row may have a lower key.
     floor: Bytes,
 }
 
 impl Walk<'_> {
-    fn page(&mut self, parent: u64, id: u64) -> Result<(), Fault> {
+    /// Visits all rows below the page `id`. `parent` is the page that points to it, and is used
+    /// only in errors.
+    fn visit_page(&mut self, parent: u64, id: u64) -> Result<(), Fault> {
         let bolt = self.bolt;
         let pages = self.bolt.meta.pages;
         if !(FIRST_PAGE..pages).contains(&id) {
@@ -242,17 +259,18 @@ impl Walk<'_> {
             return Err(bolt.damaged_at(id, "it is an empty leaf below a branch"));
         }
         self.path.push(id);
-        self.node(id, &page, header)?;
+        self.visit_elements(id, &page, header)?;
         self.path.pop();
         Ok(())
     }
 
-    fn node(&mut self, id: u64, page: &Bytes, header: Header) -> Result<(), Fault> {
+    /// Visits the rows of a leaf or the children of a branch, and checks that their keys ascend.
+    fn visit_elements(&mut self, id: u64, page: &Bytes, header: Header) -> Result<(), Fault> {
         for element in elements(page, header) {
             match element.map_err(|why| self.bolt.damaged_at(id, why))? {
                 Element::Child { key, page } if key > self.last => {
                     self.floor = key.max(std::mem::take(&mut self.floor));
-                    self.page(id, page)?;
+                    self.visit_page(id, page)?;
                 }
                 Element::Row { key, value, is_bucket } if key > self.last && key >= self.floor => {
                     self.last = key.clone();

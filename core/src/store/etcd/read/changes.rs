@@ -1,4 +1,7 @@
-//! The rows of the bucket `key`: etcd's puts and deletes, in the order of their revisions.
+//! Reads and checks the bucket `key` of an etcd database, which contains the puts and deletes in
+//! the order of their revisions.
+//!
+//! A *bump* is the jump to a higher revision that `etcdutl snapshot restore --bump-revision` makes.
 
 use bytes::Bytes;
 use metastore_domain::{Fault, Revision};
@@ -9,14 +12,14 @@ use super::bolt::{Bolt, Row};
 use crate::store::codec::decode_number;
 use crate::store::etcd::layout::{BUCKET_KEY, REVISION_SEPARATOR, TOMBSTONE};
 
-/// Leaves room for a bump and for all later writes.
+/// A higher revision counts as damage. The limit leaves room for a bump and for all later writes.
 pub const REVISION_MAX: i64 = i64::MAX / 2;
 
 /// A put or a delete.
 #[derive(Debug)]
 pub(super) struct Change {
     pub page: u64,
-    /// The memory that key and value keep alive.
+    /// The size of the bbolt page, which the key and the value keep in memory.
     pub page_bytes: usize,
     pub at: Revision,
     pub is_delete: bool,
@@ -25,12 +28,12 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// About the bytes of its row.
+    /// The approximate size of the change's row.
     pub(super) fn bytes(&self) -> u64 {
         (self.kv.key.len() + self.kv.value.len()) as u64 + 64
     }
 
-    /// Whether the key was live before.
+    /// Whether the change overwrites or deletes an existing key.
     pub(super) fn ends_a_version(&self) -> bool {
         self.is_delete || self.kv.version > 1
     }
@@ -44,7 +47,7 @@ pub(super) struct Visited {
     pub bump: Option<i64>,
 }
 
-/// Visits all changes. After the revision `compacted` no change may be missing.
+/// Visits all changes in order. Fails if any change after the revision `compacted` is missing.
 pub(super) fn visit_changes(
     bolt: &Bolt<'_>,
     compacted: i64,
@@ -58,7 +61,7 @@ pub(super) fn visit_changes(
             position.ok_or_else(|| bolt.damaged_at(page, "the key of a row is no revision"))?;
         let before = std::mem::replace(&mut last, at);
         if value.is_empty() && !is_delete {
-            // `etcdutl snapshot restore --bump-revision` has written it, to hold the revision.
+            // A bump writes an empty row, only to record the new revision.
             bump = Some(at.main);
             return Ok(());
         }
@@ -88,13 +91,15 @@ pub(super) fn decode_position(key: &[u8]) -> Option<(Revision, bool)> {
     is_possible.then_some((Revision::new(main, sub), !mark.is_empty()))
 }
 
+/// Decodes the value of the row at `at`. Returns `None` if etcd cannot have written it.
 fn decode_version(row: Bytes, at: Revision, is_delete: bool) -> Option<KeyValue> {
     let len = row.len();
     let kv = KeyValue::decode(row).ok()?;
-    let is_put = kv.mod_revision == at.main
+    let is_valid_put = kv.mod_revision == at.main
         && (1..=at.main).contains(&kv.create_revision)
         && (1..=REVISION_MAX).contains(&kv.version);
-    // An unknown field would be lost, and most likely is a known one with a flipped bit.
+    // A different length reveals an unknown field. The import would lose that field, and it is most
+    // likely a known field with a flipped bit.
     let is_complete = kv.encoded_len() == len && !kv.key.is_empty();
-    (is_complete && at.main > Revision::FIRST && (is_delete || is_put)).then_some(kv)
+    (is_complete && at.main > Revision::FIRST && (is_delete || is_valid_put)).then_some(kv)
 }

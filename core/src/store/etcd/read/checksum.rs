@@ -1,4 +1,4 @@
-//! The SHA-256 at the end of a snapshot file.
+//! Verifies the SHA-256 at the end of an etcd snapshot file.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use metastore_domain::Fault;
@@ -6,7 +6,8 @@ use metastore_domain::Fault;
 use super::bolt::{Input, unreadable};
 use crate::store::etcd::layout::HASH_LEN;
 
-/// The size of a bbolt file is a multiple of this, so the rest tells whether a hash follows.
+/// The size of a bbolt file is a multiple of this, so the remainder tells whether a hash is
+/// appended.
 const SECTOR_BYTES: u64 = 512;
 const READ_BYTES: u64 = 1 << 20;
 

@@ -1,4 +1,5 @@
-//! What a database of etcd holds. Reading this checks every row, and writes nothing.
+//! Summarizes an etcd database before it is imported. Reading the summary checks every row, and
+//! writes nothing.
 
 use std::collections::BTreeSet;
 
@@ -23,27 +24,29 @@ const REPORT_BYTES: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Contents {
     pub revision: i64,
-    /// −1 before the first compaction. A compaction that was cut short counts.
+    /// The compacted revision, or −1 before the first compaction. A compaction that etcd began but
+    /// did not finish counts too.
     pub compacted: i64,
-    /// The revision to which `etcdutl snapshot restore --bump-revision` has last raised it.
+    /// The revision that `etcdutl snapshot restore --bump-revision` has last jumped to, if any.
     pub bump: Option<i64>,
     /// The newest entry of etcd's log that the database includes.
     pub applied_index: u64,
-    /// The ids in the bucket `members`, which [is not exact](members).
+    /// The ids in the bucket `members`. That bucket may be inaccurate, as [`members`] explains.
     pub members: BTreeSet<u64>,
-    /// etcd 3.6 or later has written it.
+    /// The database states a storage version, which means that etcd 3.6 or later has written it.
     pub has_storage_version: bool,
     pub leases: Leases,
     /// Users and roles.
     pub auth: Vec<auth::Row>,
-    /// About the bytes of all puts and deletes.
+    /// The approximate size of all puts and deletes.
     pub change_bytes: u64,
-    /// About the bytes that their events add.
+    /// The approximate size of the additional rows that this store needs to keep their history.
     pub event_bytes: u64,
 }
 
 impl Contents {
-    /// `progress` gets the bytes of changes that were read.
+    /// Reads and checks the database. `progress` is called with the bytes of the changes read so
+    /// far.
     pub fn read(bolt: &Bolt<'_>, progress: &dyn Fn(u64)) -> Result<Self, Fault> {
         let mut contents = Self { compacted: -1, ..Self::default() };
         bolt.rows(BUCKET_META, &mut |row| contents.add_meta(bolt, &row))?;
@@ -55,7 +58,8 @@ impl Contents {
         let Visited { last, bump } = visit_changes(bolt, compacted, &mut |change| {
             contents.change_bytes += change.bytes();
             if change.at.main >= compacted {
-                // The key is in `events`, and in `births` or `history`.
+                // The store writes the key twice: in its column `events`, and in either `births` or
+                // `history`.
                 contents.event_bytes += 2 * (change.kv.key.len() as u64 + 40);
             }
             if contents.change_bytes >= reported + REPORT_BYTES {
@@ -115,7 +119,7 @@ fn add_lease(leases: &mut Leases, row: &Row) -> Option<()> {
     if !is_possible || decode_number(&row.key) != Some(id) {
         return None;
     }
-    // Here a time to live of 0 would mean that the lease is being revoked.
+    // The time to live is at least 1, because in this store 0 marks a lease that is being revoked.
     leases.grant(id, ttl.max(1)).ok()?;
     leases.checkpoint(id, remaining_ttl).map(drop)
 }

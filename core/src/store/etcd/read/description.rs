@@ -1,4 +1,5 @@
-//! What `inspect` shows of a database of etcd beside its keys.
+//! Reads what the command `inspect` shows of an etcd database besides its keys: the hash, the size,
+//! the storage version, the members and the alarms.
 
 use metastore_domain::Fault;
 use metastore_domain::alarm::AlarmKind;
@@ -10,10 +11,10 @@ use serde::Deserialize;
 use super::bolt::Bolt;
 use crate::store::etcd::layout::{BUCKET_ALARM, BUCKET_MEMBERS, BUCKET_META, STORAGE_VERSION};
 
-/// A file with more members is not of a real cluster. The others are not shown.
+/// Members beyond this number are not shown. No real cluster has that many.
 const MEMBERS_MAX: usize = 100;
 
-/// Hash, size and version are those of `etcdutl snapshot status`.
+/// The hash, the size and the version are the same as `etcdutl snapshot status` prints.
 #[derive(Debug, Clone, Default)]
 pub struct Description {
     /// CRC-32C of the name, the keys and the values of each bucket.
@@ -52,14 +53,14 @@ impl Description {
                 if name == BUCKET_META && row.key == STORAGE_VERSION {
                     found.storage_version = Some(String::from_utf8_lossy(&row.value).into_owned());
                 } else if name == BUCKET_ALARM {
-                    if let Some(kind) = alarm(&row.key)
+                    if let Some(kind) = decode_alarm(&row.key)
                         && !found.alarms.contains(&kind)
                     {
                         found.alarms.push(kind);
                     }
                 } else if name == BUCKET_MEMBERS && found.members.len() < MEMBERS_MAX {
                     let damaged = || bolt.damaged_at(row.page, "a member does not decode");
-                    found.members.push(member(&row.value).ok_or_else(damaged)?);
+                    found.members.push(decode_member(&row.value).ok_or_else(damaged)?);
                 }
                 Ok(())
             })
@@ -68,7 +69,8 @@ impl Description {
     }
 }
 
-fn alarm(key: &[u8]) -> Option<AlarmKind> {
+/// etcd stores an alarm in the key of its row.
+fn decode_alarm(key: &[u8]) -> Option<AlarmKind> {
     match AlarmMember::decode(key).ok()?.alarm() {
         AlarmType::None => None,
         AlarmType::Nospace => Some(AlarmKind::NoSpace),
@@ -76,7 +78,7 @@ fn alarm(key: &[u8]) -> Option<AlarmKind> {
     }
 }
 
-fn member(json: &[u8]) -> Option<Member> {
+fn decode_member(json: &[u8]) -> Option<Member> {
     let MemberRow { id, name, peer_urls, client_urls, is_learner } =
         serde_json::from_slice(json).ok()?;
     let peer_urls = peer_urls.unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Writes the contents of an etcd database into an empty store.
 //!
-//! Each change passes the [`Writer`] that a client's write passes, at the position that etcd gave
-//! it. So history, births, totals and the keys of leases are those of a store that has applied the
-//! writes. Changes are written in groups, which may end inside a revision: nothing reads the store
-//! before the import is complete.
+//! Each put or delete goes through the same [`Writer`] as a client's write, at the revision that
+//! etcd gave it. So all derived data, such as the history, the totals and the keys of each lease,
+//! is the same as in a store that has applied those writes. Changes are written in groups. A group
+//! may end inside a revision, because nothing reads the store before the import is complete.
 
 use std::panic::resume_unwind;
 use std::thread::{Builder, Scope, ScopedJoinHandle};
@@ -21,12 +21,13 @@ use crate::store::read::counts;
 use crate::store::read::prefetch::KEYS_MAX;
 use crate::store::{Applied, Batch, Column, Rows, Store};
 
-/// A group has at most [`KEYS_MAX`] changes, in pages of about this many bytes. A change keeps its
-/// whole page in memory until its group is decided.
+/// A group ends at [`KEYS_MAX`] changes, or when their bbolt pages add up to this size. A change
+/// keeps its whole page in memory until its group is converted into mutations.
 const GROUP_BYTES: usize = 4 << 20;
 
-/// Imports `contents`, which were read from `bolt`. Without `keeps_history` the store is compacted
-/// to its newest revision. `progress` gets the bytes of changes that are written.
+/// Imports the database `bolt`, whose summary is `contents`. If `keeps_history` is false, the store
+/// is compacted to its newest revision. `progress` is called with the bytes of the changes imported
+/// so far.
 pub fn import(
     bolt: &Bolt<'_>,
     contents: &Contents,
@@ -56,12 +57,14 @@ struct Import<'i, 'e> {
     bolt: &'i Bolt<'i>,
     contents: &'i Contents,
     store: &'i Store,
-    /// Earlier revisions leave only their live versions.
+    /// The first revision whose history is kept. Of earlier revisions, only the versions that are
+    /// still live are kept.
     events_from: i64,
     totals: Totals,
     batch: Batch,
     threads: &'i Scope<'i, 'e>,
-    /// Writes the last group, while the next one is read. Returns its batch, empty.
+    /// The thread that writes the previous group while the next group is read. It returns its
+    /// emptied batch for reuse.
     writing: Option<ScopedJoinHandle<'i, Result<Batch, Fault>>>,
     /// A batch whose memory is used again.
     spare: Batch,
@@ -79,31 +82,35 @@ impl Import<'_, '_> {
             }
             group.push(change);
             if group.len() == KEYS_MAX || page_bytes >= GROUP_BYTES {
-                self.write(&mut group)?;
+                self.write_group(&mut group)?;
                 page_bytes = 0;
                 progress(done);
             }
             Ok(())
         })?;
-        self.write(&mut group)?;
-        self.wait()
+        self.write_group(&mut group)?;
+        self.wait_for_write()
     }
 
     /// Returns when all groups so far are written.
-    fn wait(&mut self) -> Result<(), Fault> {
+    fn wait_for_write(&mut self) -> Result<(), Fault> {
         if let Some(thread) = self.writing.take() {
             self.spare = thread.join().unwrap_or_else(|panic| resume_unwind(panic))?;
         }
         Ok(())
     }
 
-    fn write(&mut self, group: &mut Vec<Change>) -> Result<(), Fault> {
+    /// Converts the changes of `group` into a batch, and starts a thread that writes the batch.
+    /// `group` is empty afterwards.
+    fn write_group(&mut self, group: &mut Vec<Change>) -> Result<(), Fault> {
         let store = self.store;
+        // A change that overwrites or deletes a key must look up the previous version, so all
+        // earlier groups must be in the store by then.
         let ended = group.iter().filter(|it| it.ends_a_version()).map(|it| it.kv.key.clone());
         let ended: Vec<_> = ended.collect();
         let has_lookups = !ended.is_empty();
         if has_lookups {
-            self.wait()?;
+            self.wait_for_write()?;
         }
         let fetched = store.prefetch(ended)?;
         let rows = store.newest().with_prefetched(&fetched);
@@ -113,19 +120,21 @@ impl Import<'_, '_> {
                 // No change of the group reads an earlier one, so the overlay need not grow.
                 overlay = Overlay::new(&rows);
             }
-            let is_forgotten = change.at.main <= self.events_from;
-            for mutation in self.decide(&mut overlay, change)? {
-                self.add(&mutation);
+            // The totals count the versions that end up to `events_from` as compacted.
+            let is_compacted = change.at.main <= self.events_from;
+            for mutation in self.apply_change(&mut overlay, change)? {
+                self.add_to_batch(&mutation);
             }
-            if is_forgotten {
+            if is_compacted {
                 self.totals.forget(self.totals.dead);
             }
         }
 
-        self.wait()?;
+        self.wait_for_write()?;
         let mut batch = std::mem::replace(&mut self.batch, std::mem::take(&mut self.spare));
         let thread = Builder::new().spawn_scoped(self.threads, move || {
-            // Not sorted: in all columns with positions as keys the rows ascend already.
+            // The batch is not sorted, because the rows already ascend in every column that is
+            // keyed by revision.
             store.engine().write(&batch)?;
             batch.clear();
             Ok(batch)
@@ -136,12 +145,14 @@ impl Import<'_, '_> {
         Ok(())
     }
 
-    fn decide(
+    /// Applies one change to `overlay` and to the totals, and returns its mutations.
+    fn apply_change(
         &mut self,
         overlay: &mut Overlay<'_, Rows<'_>>,
         change: Change,
     ) -> Result<Vec<Mutation>, Fault> {
-        // A first version needs no look-up. If it replaces a live one, `finish` finds that.
+        // A change that creates a key needs no lookup. If the key wrongly exists already, `finish`
+        // detects that from the number of live keys.
         let old = if change.ends_a_version() { overlay.live(&change.kv.key)? } else { None };
         if change.at.main > self.contents.compacted && !follows(&change, old.as_ref()) {
             let main = change.at.main;
@@ -153,7 +164,8 @@ impl Import<'_, '_> {
         let mut writer = Writer::starting_at(overlay, &mut self.totals, at);
         match old {
             Some(old) if is_delete => writer.remove(kv.key, old),
-            // A delete at the compacted revision outlives the version that it ended.
+            // etcd keeps a delete at the compacted revision, but not the version that was deleted.
+            // So only the event is written.
             None if is_delete => {
                 let event =
                     LoggedEvent { at, key: kv.key, is_delete, dead_rows, dead_bytes, ended: None };
@@ -166,9 +178,12 @@ impl Import<'_, '_> {
         Ok(writer.finish().mutations)
     }
 
-    fn add(&mut self, mutation: &Mutation) {
+    /// Adds a mutation to the batch, unless it concerns compacted history or a missing lease.
+    fn add_to_batch(&mut self, mutation: &Mutation) {
         match mutation {
             Mutation::LogEvent(event) if event.at.main < self.events_from => {
+                // The event is not kept, so the large value of the version that it replaced is not
+                // needed either.
                 if let Some(ended) = event.ended.as_ref().filter(|it| it.fields().apart.is_some()) {
                     self.batch.delete(Column::Values, &[&encode_position(ended.modified)]);
                 }
@@ -181,6 +196,7 @@ impl Import<'_, '_> {
         }
     }
 
+    /// Counts the live keys, and writes the leases, the users and the store's state.
     fn finish(mut self, compacted: i64) -> Result<(), Fault> {
         let Contents { revision, leases, auth, .. } = self.contents;
         let engine = self.store.engine();

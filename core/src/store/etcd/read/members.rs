@@ -1,8 +1,9 @@
-//! Which members the cluster of a data directory has.
+//! Reads the ids of the cluster's members from the files of an etcd data directory.
 //!
-//! The bucket `members` is not exact. It lacks a member that was added just before a crash, and the
-//! directory's own member after its removal. etcdctl 3.4 also leaves the members of a snapshot in
-//! it, beside those of the restored cluster.
+//! The database's bucket `members` may be inaccurate. It lacks a member that was added just before
+//! a crash, and it lacks the directory's own member after that member's removal. A restore with
+//! etcdctl 3.4 also leaves the snapshot's members in the bucket, beside the members of the restored
+//! cluster.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +47,8 @@ struct ConfState {
     learners: Vec<u64>,
 }
 
-/// The ids in the bucket. A restore only counts them, so a file need not have the bucket.
+/// Returns the ids in the bucket `members`. Errors, such as a missing bucket, are ignored, because
+/// a restore only counts the ids.
 pub(super) fn in_database(bolt: &Bolt<'_>) -> BTreeSet<u64> {
     let mut ids = BTreeSet::new();
     drop(bolt.rows(BUCKET_MEMBERS, &mut |row| {
@@ -61,7 +63,8 @@ pub(super) fn in_database(bolt: &Bolt<'_>) -> BTreeSet<u64> {
     ids
 }
 
-/// The index of the Raft snapshot in a file `snap/*.snap`, and its members. `None`: it is damaged.
+/// Returns the index and the members of the Raft snapshot in a file `snap/*.snap`, or `None` if the
+/// file is damaged.
 pub fn in_snap_file(file: Bytes) -> Option<(u64, BTreeSet<u64>)> {
     let SnapFile { crc, snapshot } = SnapFile::decode(file).ok()?;
     if crc32c::crc32c(&snapshot) != crc {

@@ -3,8 +3,8 @@
 //! These bytes come from outside, so every number is checked before it is used, and an error names
 //! the page. Reads are bounded; there is no memory map.
 //!
-//! [`Bolt::open`] finds the trees, [`Contents::read`] checks all rows and measures them, and
-//! [`import()`] reads them again and writes them into a store.
+//! An import has three steps. [`Bolt::open`] finds the root of the bbolt file. [`Contents::read`]
+//! checks all rows and measures them. [`import()`] reads them again and writes them into a store.
 
 mod bolt;
 mod changes;

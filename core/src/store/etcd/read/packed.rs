@@ -1,4 +1,5 @@
-//! Recognises archives and compressed or encrypted files, which may well contain a good snapshot.
+//! Recognises archives and compressed or encrypted files. If an operator passes such a file as a
+//! snapshot, it may well contain a good snapshot, so the error says how to extract it.
 
 const UNPACK: &str = "unpack it, and name the snapshot";
 const DECRYPT: &str = "decrypt it, and name the snapshot";

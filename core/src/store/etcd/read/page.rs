@@ -1,4 +1,5 @@
-//! Decodes the pages of a bbolt file. An error says what is wrong; the caller adds the place.
+//! Decodes the pages of a bbolt file. An error says what is wrong, and the caller adds the file and
+//! the page. `layout.rs` lists the fields.
 
 use bytes::{Buf, Bytes};
 
@@ -7,9 +8,9 @@ use crate::store::etcd::layout::{
     PAGE_LEAF, VERSION, meta_checksum,
 };
 
-/// The bytes at the start of a page that hold a meta.
+/// The length of the used part of a meta page: the header, the fields, and their checksum.
 pub(super) const META_LEN: usize = PAGE_HEADER_LEN + META_SUMMED_LEN + 8;
-/// bbolt uses the size of the machine's memory pages.
+/// The possible page sizes. bbolt uses the memory page size of the machine that created the file.
 pub(super) const PAGE_SIZES: [u64; 7] = [1024, 2048, 4096, 8192, 16_384, 32_768, 65_536];
 
 #[derive(Debug, Clone, Copy)]
@@ -24,13 +25,13 @@ impl Meta {
     pub(super) fn decode(page: &[u8; META_LEN]) -> Result<Self, &'static str> {
         let (_header, meta) = page.split_at(PAGE_HEADER_LEN);
         let (mut fields, mut checksum) = meta.split_at(META_SUMMED_LEN);
-        let is_whole = meta_checksum(fields) == checksum.get_u64_le();
+        let has_valid_checksum = meta_checksum(fields) == checksum.get_u64_le();
         match fields.get_u32_le() {
             MAGIC => {}
             magic if magic == MAGIC.swap_bytes() => return Err("a big-endian machine wrote it"),
             _ => return Err("it does not begin as a bbolt file does"),
         }
-        if !is_whole {
+        if !has_valid_checksum {
             return Err("the checksum of its first page does not match");
         }
         let version = fields.get_u32_le();
@@ -83,8 +84,10 @@ pub(super) fn elements(
     page: &Bytes,
     header: Header,
 ) -> impl Iterator<Item = Result<Element, &'static str>> {
-    // bbolt leaves no gaps. Pages have no checksums, so this is how a wrong count or length shows.
-    let mut next = PAGE_HEADER_LEN + header.count * ELEMENT_LEN;
+    // bbolt stores the keys and values directly after the elements, without gaps, so each key must
+    // begin at `next_offset`. Pages have no checksums, so this check is what detects a wrong count
+    // or length.
+    let mut next_offset = PAGE_HEADER_LEN + header.count * ELEMENT_LEN;
     (0..header.count).map(move |index| {
         let start = PAGE_HEADER_LEN + index * ELEMENT_LEN;
         let fields = page.get(start..start + ELEMENT_LEN);
@@ -92,17 +95,17 @@ pub(super) fn elements(
         let flags = if header.is_leaf { fields.get_u32_le() } else { 0 };
         let distance = fields.get_u32_le() as usize;
         let key_len = fields.get_u32_le() as usize;
-        if start.checked_add(distance) != Some(next) {
+        if start.checked_add(distance) != Some(next_offset) {
             return Err("an element does not point at its key");
         }
         if !(1..=KEY_LEN_MAX).contains(&key_len) || flags & !ELEMENT_BUCKET != 0 {
             return Err("an element has an impossible key or flag");
         }
         let mut take = |len: usize| {
-            let end = next.checked_add(len).filter(|end| *end <= page.len());
+            let end = next_offset.checked_add(len).filter(|end| *end <= page.len());
             let end = end.ok_or("an element reaches beyond the page")?;
-            let taken = page.slice(next..end);
-            next = end;
+            let taken = page.slice(next_offset..end);
+            next_offset = end;
             Ok::<_, &str>(taken)
         };
         let key = take(key_len)?;

@@ -1,4 +1,5 @@
-//! etcd's users and roles, as rows of this store.
+//! Converts the users and roles of an etcd database into rows of this store. The *switch* row
+//! records whether auth is on, and the auth revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,22 +16,25 @@ use crate::store::etcd::layout::{
     AUTH_ENABLED, AUTH_REVISION, BUCKET_AUTH, BUCKET_ROLES, BUCKET_USERS,
 };
 
-/// Users and roles are kept in memory, where they take several times the bytes of their rows.
+/// A database is refused if its users and roles exceed this size. They are kept in memory, where
+/// they take several times the bytes of their rows.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The users and roles, with the auth revision even if there are none.
 pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
     let mut rows = read(bolt)?;
-    rows.push(Row::Switch(switch(bolt)?));
+    rows.push(Row::Switch(read_switch(bolt)?));
     Ok(Tables::restore(&rows))
 }
 
-/// No rows if there are neither users nor roles: such a store stays at the first feature level.
+/// Reads the rows of the roles, the users and the switch. If there are neither users nor roles, it
+/// returns no rows at all, so that the imported store stays at the first feature level.
 pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
-    let switch = switch(bolt)?;
+    let switch = read_switch(bolt)?;
     let mut rows = Vec::new();
     let mut roles = BTreeSet::new();
     let mut bytes = 0;
+    // Roles are read first, so that a user's references to missing roles can be dropped.
     for bucket in [BUCKET_ROLES, BUCKET_USERS] {
         bolt.rows(bucket, &mut |bolt::Row { page, key, value, .. }| {
             bytes += key.len() + value.len();
@@ -45,9 +49,9 @@ pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
             // Decoded from a slice, so that the result does not keep the page in memory.
             rows.push(if bucket == BUCKET_ROLES {
                 roles.insert(Arc::clone(&name));
-                Row::Role(name, Some(role(&key, &value).ok_or_else(damaged)?))
+                Row::Role(name, Some(decode_role(&key, &value).ok_or_else(damaged)?))
             } else {
-                let user = user(&key, &value, &roles, switch.revision);
+                let user = decode_user(&key, &value, &roles, switch.revision);
                 Row::User(name, Some(user.ok_or_else(damaged)?))
             });
             Ok(())
@@ -62,7 +66,8 @@ pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     Ok(rows)
 }
 
-fn switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
+fn read_switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
+    // `changes` must not be 0, which would mean that there has never been a user or a role.
     let mut switch = Switch { changes: 1, ..Switch::default() };
     bolt.rows(BUCKET_AUTH, &mut |row| {
         let number = row.value.as_ref().try_into().map(i64::from_be_bytes);
@@ -71,7 +76,8 @@ fn switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
             (AUTH_REVISION, _, Ok(revision @ 0..)) => {
                 switch.revision = revision.max(1).unsigned_abs();
             }
-            // Read as "auth is off", a damaged row would open every key to every client.
+            // Any other row is an error. If a damaged row were read as "auth is off", every client
+            // could access every key.
             _ => return Err(bolt.damaged_at(row.page, "a row of the bucket auth is unknown")),
         }
         Ok(())
@@ -79,9 +85,10 @@ fn switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
     Ok(switch)
 }
 
-/// etcd does not record when a password was set. So only tokens of the newest auth revision count,
-/// as in etcd.
-fn user(name: &[u8], row: &[u8], roles: &BTreeSet<Arc<str>>, since: u64) -> Option<User> {
+/// Decodes a user, without the roles that do not exist. `since` is the oldest auth revision whose
+/// tokens are valid for the user. etcd does not record when a password was set, so the caller
+/// passes the newest auth revision, and older tokens are invalid, as in etcd.
+fn decode_user(name: &[u8], row: &[u8], roles: &BTreeSet<Arc<str>>, since: u64) -> Option<User> {
     let user = authpb::User::decode(row).ok().filter(|it| it.name == name)?;
     let has_password = !user.options.is_some_and(|it| it.no_password);
     let exists = |role: &String| role == ROOT || roles.contains(role.as_str());
@@ -92,19 +99,21 @@ fn user(name: &[u8], row: &[u8], roles: &BTreeSet<Arc<str>>, since: u64) -> Opti
     })
 }
 
-fn role(name: &[u8], row: &[u8]) -> Option<Role> {
+fn decode_role(name: &[u8], row: &[u8]) -> Option<Role> {
     let role = authpb::Role::decode(row).ok().filter(|it| it.name == name)?;
     let mut permissions: Vec<Permission> = Vec::new();
     let mut indexes = BTreeMap::new();
     for authpb::Permission { perm_type, key, range_end } in role.key_permission {
         let access = Access::from_wire(perm_type)?;
-        // Older versions of etcd accept the empty key, which no client can write.
+        // Older versions of etcd accept a permission for the empty key, which no client can write.
+        // A permission for only that key is dropped, and a range starts at the next key instead.
         let key = match (key.is_empty(), range_end.is_empty()) {
             (true, true) => continue,
             (true, false) => Bytes::from_static(b"\0"),
             (false, _) => key,
         };
-        // etcd may list a range twice, and grants both.
+        // etcd may list a range twice, and then grants both kinds of access. Such entries are
+        // merged.
         let index = *indexes.entry((key.clone(), range_end.clone())).or_insert(permissions.len());
         match permissions.get_mut(index) {
             Some(earlier) if earlier.access != access => earlier.access = Access::ReadWrite,

@@ -1,8 +1,9 @@
 //! Reads the end of etcd's write-ahead log, to find entries that its database lacks.
 //!
-//! A file is a row of frames: a length (8 bytes, little endian; if its highest bit is set, the
-//! highest byte also has the padding), a [`Record`], and the padding. Each record has the CRC-32C
-//! of the data of all records up to it. Zeros follow the last frame.
+//! A file is a sequence of frames, followed by zeros. A frame consists of a length word, a
+//! [`Record`], and padding. The length word has 8 bytes and is little endian; if its highest bit is
+//! set, its highest byte also gives the length of the padding. Each record contains the CRC-32C of
+//! the data of all records up to and including itself.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -12,10 +13,11 @@ use prost::Message;
 
 use super::members::IDS_MAX;
 
+// The kinds of records.
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
 const HARD_STATE: i64 = 3;
-/// The first record of a file. It has the checksum of the file before.
+/// The first record of a file. It carries the checksum over from the previous file.
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 /// The kind of an entry that changes the members.
@@ -25,9 +27,10 @@ const ADD_VOTER: i32 = 0;
 const REMOVE: i32 = 1;
 const ADD_LEARNER: i32 = 3;
 const RECORD_BYTES_MAX: u64 = 128 << 20;
-/// The most bytes of entries that are kept. A database that lacks more is far behind its log.
+/// No further entries are kept once they take this many bytes. A database that lacks more is far
+/// behind its log.
 const KEPT_BYTES_MAX: usize = 64 << 20;
-/// A crash leaves whole sectors of a write out, which then read as zeros.
+/// A crash may leave whole sectors of a write unwritten, and they then read as zeros.
 const SECTOR_BYTES: u64 = 512;
 
 #[derive(Message)]
@@ -92,17 +95,21 @@ struct Snapshot {
 /// The entries that follow the last one in the database.
 #[derive(Debug, Default)]
 pub struct Tail {
+    /// The index of the last entry that the database includes.
     applied: u64,
     pub ids: Option<Ids>,
-    /// Without gaps, from the entry after `applied` on. They end early at a gap, and at 64 MiB.
+    /// The consecutive entries after `applied`. The list ends early at a gap in the log, or at 64
+    /// MiB.
     pub entries: Vec<Entry>,
     /// The newest entry that the member knew to be committed.
     pub commit: u64,
     /// The newest entry that the member had.
     pub last: u64,
-    /// The members that any entry after `applied` adds, and those of them that a later one removes.
+    /// The members that any entry after `applied` adds.
     pub added: BTreeSet<u64>,
+    /// The members in `added` that a later entry removes again.
     pub removed: BTreeSet<u64>,
+    /// The approximate memory that `entries` takes.
     bytes: usize,
     crc: u32,
 }
@@ -112,13 +119,15 @@ impl Tail {
         Self { applied, ..Self::default() }
     }
 
-    /// Reads the next file. Only the last one may have a torn end. An error has the place.
+    /// Reads the next file of the log. Only the last file may end in a torn write. An error states
+    /// the byte offset of the record.
     pub fn read(&mut self, file: &mut dyn Read, is_last: bool) -> Result<(), String> {
         let mut offset = 0;
         loop {
             let at = |what: &str| format!("the record at byte {offset} {what}");
             let unreadable = |error: io::Error| at(&format!("cannot be read: {error}"));
             let head = read_up_to(file, 8).map_err(unreadable)?;
+            // Fewer than 8 bytes mean the end of the file, as a word of zeros does.
             let word = head.try_into().map_or(0, u64::from_le_bytes);
             if word == 0 {
                 return if offset == 0 && !is_last { Err(at("is missing")) } else { Ok(()) };
@@ -131,7 +140,7 @@ impl Tail {
             }
             let frame = Bytes::from(read_up_to(file, len + padding).map_err(unreadable)?);
             let is_whole = frame.len() as u64 == len + padding;
-            if !is_whole || self.add(frame.slice(..len as usize)).is_none() {
+            if !is_whole || self.add_record(frame.slice(..len as usize)).is_none() {
                 let is_torn = is_last && (!is_whole || has_empty_sector(&frame, offset + 8));
                 return if is_torn { Ok(()) } else { Err(at("is damaged")) };
             }
@@ -140,8 +149,10 @@ impl Tail {
     }
 
     /// Returns `None` if the record is damaged.
-    fn add(&mut self, record: Bytes) -> Option<()> {
+    fn add_record(&mut self, record: Bytes) -> Option<()> {
         let Record { kind, crc, data } = Record::decode(record).ok()?;
+        // The first record that is read continues the checksum of a file that was not read, so it
+        // cannot be verified.
         let is_first = kind == CHECKSUM && self.crc == 0;
         if !is_first && crc32c::crc32c_append(self.crc, &data) != crc {
             return None;
@@ -172,7 +183,7 @@ impl Tail {
         }
     }
 
-    /// An entry replaces the one with its index, and all after it.
+    /// Adds an entry. As in Raft, it replaces the entry with the same index and all later entries.
     fn add_entry(&mut self, entry: Entry) {
         let weight = |entry: &Entry| entry.data.len() + 128;
         self.last = entry.index;
@@ -188,7 +199,8 @@ impl Tail {
     }
 }
 
-/// Allocates only for bytes that exist.
+/// Reads `len` bytes, or fewer at the end of the file. Memory grows only as bytes arrive, so a
+/// damaged length cannot cause a large allocation.
 fn read_up_to(file: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(len.min(4096) as usize);
     file.take(len).read_to_end(&mut bytes)?;

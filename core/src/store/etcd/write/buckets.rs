@@ -1,8 +1,9 @@
-//! The rows of the buckets other than `key`: leases, users, roles, and etcd's own numbers.
+//! Writes the buckets of an etcd snapshot file other than `key`: leases, users, roles, and etcd's
+//! metadata. Each function adds the rows of one bucket to `tree`, in the order of their keys.
 //!
-//! The file has neither a storage version nor a cluster version, and a term that is not 0. So etcd
-//! 3.5 takes it for its own, and later versions upgrade it. Members, alarms and tokens are left
-//! out: a restore makes a new cluster.
+//! The file states neither a storage version nor a cluster version, and its term is never 0. So
+//! etcd 3.5 treats it as a file of its own version, and later versions upgrade it. Members, alarms
+//! and tokens are left out, because a restore creates a new cluster.
 
 use bytes::Bytes;
 use metastore_domain::auth::{Role, Row, Switch, User};
@@ -37,13 +38,15 @@ pub(super) fn leases(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
     while let Some((key, row)) = cursor.row() {
         let (id, ttl, remaining_ttl) =
             decode_lease(key, row).ok_or_else(|| damaged_row(Column::Lease, key))?;
-        // A lease that is being revoked in parts has the TTL 0. It expires after the restore.
+        // This store marks a lease that is being revoked in several steps with the TTL 0. It is
+        // written with the TTL 1, so that it expires soon after the restore.
         tree.add(key, &layout::Lease { id, ttl: ttl.max(1), remaining_ttl }.encode_to_vec())?;
         cursor.advance()?;
     }
     Ok(())
 }
 
+/// Adds whether auth is on, and the auth revision.
 pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
     let mut switch = Switch::default();
     visit_auth(reads, &mut |row| {
@@ -85,7 +88,8 @@ pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
     })
 }
 
-/// Users and roles each come in the order of their names, one in memory at a time.
+/// Visits the store's auth rows, one at a time. Users are visited in the order of their names, and
+/// so are roles.
 fn visit_auth(reads: &dyn Reads, visit: &mut dyn FnMut(Row) -> Added) -> Added {
     let keys = auth::TABLES;
     let damaged = || -> Fault { damaged_row(Column::Meta, keys.start) };

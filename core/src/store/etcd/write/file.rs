@@ -1,4 +1,8 @@
-//! A whole snapshot file: the buckets in a bbolt file, followed by its SHA-256.
+//! Writes a whole etcd snapshot file: a bbolt file with all buckets, followed by its SHA-256.
+//!
+//! The file is written strictly forwards, but its first pages state its size and its root page. So
+//! the buckets are built twice: the first pass only counts the pages, and the second pass writes
+//! them.
 
 use std::io::{ErrorKind, Write};
 use std::path::Path;
@@ -34,7 +38,7 @@ const BUCKETS: [&[u8]; 10] = [
     layout::BUCKET_META,
 ];
 
-/// What a snapshot file has.
+/// A summary of a snapshot file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Exported {
     pub revision: i64,
@@ -52,13 +56,16 @@ pub struct Exported {
 pub struct SnapshotFile<'r> {
     reads: &'r dyn Reads,
     state: StateRow,
+    /// The rows of the bucket `key`, in sorted runs.
     runs: Runs,
+    /// The size and the root page, as counted in the first pass.
     extent: Extent,
     rows: u64,
 }
 
 impl<'r> SnapshotFile<'r> {
-    /// Sorts the rows in the directory `scratch`. They must not change while the result lives.
+    /// Sorts the rows, with temporary files in the directory `scratch`, and counts the pages. The
+    /// rows of `reads` must not change while the result exists.
     pub fn prepare(
         reads: &'r dyn Reads,
         scratch: &Path,
@@ -79,7 +86,8 @@ impl<'r> SnapshotFile<'r> {
         Exported { revision, compacted, keys, rows: self.rows, bytes: bytes + HASH_LEN as u64 }
     }
 
-    /// Passes on the file in blobs. The hash is a blob of its own, the last one.
+    /// Writes the file by calling `send` with each piece (blob). The last blob contains only the
+    /// hash.
     pub fn write(
         &self,
         send: &mut dyn FnMut(Bytes) -> Result<(), WriteError>,
@@ -107,7 +115,8 @@ impl<'r> SnapshotFile<'r> {
         send(Bytes::copy_from_slice(hash.finish().as_ref()))
     }
 
-    /// Also returns the number of rows in the bucket `key`.
+    /// Makes one pass, which adds all buckets to `pages`. Returns the file's extent, and the number
+    /// of rows in the bucket `key`. `check` is called regularly, and may abort the pass.
     fn add_buckets(
         &self,
         mut pages: Pages<'_>,
@@ -162,7 +171,8 @@ pub fn export(store: &Store, scratch: &Path, out: &mut dyn Write) -> Result<Expo
     })
 }
 
-/// Grants what is free on the volume of a directory.
+/// A supervisor that lets the sort use all free space on the directory's volume, and never aborts
+/// it.
 struct Volume<'v>(&'v Path);
 
 impl Supervisor for Volume<'_> {

@@ -1,7 +1,10 @@
-//! The bucket `key`: every version and every delete that can still be read, by revision.
+//! Writes the bucket `key` of an etcd snapshot file: every version and every delete that can still
+//! be read, in the order of revisions. These are the rows that HashKV covers.
 //!
-//! These are the rows that HashKV covers. They are sorted without the values that lie apart:
-//! `values` has the order of revisions already, and is read while the file is written.
+//! The store keeps versions in the order of keys, so [`sort`] first turns them into records and
+//! sorts those by revision. Large values are stored *apart*, in the column `values`, and are left
+//! out of the records. That column is already in the order of revisions, and is read while the file
+//! is written.
 
 use std::path::Path;
 
@@ -20,11 +23,11 @@ use crate::store::read::hash::{Entries, Entry};
 use crate::store::read::rows::Rows;
 use crate::store::state::StateRow;
 
-/// The first byte of a record. The encoded `KeyValue` follows.
+/// The first byte of a record gives its kind. The encoded `KeyValue` follows.
 const PUT: u8 = 0;
 const DELETE: u8 = 1;
-/// A put whose `KeyValue` lacks its value. Three numbers come first: the value's length, its
-/// checksum, and the length of the fields after it.
+/// A put whose value is stored apart. Three numbers precede the `KeyValue`: the value's length, its
+/// checksum, and the length of the fields that follow the value.
 const PUT_APART: u8 = 2;
 const APART_LEN: usize = 3 * size_of::<u32>();
 
@@ -62,7 +65,8 @@ pub(super) fn sort(
     sorter.finish()
 }
 
-/// Adds all rows to `tree`, and returns their number. Calls `check` every 16,384 rows.
+/// Adds all rows to `tree`, and returns their number. `check` is called every [`CHECK_ROWS`] rows,
+/// and may abort the export.
 pub(super) fn add_all(
     reads: &dyn Reads,
     runs: &Runs,
@@ -75,12 +79,14 @@ pub(super) fn add_all(
         if rows.is_multiple_of(CHECK_ROWS) {
             check()?;
         }
-        add(reads, at, body, tree)
+        add_row(reads, at, body, tree)
     })?;
     Ok(rows)
 }
 
-fn add(
+/// Adds the sorted record `body` to `tree` as a row. A value that is stored apart is inserted at
+/// its place between the fields.
+fn add_row(
     reads: &dyn Reads,
     at: Revision,
     body: &mut Body<'_>,
@@ -98,14 +104,18 @@ fn add(
             body.copy(after, put)
         });
     }
+    // The key of a delete is the revision key, followed by the byte `TOMBSTONE`.
     let mut tombstone = [TOMBSTONE; REVISION_KEY_LEN + 1];
     tombstone[..REVISION_KEY_LEN].copy_from_slice(&key);
     let key = if kind == DELETE { tombstone.as_slice() } else { key.as_slice() };
     tree.add_with(key, body.left(), &mut |put| body.copy(body.left(), put))
 }
 
-/// A lookup and no cursor: a cursor keeps a block of each level in memory, and a block is as long
-/// as its value. Lookups come in the order of the column, so each block is read once.
+/// Reads the large value that was written at `at`, verifies it, and passes it to `put`.
+///
+/// This uses a lookup, because a cursor would keep a block of each level in memory, and a block is
+/// as long as its value. The lookups follow the order of the column, so each block is still read
+/// only once.
 fn copy_value(
     reads: &dyn Reads,
     at: Revision,

@@ -1,8 +1,9 @@
-//! Writes a snapshot file that etcd 3.5 to 3.7 restore, forwards and in bounded memory.
+//! Writes a snapshot file that etcd 3.5 to 3.7 can restore. The file is written sequentially, so it
+//! can be streamed, and memory use is bounded.
 //!
-//! `file.rs` has the steps. etcd keeps versions in the order of revisions, and this store in that
-//! of keys, so `keys.rs` passes them through `sort.rs`. `buckets.rs` makes the other rows, and
-//! `tree.rs` puts all rows into bbolt's pages. Everything here blocks.
+//! `file.rs` drives the export. etcd keeps versions in the order of revisions, but this store keeps
+//! them in the order of keys, so `keys.rs` sorts them with `sort.rs`. `buckets.rs` produces the
+//! other rows, and `tree.rs` puts all rows into bbolt's pages. Every function here blocks.
 
 mod buckets;
 mod file;

@@ -5,16 +5,21 @@ use super::write::store_writer::PartSizes;
 /// The settings of a replica.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplicaConfig {
+    /// The id of this member.
     pub member: u64,
+    /// A random number that identifies this start of the process.
     pub boot: u64,
+    /// The election timeout, in ticks of the consensus clock.
     pub election_ticks: usize,
     pub election_timeout_ms: i64,
-    /// The time of day. The steady time of a new store begins with it.
+    /// The wall-clock time. It is the initial *steady time* of a new store, which is the store's
+    /// own clock and does not follow later changes of the wall clock.
     pub unix_ms: i64,
     /// The interval at which the leader writes the remaining time of a lease to the log. Only
     /// leases with a longer TTL get such checkpoints.
     pub lease_checkpoint_ms: i64,
-    /// Log entries that are kept although their changes are durable, for followers that are behind.
+    /// The number of log entries that are kept for lagging followers, although the changes of these
+    /// entries are already durable in the store.
     pub snapshot_catchup_entries: u64,
     /// Above this size in bytes, the log no longer keeps entries for followers that are behind.
     /// `Replica::not_needed` has the exceptions.
@@ -23,8 +28,10 @@ pub struct ReplicaConfig {
     pub backlog_bytes_max: usize,
     /// The number of log entries between two consistency checks.
     pub compared_entries: u64,
+    /// The sizes of the parts in which large changes are written to the store.
     pub sizes: PartSizes,
-    /// Returns the time in microseconds, to measure the stages of a write and to space groups.
+    /// Returns the time in microseconds. It is used to measure the stages of a write, and to pace
+    /// the groups of proposals.
     pub clock: fn() -> i64,
 }
 

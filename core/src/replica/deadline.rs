@@ -1,9 +1,10 @@
-//! Until when a proposal may enter the log (docs/design/replication.md).
+//! Computes the time after which a proposal must no longer enter the log
+//! (docs/design/replication.md).
 //!
-//! A proposal expires no later than its call times out. The proposer translates that moment into
-//! the leader's clock, from a reading that the leader has sent. The reading is older than its
-//! arrival, so delays only make a proposal expire earlier. The clocks may show any time, but must
-//! run at about the same rate.
+//! A proposal expires no later than its call times out. The proposer converts that moment to the
+//! leader's clock, using a clock reading that the leader has sent. The leader's clock has advanced
+//! by the time the reading arrives, so a network delay can only make a proposal expire earlier. The
+//! clocks need not agree, but must run at about the same rate.
 
 /// The times of the call that waits for a proposal, in milliseconds of the monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,16 +21,19 @@ impl CallTimes {
     }
 }
 
-/// The timeout of proposals at one moment.
+/// What is needed to decide, at the time `now_ms`, whether a proposal has timed out.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeout {
     pub(crate) now_ms: i64,
     pub(crate) length_ms: i64,
-    /// When a large change last made progress. Like the request timeout, this one counts from then.
+    /// When a large change, which is applied in parts, last made progress. Progress restarts this
+    /// timeout, as it restarts the request timeout.
     pub(crate) progress_ms: Option<i64>,
 }
 
 impl Timeout {
+    /// When the proposal of `call` expires: at the end of the timeout, or at the caller's deadline
+    /// if that is earlier.
     pub(crate) fn expiry(self, call: CallTimes) -> i64 {
         let since_ms = call.proposed_ms.max(self.progress_ms.unwrap_or(i64::MIN));
         call.deadline_ms.min(since_ms.saturating_add(self.length_ms))
@@ -48,7 +52,8 @@ pub struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// The leader's reading `leader_ms` has arrived at `own_ms`.
+    /// Estimates the leader's clock from its reading `leader_ms`, which arrived when this member's
+    /// clock showed `own_ms`.
     pub(crate) fn heard(term: u64, leader_ms: i64, own_ms: i64) -> Self {
         Self { term, offset_ms: leader_ms.saturating_sub(own_ms) }
     }

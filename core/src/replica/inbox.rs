@@ -1,4 +1,4 @@
-//! The queue to the consensus thread. It is bounded in number and in bytes.
+//! The queue of inputs to the consensus thread. It limits the number of inputs and their size.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,16 +14,19 @@ use super::outputs::Unavailable;
 use super::read::log_reads::LogRead;
 use crate::raft::Proposal;
 
-/// Inputs that may wait, unless the queue is scaled. When there are more, a proposal is refused.
-/// (etcd: 5,000 entries committed and not applied.) Reads and the member's own proposals count too,
-/// so a write may be refused although it has a permit (`api/limits/permits.rs`).
+/// A proposal is refused when this many inputs, multiplied by [`Inbox::scale`], are waiting. (etcd
+/// allows 5,000 entries that are committed and not applied.) Reads and the member's internal
+/// proposals count too, so a write may be refused although the proposal limiter has admitted it
+/// (`api/limits/permits.rs`).
 pub const INPUTS_MAX: usize = 5_000;
 /// Bytes of proposals that may wait (`Command::entry_bytes`). While they are logged and applied,
 /// they are in memory three times.
 pub const BYTES_MAX: u64 = 32 << 20;
-/// Both bounds are multiplied by the memory of the process, in units of this size.
+/// Both limits are multiplied by the *scale*, which is the memory of the process divided by this
+/// size. For example, 2 GiB allow four times as many inputs.
 const MEMORY_PER_SCALE: u64 = 512 << 20;
-/// With members 48 ms apart, this lets one client write as fast as entries can be applied.
+/// The highest scale. It is enough for one client to write as fast as entries can be applied, even
+/// if the members are 48 ms apart.
 const SCALE_MAX: u64 = 8;
 
 /// When more than 32 MiB of packets wait, the connections of other members pause.
@@ -56,7 +59,7 @@ pub enum Input {
     Connected {
         peer: u64,
     },
-    /// A hash of each member's data, at one revision.
+    /// Hashes of each member's data at the same revision, by member id. The leader compares them.
     Hashes(BTreeMap<u64, Vote>),
     /// Transfers the leadership to another voter.
     Transfer {
@@ -86,8 +89,9 @@ struct Queue {
     packet_bytes: u64,
     closed: bool,
     is_consumer_waiting: bool,
-    /// The consumer could do nothing with a proposal before it wakes for another reason.
-    are_proposals_early: bool,
+    /// Whether a new proposal leaves the consumer asleep, because the consumer could not append the
+    /// proposal before it wakes for another reason anyway.
+    defers_proposals: bool,
     /// [`Inbox::wake`] was called since the last [`Inbox::take`].
     is_woken: bool,
 }
@@ -110,8 +114,8 @@ impl Inbox {
         self.scale
     }
 
-    /// Puts an input in. It is refused when the member is stopping; a proposal also when too much
-    /// waits.
+    /// Adds an input, and wakes the consumer if necessary. Every input is refused while the member
+    /// is stopping. A proposal is also refused if the queue is full.
     pub fn put(&self, input: Input) -> Result<(), Unavailable> {
         if self.add(input)? {
             self.wake();
@@ -119,8 +123,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Puts an input in without waking the thread that takes the inputs. Returns whether that
-    /// thread waits: then the caller has to call [`Self::wake`] soon.
+    /// Like [`Self::put`], but does not wake the consumer. If the result is `true`, the consumer is
+    /// waiting for this input, and the caller must call [`Self::wake`] soon.
     pub fn add(&self, input: Input) -> Result<bool, Unavailable> {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -134,7 +138,9 @@ impl Inbox {
                 let bytes_max = BYTES_MAX * self.scale as u64;
                 let is_too_large = queue.bytes > 0 && queue.bytes + bytes > bytes_max;
                 let inputs_max = match proposal.command {
-                    // A standby relies on the usual bound for its window of revisions.
+                    // Tests cannot lower the limit for the commands with which a standby copies its
+                    // source: the standby relies on the usual limit for its window of revisions in
+                    // flight.
                     Command::Follow(_) => INPUTS_MAX * self.scale,
                     _ => Limit::InboxInputs.or(INPUTS_MAX * self.scale),
                 };
@@ -152,22 +158,22 @@ impl Inbox {
             | Input::Transfer { .. }
             | Input::Unreachable { .. } => {}
         }
-        let is_early = queue.are_proposals_early && matches!(input, Input::Propose(..));
+        let is_deferred = queue.defers_proposals && matches!(input, Input::Propose(..));
         queue.inputs.push(input);
-        Ok(queue.is_consumer_waiting && !is_early)
+        Ok(queue.is_consumer_waiting && !is_deferred)
     }
 
-    /// Puts an [`Input::Withdraw`] in, also when the member is stopping. The consumer need not
-    /// wake for it: it takes its inputs before it sends or appends anything.
+    /// Adds an [`Input::Withdraw`], even if the member is stopping. The consumer is not woken,
+    /// because it always takes its inputs before it sends or appends anything.
     pub fn withdraw(&self, counter: u64) {
         self.queue.lock().inputs.push(Input::Withdraw { counter });
     }
 
-    /// Takes all inputs. If there are none, waits for one, at most for `timeout`. A proposal ends
-    /// the wait only with `takes_proposals`.
+    /// Moves all inputs to `into`. If there are none, first waits for an input, at most for
+    /// `timeout`. A new proposal ends the wait only if `takes_proposals` is set.
     pub fn take(&self, into: &mut Vec<Input>, timeout: Duration, takes_proposals: bool) {
         let mut queue = self.queue.lock();
-        queue.are_proposals_early = !takes_proposals;
+        queue.defers_proposals = !takes_proposals;
         let is_woken = std::mem::take(&mut queue.is_woken);
         if queue.inputs.is_empty() && !queue.closed && !is_woken && !timeout.is_zero() {
             queue.is_consumer_waiting = true;
@@ -212,7 +218,8 @@ impl Inbox {
     }
 }
 
-/// About the bytes that a packet takes in memory.
+/// Estimates the memory of a packet. The constants allow for the overhead of each entry, each
+/// message and the packet itself.
 pub fn packet_bytes(packet: &Packet) -> u64 {
     let entries = packet.messages.iter().flat_map(|message| &message.entries);
     let entries = entries.map(|entry| entry.data.len() + 48).sum::<usize>();

@@ -14,15 +14,15 @@ use super::timing::stages::{Replicated, WriteTimes};
 use crate::raft::TraceContext;
 use crate::store::{Kept, Store};
 
-/// What came out of one or more iterations.
+/// The results of one or more iterations of the replica.
 #[derive(Debug, Default)]
 pub struct Outputs {
     pub outcomes: Vec<ProposalOutcome>,
-    /// Changes of keys, in order. Readers can see them already.
+    /// Changes of keys, in order. They are already visible to readers.
     pub events: Vec<Arc<EventBatch>>,
     /// The numbers of the rounds of linearizable reads that may run now.
     pub reads: Vec<u64>,
-    /// Traced commands that were applied, of any member.
+    /// The traced commands that were applied, regardless of which member proposed them.
     pub traced: Vec<(TraceContext, WriteTimes)>,
     /// On the leader: how long each follower took to sync a traced command.
     pub replicated: Vec<Replicated>,
@@ -34,10 +34,11 @@ pub struct Outputs {
     pub packets: BTreeMap<u64, Packet>,
     /// Members whose packets are not accepted: their connections are to be closed.
     pub refused: Vec<u64>,
-    /// A majority of the members has other data than this one.
+    /// The data of this member differs from the data of the majority.
     pub is_different: bool,
-    /// Whether the log was synced, and whether the store was written.
+    /// Whether the log was synced.
     pub synced: bool,
+    /// Whether the store was written.
     pub wrote: bool,
 }
 
@@ -57,7 +58,7 @@ pub struct ProposalOutcome {
 
 #[derive(Debug)]
 pub enum Outcome {
-    /// The command is applied. `revision` is the newest one right after it.
+    /// The command was applied. `revision` is the store's revision immediately after the command.
     Decided { result: Result<Response, Rejection>, revision: i64, times: WriteTimes },
     /// The command has no outcome here. The reason tells whether it may still be applied.
     Unavailable(Unavailable),
@@ -87,21 +88,24 @@ pub enum Unavailable {
 #[derive(Debug)]
 pub struct EventBatch {
     pub events: Vec<Event>,
-    /// The memory of the log entries. The events' keys are slices of them, and the values copies.
+    /// The size of the log entries that these events keep in memory. The keys of the events are
+    /// slices of the entries, whereas the values are copies.
     pub entry_bytes: usize,
     /// The store's revision after these events.
     pub revision: i64,
-    /// The events are too many for memory: watchers read them from the event log.
+    /// Whether the change has too many events to keep in memory. Watchers then read them from the
+    /// event log in the store.
     pub is_spilled: bool,
-    /// The keys of a spilled change. Otherwise it is empty.
+    /// The keys that the change has touched, if `is_spilled` is set. Otherwise it is empty.
     pub footprint: Footprint,
-    /// Made before any later entry is applied, so no later compaction is ahead of it.
+    /// Protects these events from later compactions. It is created before any later entry is
+    /// applied, so no such compaction can precede it.
     pub hold: Hold,
 }
 
-/// Keeps events readable for watchers although a compaction has passed them. It protects those that
-/// were readable when it was made. It ends when the last clone is dropped, or when reclaiming space
-/// stops waiting for it (`store/kept.rs`).
+/// A guard that keeps events readable for watchers even after they are compacted. It protects the
+/// events that were readable when it was created. It ends when the last clone is dropped, or when
+/// the reclaiming of disk space stops waiting for it (`store/kept.rs`).
 #[derive(Debug, Clone)]
 pub struct Hold {
     kept: Kept,
@@ -110,17 +114,21 @@ pub struct Hold {
 
 impl Hold {
     pub fn new(store: &Store, status: &MemberStatus) -> Self {
-        // In this order: the guard does not stop the work for a compaction that came before it.
+        // The guard is taken before the compacted revision is read. In the other order, a
+        // compaction in between would be neither held back by the guard nor reflected in
+        // `compacted`.
         let kept = store.keep();
         Self { kept, compacted: status.compacted() }
     }
 
-    /// The compacted revision, as it is for a reader with this hold.
+    /// The compacted revision when the hold was created. A reader with this hold ignores later
+    /// compactions.
     pub fn compacted(&self) -> i64 {
         self.compacted
     }
 
-    /// Whether rows may have been removed. To be checked after a read.
+    /// Whether the hold has ended, so that protected rows may have been removed. Check this after a
+    /// read.
     pub fn is_over(&self) -> bool {
         self.kept.is_over()
     }

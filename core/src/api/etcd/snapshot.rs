@@ -217,7 +217,7 @@ impl Client<'_> {
             self.check()?;
             let waiting = async { timeout(Duration::from_secs(1), self.blobs.reserve()).await };
             if let Ok(slot) = self.runtime.block_on(waiting) {
-                self.scratch.took(response.len());
+                self.scratch.record_received(response.len());
                 slot.map_err(|_closed| WriteError::Aborted(CANCELLED))?.send(response);
                 return Ok(());
             }
@@ -235,7 +235,7 @@ impl Supervisor for Client<'_> {
         if self.blobs.is_closed() {
             return Err(WriteError::Aborted(CANCELLED));
         }
-        match self.scratch.excess() {
+        match self.scratch.abort_reason() {
             Some(reason) => Err(WriteError::Aborted(reason)),
             None => Ok(()),
         }

@@ -278,7 +278,7 @@ impl Transfer {
         };
         let is_taken = self.runtime.block_on(sending);
         if is_taken {
-            self.cost.took(bytes);
+            self.cost.record_received(bytes);
         }
         is_taken
     }
@@ -295,7 +295,7 @@ impl Transfer {
 /// Returns when the transfer costs this member too much, with the reason.
 async fn excess(cost: &TransferCost) -> &'static str {
     loop {
-        if let Some(why) = cost.excess(clock::monotonic_ms()) {
+        if let Some(why) = cost.abort_reason(clock::monotonic_ms()) {
             return why;
         }
         sleep(POLL_INTERVAL).await;

@@ -1,9 +1,11 @@
-//! Which members the cluster can do without, so that one full disk does not stop it.
+//! Decides which members are *spare*, so that one full disk does not stop the cluster. A member is
+//! spare if the other voters form a majority without it.
 //!
-//! Each member tells the leader whether it lacks space, and the leader tells each member whether it
-//! is *spare*. A member that lacks space acts on that:
+//! Each member tells the leader whether it lacks disk space, and the leader tells each member
+//! whether it is spare (the *verdict*). The *reserve* is the free space that is left when a member
+//! begins to lack space. A member that lacks space behaves as follows:
 //!
-//! | | it |
+//! | the member is | behavior |
 //! |---|---|
 //! | spare | transfers the leadership and refuses clients; when half of its reserve is used, it takes no more entries |
 //! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
@@ -15,17 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::Follower;
 
-/// A voter keeps up if it has what the log had between 3 and 6 election timeouts ago.
+/// The number of election timeouts by which a voter may always lag and still count as keeping up.
+/// The end of the leader's log is sampled at this interval, so the lag that is tolerated varies
+/// between 3 and 6 election timeouts.
 const LAG_TIMEOUTS: i64 = 3;
 
+/// What this member knows about the members' disk space, and whether it is spare itself.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
     election_timeout_ms: i64,
-    /// Whether each member lacks space, this one too. Members of earlier releases do not report it.
+    /// Whether each member, including this one, lacks space. Members of earlier releases do not
+    /// report this.
     lacks_space: BTreeMap<u64, bool>,
     /// The newest verdict of a leader.
     verdict: Verdict,
-    /// When this member last had no space for entries although it is not spare.
+    /// When this member, although it is not spare, last dropped entries for lack of space.
     dropped_at: Option<i64>,
 }
 
@@ -36,12 +42,13 @@ struct Verdict {
     is_spare: bool,
 }
 
-/// What this member has found as the leader of `term`.
+/// The spare and the healthy members, as this member has determined them as the leader of `term`.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) term: u64,
+    /// When the first survey of this term was made.
     since_ms: i64,
-    /// A voter keeps up if it has this entry.
+    /// A voter keeps up if its log contains the entry with this index.
     required: u64,
     /// The next value of `required`, and when it was the newest entry.
     next_required: u64,
@@ -56,7 +63,7 @@ impl Survey {
         self.spare.contains(&member)
     }
 
-    /// The voters that could lead in place of one that lacks space.
+    /// The voters that could take over from a leader that lacks space.
     pub(crate) fn successors(&self) -> Vec<u64> {
         self.healthy.iter().filter(|voter| voter.is_active).map(|voter| voter.id).collect()
     }
@@ -81,26 +88,29 @@ impl Spares {
         self.verdict = Verdict { term, is_spare };
     }
 
-    /// Whether this member is spare. Without a leader, the verdict of the last one holds.
+    /// Whether this member is spare in `term`. While there is no leader (`leader` is 0), the
+    /// verdict of the last leader still applies.
     pub(crate) fn is_spare(&self, term: u64, leader: u64) -> bool {
         self.verdict.is_spare && (self.verdict.term == term || leader == 0)
     }
 
-    /// This member is not spare, and has no space for entries. Returns whether that was so before.
+    /// Records that this member has dropped entries for lack of space, although it is not spare.
+    /// Returns whether it was already dropping entries.
     pub(crate) fn record_drop(&mut self, now_ms: i64) -> bool {
         let was_so = self.drops_entries(now_ms);
         self.dropped_at = Some(now_ms);
         was_so
     }
 
-    /// Whether this member lacks entries for which it has no space. A leader sends them again with
-    /// each heartbeat.
+    /// Whether this member has recently dropped entries for lack of space. The leader resends them
+    /// with each heartbeat, so the result stays true for as long as they do not fit.
     pub(crate) fn drops_entries(&self, now_ms: i64) -> bool {
         self.dropped_at.is_some_and(|at| now_ms - at <= LAG_TIMEOUTS * self.election_timeout_ms)
     }
 
-    /// On the leader of `term`: finds the spare members. `leader` has the newest entry of its log.
-    /// `previous` is the last result; one of another term is ignored.
+    /// Determines the spare members on the leader of `term`, and records the leader's own verdict.
+    /// `leader.matched` is the last index of the leader's log. `previous` is the result of the last
+    /// call, and is ignored if it belongs to another term.
     pub(crate) fn update(
         &mut self,
         previous: Option<Survey>,
@@ -128,16 +138,18 @@ impl Spares {
         let members = || followers.iter().chain([&leader]);
         lacks_space.retain(|id, _| members().any(|it| it.id == *id));
 
-        // A new leader has not heard from its followers yet.
-        let is_new = now_ms - survey.since_ms <= *election_timeout_ms;
-        let keeps_up = |it: &Follower| is_new || (it.is_active && it.matched >= survey.required);
+        // A new leader has not heard from its followers yet, so it assumes that they all keep up.
+        let is_new_leader = now_ms - survey.since_ms <= *election_timeout_ms;
+        let keeps_up =
+            |it: &Follower| is_new_leader || (it.is_active && it.matched >= survey.required);
         let is_healthy = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
         let voters = || members().filter(|it| it.votes);
         let is_majority_without = |member: &Follower, counts: &dyn Fn(&Follower) -> bool| {
             voters().filter(|it| it.id != member.id && counts(it)).count() > voters().count() / 2
         };
-        // A member that lags is of no help to voters that lack space: catching up would fill its
-        // disk.
+        // A learner is always spare. A voter is spare if the other healthy voters are a majority. A
+        // lagging voter is also spare if the voters that keep up are a majority, even if they lack
+        // space: it could not help them, because catching up would fill its own disk.
         let is_spare = |member: &&Follower| {
             !member.votes
                 || is_majority_without(member, &is_healthy)
@@ -157,7 +169,8 @@ impl Spares {
 mod tests {
     use super::*;
 
-    /// The spare ones of the voters 1 to 3 after 10 s. Member 1 leads, and its log ends at 100.
+    /// Returns which of the voters 1 to 3 are spare after 10 s. Member 1 leads, and its log ends at
+    /// 100. Each follower is given as its matched index and whether it is active.
     fn spare(lack_space: &[u64], followers: [(u64, bool); 2]) -> Vec<u64> {
         let mut spares = Spares::new(1000);
         lack_space.iter().for_each(|id| spares.record_space(*id, true));

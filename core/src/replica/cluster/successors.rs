@@ -1,5 +1,5 @@
-//! Follows what consensus shows about the voters that could succeed this member: whether each is
-//! caught up, and whether a transfer to it has failed.
+//! Tracks two facts about each voter that could take over the leadership from this member: whether
+//! the voter is caught up, and whether a leadership transfer to it has failed recently.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use metastore_messages::failpoints::Limit;
 
 use crate::raft::Follower;
 
-/// The unit of the waits and the backoff of leadership transfers. A test may shorten it.
+/// The length of a minute, which is the unit of the delays and the backoff of leadership transfers.
+/// A test may shorten it.
 pub fn minute_ms() -> i64 {
     Limit::LeadershipMinuteMs.or(MINUTE_MS as usize) as i64
 }
@@ -16,13 +17,14 @@ pub fn minute_ms() -> i64 {
 #[derive(Debug, Default)]
 pub(crate) struct Successors {
     election_timeout_ms: i64,
-    /// A voter is caught up if it has this entry, which was the newest committed one between a half
-    /// and a whole election timeout ago. A transfer must end within one election timeout.
+    /// A voter is caught up if its log contains this index, which was the commit index between a
+    /// half and a whole election timeout ago. More lag is not tolerated, because a transfer must
+    /// end within one election timeout.
     required: u64,
     /// The next value of `required`, and when it was the commit index.
     next_required: u64,
     next_at_ms: i64,
-    /// The failures of the last minute.
+    /// When a transfer to each voter last failed. A failure is forgotten after a minute.
     failed_at_ms: BTreeMap<u64, i64>,
 }
 
@@ -31,7 +33,8 @@ impl Successors {
         Self { election_timeout_ms, ..Self::default() }
     }
 
-    /// `failed` is the target of a transfer that has timed out at this tick.
+    /// Advances the index that voters must have reached, and updates the recent failures. `failed`
+    /// is the target of a transfer that has timed out at this tick.
     pub(crate) fn tick(&mut self, now_ms: i64, commit: u64, failed: Option<u64>) {
         if now_ms - self.next_at_ms >= self.election_timeout_ms / 2 {
             self.required = std::mem::replace(&mut self.next_required, commit);
@@ -43,6 +46,7 @@ impl Successors {
         }
     }
 
+    /// Describes `voter` for the ranking of successors.
     pub(crate) fn replication(&self, voter: &Follower, lacks_space: bool) -> Replication {
         Replication {
             id: voter.id,

@@ -1,4 +1,9 @@
-//! Whether the log of this member contests a vacancy (`domain/src/vacancy.rs`).
+//! Searches the unapplied log entries for a command that *contests* a vacancy.
+//!
+//! A vacancy is a voter that was added to the member list but has not started. Its id may be given
+//! to a new member even while the cluster has no leader (`domain/src/vacancy.rs`). That is safe
+//! only if the list of voters is current. An entry contests the vacancy if it may have ended the
+//! vacancy at other members, for example by changing the voters.
 
 use metastore_domain::Fault;
 use metastore_domain::vacancy::Vacancy;
@@ -6,24 +11,27 @@ use metastore_domain::vacancy::Vacancy;
 use crate::raft::{Driver, LogPosition, payload};
 use crate::store::Applied;
 
-/// What is known of the entries that are not applied. Each is read once.
+/// The result of the search so far. It is kept between calls, so that each entry is read only once.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// The entries after `applied` were read, up to `until`.
+    /// The applied index at which the search began.
     applied: u64,
+    /// The last entry that was read.
     until: LogPosition,
     is_contested: bool,
 }
 
 impl Scan {
-    /// Whether an entry after `applied` contests the vacancy, which is that of the members at
-    /// `applied`.
+    /// Reads the entries that were not read yet, and returns whether any entry after `applied`
+    /// contests `vacancy`. The vacancy must be derived from the member list at `applied`.
     pub(crate) fn contests(
         &mut self,
         vacancy: &Vacancy,
         driver: &mut Driver,
         applied: Applied,
     ) -> Result<bool, Fault> {
+        // The search starts over if more entries were applied, or if an entry that it has read is
+        // no longer in the log.
         if self.applied != applied.index || !driver.has_entry(self.until) {
             let until = LogPosition { index: applied.index, term: applied.term };
             *self = Self { applied: applied.index, until, is_contested: false };

@@ -1,5 +1,9 @@
-//! Revokes expired leases: decides which of them are revoked now, and which wait for space on the
-//! disk.
+//! Decides which expired leases are revoked now, and which must wait for disk space.
+//!
+//! Deleting keys writes history, and so needs space. The leader looks for expired leases in
+//! *rounds*. If the disk has space to delete every key of the store, a round revokes the leases at
+//! once. Otherwise the round only lists them in [`Counts`]. The next apply job then counts how many
+//! of their keys can be deleted, and the round is repeated with the result.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,7 +26,7 @@ const DELAYED_MAX: usize = 10;
 /// How long a lease waits for a compaction to make space for all of its keys. After that they are
 /// deleted in parts.
 const TIMEOUT_MS: i64 = 20_000;
-/// The limit of a revocation that deletes all keys of its lease.
+/// The `limit` of a `Command::LeaseRevoke` that deletes all keys of its lease.
 const ALL_KEYS: i64 = 0;
 
 /// Proposes the revocation of expired leases. Runs on the leader.
@@ -34,29 +38,30 @@ pub(crate) struct Expiry {
     proposed: HashMap<i64, u64>,
     /// Expired leases that found no space on the disk.
     delayed: HashMap<i64, Delayed>,
-    /// What the next job has to count.
+    /// The leases whose keys the next apply job has to count.
     pub(crate) counts: Counts,
 }
 
-/// How many keys of some expired leases the disk has space to delete. A job counts them, because a
-/// lease may have millions of keys.
+/// A request to count how many keys of some expired leases the disk has space to delete, and its
+/// result. An apply job does the counting, because a lease may have millions of keys.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    /// Each lease with the bytes that it may use.
-    wanted: Vec<(i64, u64)>,
+    /// The id of each lease to count, with the bytes that deleting its keys may take.
+    requested: Vec<(i64, u64)>,
     found: HashMap<i64, Fitting>,
 }
 
 impl Counts {
-    pub(crate) fn is_wanted(&self) -> bool {
-        !self.wanted.is_empty()
+    pub(crate) fn is_requested(&self) -> bool {
+        !self.requested.is_empty()
     }
 
+    /// Counts the keys of the requested leases. Stops after [`DELAYED_MAX`] leases that do not fit.
     pub(crate) fn count(&mut self, store: &Store, status: &MemberStatus) -> Result<(), Fault> {
         let mut too_large = 0;
-        for (id, most) in &self.wanted {
-            let next_call = || status.enter_apply(Operation::StoreRead);
-            let fitting = delete_cost::of_lease(store, *id, *most, &next_call)?;
+        for (id, most) in &self.requested {
+            let report_read = || status.enter_apply(Operation::StoreRead);
+            let fitting = delete_cost::of_lease(store, *id, *most, &report_read)?;
             status.leave_apply();
             self.found.insert(*id, fitting);
             if !fitting.is_all {
@@ -70,6 +75,7 @@ impl Counts {
     }
 }
 
+/// An expired lease that waits for disk space.
 #[derive(Debug, Clone, Copy)]
 struct Delayed {
     since_ms: i64,
@@ -94,12 +100,14 @@ impl Expiry {
         }
     }
 
-    /// The revocations to propose now, with their numbers. The lease that expired first comes
-    /// first. A lease without disk space for its deletes waits, and does not block the others.
-    /// While space is scarce, a lease that is not in `counted` waits for the next job to count it.
+    /// Runs one round, and returns the revocations to propose, each with its proposal number. The
+    /// lease that expired first comes first. A lease without disk space for its deletes waits, and
+    /// does not block the others. While space is scarce, a lease that is not in `counted` waits for
+    /// the next job to count it.
     ///
-    /// A revocation names only the id. So none may follow another one that is in the log or among
-    /// the `waiting` proposals: it would end a lease that is granted with this id in between.
+    /// A lease is skipped if its revocation is already in the log, or if its id is in `waiting`
+    /// (revocations that wait to be appended). A revocation names only the id, so a second one
+    /// would end a new lease that is granted with the same id in between.
     pub(crate) fn due(
         &mut self,
         now_ms: i64,
@@ -123,17 +131,18 @@ impl Expiry {
             }
             let fitting = counted.found.get(&id);
             if fitting.is_none() && !self.status.has_space_to_delete_all() {
-                // A round counts once. What it has left out waits for the next round.
-                if !counted.is_wanted() {
-                    self.counts.wanted.push((id, self.allowance(id, now_ms)));
+                // A round requests only one count. A lease that this count has left out waits for
+                // the next round.
+                if !counted.is_requested() {
+                    self.counts.requested.push((id, self.allowance(id, now_ms)));
                 }
                 continue;
             }
 
             let counter = counters.issue();
-            let has_begun = !leases.is_alive(id);
+            let is_partly_revoked = !leases.is_alive(id);
             let limit = match fitting {
-                Some(fitting) => self.reserve(id, counter, *fitting, has_begun, now_ms),
+                Some(fitting) => self.reserve(id, counter, *fitting, is_partly_revoked, now_ms),
                 // The disk has space to delete all keys.
                 None => Some(ALL_KEYS),
             };
@@ -162,15 +171,16 @@ impl Expiry {
         due
     }
 
-    /// The proposal was applied, or was refused. If its lease is still there, the next round
-    /// proposes it again.
+    /// Records that a proposal was applied or refused. If it was a revocation and the lease still
+    /// exists, the next round proposes the revocation again.
     pub(crate) fn proposal_ended(&mut self, counter: u64) {
         if proposer::is_internal(counter) {
             self.proposed.retain(|_, proposed| *proposed != counter);
         }
     }
 
-    /// To be called before [`Self::proposal_ended`] for the entry that has ended the lease.
+    /// Records that a lease has ended, and counts it as expired if this member proposed the
+    /// revocation. It must be called before [`Self::proposal_ended`] for the same entry.
     pub(crate) fn lease_ended(&mut self, id: i64) {
         if self.proposed.contains_key(&id) {
             self.status.counters.expired_leases.fetch_add(1, Ordering::Relaxed);
@@ -199,19 +209,19 @@ impl Expiry {
         bytes.max(reservations::SMALL_BYTES)
     }
 
-    /// Reserves the space to delete the keys of a lease. Returns how many of them may be deleted
-    /// now, or [`ALL_KEYS`]; `None` if the lease must wait. `has_begun`: some of its keys are
-    /// deleted already.
+    /// Reserves the space to delete the keys of a lease. Returns how many keys may be deleted now,
+    /// or [`ALL_KEYS`], or `None` if the lease must wait. `is_partly_revoked` means that an earlier
+    /// revocation has already deleted some of its keys.
     fn reserve(
         &self,
         id: i64,
         counter: u64,
         fitting: Fitting,
-        has_begun: bool,
+        is_partly_revoked: bool,
         now_ms: i64,
     ) -> Option<i64> {
         let is_enough = self.status.space.left_for_deletes().is_enough;
-        let may_be_divided = self.has_waited_long(id, now_ms) || (is_enough && has_begun);
+        let may_be_divided = self.has_waited_long(id, now_ms) || (is_enough && is_partly_revoked);
         let limit = if fitting.is_all {
             ALL_KEYS
         } else if fitting.keys > 0 && may_be_divided {

@@ -1,4 +1,6 @@
-//! What the hub (`watch_hub.rs`) has found: events, and the watchers that get them.
+//! The results of the watch hub (`watch_hub.rs`): events, and the watchers that get them. A *live*
+//! watcher gets events from memory. A *lagging* watcher gets them from the event log in the store,
+//! which the hub reads in *passes* of limited size.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,7 +9,7 @@ use metastore_domain::{Event, Version};
 
 use super::long_events::LongEvents;
 
-/// To look up the versions of an event takes about as long as to skip 16 events.
+/// Looking up the versions of one event takes about as long as skipping 16 events.
 const LOOKUP_WEIGHT: usize = 16;
 
 /// Events for watchers with the same range and filters.
@@ -22,7 +24,8 @@ pub struct Delivery<'e> {
 }
 
 impl Delivery<'_> {
-    /// Divides the watchers, so that those in `starts` get no event from before their start.
+    /// Splits this delivery into several, so that no watcher gets an event from before its start
+    /// revision. A watcher that is not in `starts` gets all events.
     pub(super) fn split_by_start(&self, starts: &HashMap<WatcherId, i64>) -> Vec<Self> {
         let mut by_skipped: BTreeMap<usize, Vec<WatcherId>> = BTreeMap::new();
         for id in &self.watchers {
@@ -39,8 +42,8 @@ impl Delivery<'_> {
         by_skipped.into_iter().filter_map(delivery).collect()
     }
 
-    /// The most bytes of previous versions in one revision, including large values that are not
-    /// read from the store yet.
+    /// The total size of the previous versions in the revision for which that total is largest. It
+    /// includes large values that are not read from the store yet.
     pub(super) fn previous_len(&self) -> usize {
         if !self.spec.prev_kv {
             return 0;
@@ -58,14 +61,16 @@ impl Delivery<'_> {
 #[derive(Debug, Default)]
 pub struct CaughtUp {
     pub(super) events: Vec<Event>,
+    /// Which of the `events` go to which watchers.
     pub(super) shares: Vec<Share>,
     /// The last revision that was read.
     pub revision: i64,
+    /// Set if the pass has met a revision that is too large for one pass.
     pub long: Option<LongRevision>,
     /// Watchers whose next event is compacted, with the compacted revision. The hub has removed
     /// them.
     pub compacted: Vec<(WatcherId, i64)>,
-    /// Watchers that are live with these events.
+    /// Watchers that have caught up with these events, and are live again.
     pub live: Vec<WatcherId>,
     /// The number of events that were read, and that no watcher needed.
     pub(super) skipped: usize,
@@ -78,13 +83,14 @@ pub struct CaughtUp {
 #[derive(Debug)]
 pub struct LongRevision {
     pub events: LongEvents,
-    /// The watchers that need it next. They are in no pass until the caller calls
+    /// The watchers that need this revision next. They take part in no pass until the caller calls
     /// `WatchHub::passed` or `WatchHub::failed`.
     pub watchers: Vec<(Spec, WatcherId)>,
 }
 
 impl CaughtUp {
-    /// About the part of the pass, from 0 to 1, that went into events that no watcher needed.
+    /// Estimates the fraction of the pass's time, from 0 to 1, that was spent on events that no
+    /// watcher needed.
     pub fn skipping_share(&self) -> f64 {
         self.skipped as f64 / (self.skipped + LOOKUP_WEIGHT * self.events.len()).max(1) as f64
     }
@@ -92,8 +98,8 @@ impl CaughtUp {
     /// The events that were read, for each watcher that wants some.
     pub fn deliveries(&self) -> impl Iterator<Item = Delivery<'_>> {
         self.shares.iter().flat_map(move |share| {
-            share.watchers.iter().map(move |(known, watchers)| {
-                let indexes = share.events.iter().skip(*known);
+            share.watchers.iter().map(move |(already_received, watchers)| {
+                let indexes = share.events.iter().skip(*already_received);
                 Delivery {
                     spec: share.spec.clone(),
                     watchers: watchers.clone(),

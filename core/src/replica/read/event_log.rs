@@ -1,4 +1,5 @@
-//! Reads rows of the event log, and makes events of them again.
+//! Rebuilds watch events from the rows of the event log, which is the store's record of all changes
+//! of keys in revision order.
 
 use std::ops::ControlFlow;
 
@@ -13,22 +14,23 @@ use crate::store::codec::EventRow;
 /// Skipping an event that no watcher wants takes about as long as reading 256 bytes.
 const UNWANTED_WEIGHT: usize = 256;
 
-/// How much is read for lagging watchers at once.
+/// The limits of one *pass*, which is one read of the event log for the watchers that lag behind.
 #[derive(Debug, Clone, Copy)]
 pub struct Pass {
     /// The approximate number of events: a revision is never divided.
     pub events: usize,
     /// The approximate size of the events, in bytes.
     pub bytes: usize,
-    /// The same if many streams lag. A live watcher that needs more bytes of previous values for
-    /// one revision lags.
+    /// The size up to which `bytes` is raised if many streams lag. It also limits live watchers: if
+    /// the previous values that a watcher needs for one revision exceed it, the watcher is made to
+    /// lag.
     pub bytes_max: usize,
     /// A revision that takes more bytes than this is read in slices
     /// ([`LongEvents`](crate::replica::LongEvents)).
     pub revision_bytes: usize,
 }
 
-/// What is needed of an event.
+/// Whether watchers need an event, and whether they also need the previous version of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
     No,
@@ -51,7 +53,8 @@ impl Wanted {
     }
 }
 
-/// A row of the event log. It does not have the version that was written.
+/// A row of the event log. It lacks the version that was written, which [`Self::complete`] looks
+/// up.
 pub(super) struct Logged {
     pub(crate) at: Revision,
     key: Bytes,
@@ -67,16 +70,17 @@ impl Logged {
         Self { at, key: Bytes::copy_from_slice(event.key), is_delete, ended }
     }
 
-    /// About the bytes that the event will take. The written version does not count: all versions
-    /// that a transaction writes came in one request.
+    /// Estimates the size of the event in bytes. The written version is not counted: all versions
+    /// that a transaction writes came in one request, which limits their size.
     pub(crate) fn weight(&self) -> usize {
         self.key.len() + self.ended.as_ref().map_or(0, Version::whole_len) + size_of::<Event>()
     }
 
-    /// The event with its versions, which lack their large values. `None` if the written version is
-    /// gone. There are two reasons for that: it was compacted meanwhile, which the caller checks;
-    /// or it was written at the compacted revision and replaced in the same transaction, and then
-    /// etcd does not have the event either.
+    /// Builds the event by looking up its versions, without their large values.
+    ///
+    /// Returns `None` if the written version is gone, which has two possible causes. Either the
+    /// version was compacted meanwhile, which the caller checks. Or it was written at the compacted
+    /// revision and replaced in the same transaction, and then etcd does not have the event either.
     pub(super) fn complete(self, rows: &Rows<'_>, compacted: i64) -> Result<Option<Event>, Fault> {
         let Self { at, key, is_delete, ended } = self;
         let version = if is_delete { None } else { rows.written_at(&key, at)? };
@@ -85,8 +89,8 @@ impl Logged {
         }
         // As in etcd: the revision before the compacted one cannot be read.
         let mut previous = if at.main > compacted { ended } else { None };
-        // An earlier write of the same transaction was never visible: the version before the
-        // transaction counts.
+        // If the same transaction has written the key before, that version was never visible. The
+        // version from before the transaction is reported instead.
         if previous.as_ref().is_some_and(|version| version.modified.main == at.main) {
             previous = rows.version_before(&key, Revision::new(at.main, 0))?;
         }
@@ -94,7 +98,9 @@ impl Logged {
     }
 }
 
-/// The needed events of whole revisions, and the revision up to which nothing is missing.
+/// Reads the wanted events of the revisions `from..=until`, as far as `pass` allows, and never
+/// returns a part of a revision. Also returns the last revision that was read completely, which is
+/// `from - 1` if the revision `from` alone is too large.
 pub(super) fn whole_revisions(
     rows: &Rows<'_>,
     from: i64,
@@ -108,7 +114,7 @@ pub(super) fn whole_revisions(
     let mut reached = until;
     // The revision that is being read, and its bytes so far.
     let mut current = from;
-    let mut bytes = 0;
+    let mut current_bytes = 0;
     visit_logged(rows, Revision::start_of(from), wanted, &mut |at, event| {
         if at.main > until {
             return ControlFlow::Break(());
@@ -119,11 +125,11 @@ pub(super) fn whole_revisions(
                 return ControlFlow::Break(());
             }
             current = at.main;
-            bytes = 0;
+            current_bytes = 0;
         }
         seen += 1;
-        bytes += event.as_ref().map_or(UNWANTED_WEIGHT, Logged::weight);
-        if bytes > pass.revision_bytes {
+        current_bytes += event.as_ref().map_or(UNWANTED_WEIGHT, Logged::weight);
+        if current_bytes > pass.revision_bytes {
             reached = current - 1;
             return ControlFlow::Break(());
         }
@@ -137,7 +143,8 @@ pub(super) fn whole_revisions(
     Ok((found, reached))
 }
 
-/// Visits the event log from a position on. `None` stands for an event that is not needed.
+/// Calls `visit` for each row of the event log, starting at `from`. If `wanted` rejects a row,
+/// `visit` gets only its position and `None`.
 pub(super) fn visit_logged(
     rows: &Rows<'_>,
     from: Revision,

@@ -15,10 +15,12 @@ use crate::store::codec::EventRow;
 const SLICE_ROWS: usize = 1000;
 
 impl Reader {
-    /// Events of whole revisions, from `from` to `until`, as many as `pass` allows. Also returns
-    /// the revision up to which nothing is missing: that is `from - 1` if `from` alone is too
-    /// large. If the events of `from` are compacted, this is the error `Rejected(Compacted)`.
-    /// Compactions after `hold` was made do not count while it lasts.
+    /// Reads the events of whole revisions in `from..=until`, as many as `pass` allows. Also
+    /// returns the last revision that was read completely, which is `from - 1` if the revision
+    /// `from` alone is too large.
+    ///
+    /// Fails with `Rejected(Compacted)` if `from` is compacted. While `hold` lasts, compactions
+    /// that happened after its creation are ignored.
     pub fn events(
         &self,
         from: i64,
@@ -51,15 +53,15 @@ impl Reader {
             }
             self.add_values(rows, &mut events)?;
             if hold.is_none_or(Hold::is_over) {
-                self.recheck(from)?;
+                self.check_not_compacted(from)?;
             }
             Ok((events, reached))
         }))
     }
 
-    /// About `bytes_max` bytes of the events of one revision, from the position `from` on, and the
-    /// position after them; `None` after the position `last` or at the end of the revision. Events
-    /// up to the revision `compacted` have no previous versions.
+    /// Reads one slice, of about `bytes_max` bytes, of the events of one revision at the positions
+    /// `from..=last`. Also returns the position of the next slice, or `None` if no event is left.
+    /// Events up to the revision `compacted` are returned without previous versions.
     pub(super) fn events_within(
         &self,
         from: Revision,
@@ -90,7 +92,8 @@ impl Reader {
                 ControlFlow::Continue(())
             })?;
             if first != Some(from) {
-                // There is an event at each position, until the revision is compacted.
+                // Every position within a revision has an event. So if the event at `from` is
+                // missing, the revision was compacted.
                 let compacted = self.status.compacted();
                 return Err(Rejection::Compacted { asked: from.main, compacted }.into());
             }
@@ -105,7 +108,8 @@ impl Reader {
         }))
     }
 
-    /// The event with its versions. A missing version is damage, unless it is compacted.
+    /// Looks up the versions of an event. A missing version means that the store is damaged, unless
+    /// the version was compacted.
     fn complete(
         &self,
         rows: &Rows<'_>,
@@ -113,11 +117,11 @@ impl Reader {
         compacted: i64,
     ) -> Result<Option<Event>, Unreadable> {
         let main = event.at.main;
-        event.complete(rows, compacted).map_err(|fault| self.unless_compacted(main, fault))
+        event.complete(rows, compacted).map_err(|fault| self.compacted_or_fault(main, fault))
     }
 
-    /// Adds the large values of all versions. One read of many values is much faster on a slow
-    /// disk.
+    /// Reads the large values, which are stored apart from their versions, into the events. All
+    /// values are requested in one read, because that is much faster on a slow disk.
     fn add_values(&self, rows: &Rows<'_>, events: &mut [Event]) -> Result<(), Unreadable> {
         // If this read fails, the loop below finds out for which event, and why.
         drop(rows.add_values(events.iter_mut().flat_map(versions).collect()));
@@ -125,15 +129,16 @@ impl Reader {
             let main = event.at.main;
             for version in versions(event).filter(|version| !version.is_whole()) {
                 let whole = rows.whole(version.clone());
-                *version = whole.map_err(|fault| self.unless_compacted(main, fault))?;
+                *version = whole.map_err(|fault| self.compacted_or_fault(main, fault))?;
             }
         }
         Ok(())
     }
 
-    /// Versions that ended at `main` may be gone once that revision is compacted: then this is no
-    /// fault.
-    fn unless_compacted(&self, main: i64, fault: Fault) -> Unreadable {
+    /// Classifies a failed read for an event of the revision `main`. If that revision is compacted,
+    /// the versions that it replaced may be gone, and the error is `Compacted`. Otherwise it is
+    /// `fault`.
+    fn compacted_or_fault(&self, main: i64, fault: Fault) -> Unreadable {
         let compacted = self.status.compacted();
         if main <= compacted {
             return Rejection::Compacted { asked: main, compacted }.into();
@@ -141,15 +146,16 @@ impl Reader {
         fault.into()
     }
 
-    /// To be called after a read. A compaction removes rows from snapshots too, so the read is
-    /// complete only if the revision `at` is still not compacted.
-    fn recheck(&self, at: i64) -> Result<(), Rejection> {
+    /// Fails if the revision `at` is compacted by now. This must be checked after a read, because a
+    /// compaction removes rows from RocksDB snapshots too.
+    fn check_not_compacted(&self, at: i64) -> Result<(), Rejection> {
         let compacted = self.status.compacted();
         if at < compacted { Err(Rejection::Compacted { asked: at, compacted }) } else { Ok(()) }
     }
 
-    /// The events with the values of their previous versions. If such a value is compacted, the
-    /// event has no previous version, as in etcd. A value that is damaged stops the member.
+    /// Returns copies of the events in which the previous versions include their large values. If
+    /// such a value is compacted, the event has no previous version, as in etcd. A damaged value
+    /// stops the member.
     pub fn with_previous_values(&self, events: &[&Event]) -> Vec<Event> {
         let rows = self.store.newest();
         let mut events: Vec<Event> = events.iter().copied().cloned().collect();
@@ -159,7 +165,7 @@ impl Reader {
         for event in &mut events {
             let Some(previous) = event.previous.take() else { continue };
             let whole = rows.whole(previous);
-            let whole = whole.map_err(|fault| self.unless_compacted(event.at.main, fault));
+            let whole = whole.map_err(|fault| self.compacted_or_fault(event.at.main, fault));
             event.previous = self.report(whole).ok();
         }
         events
@@ -173,7 +179,8 @@ fn versions(event: &mut Event) -> impl Iterator<Item = &mut Version> {
 /// The weight that the event has with its large values.
 fn whole_weight(event: &Event) -> usize {
     let versions = event.version.iter().chain(&event.previous);
-    // A very short value takes less than the checksum that stands for it.
+    // Until a value is read, the version contains a checksum in its place. A very short value is
+    // smaller than that checksum, so the subtraction saturates.
     let missing = |version: &Version| version.whole_len().saturating_sub(version.fields.len());
     event.weight() + versions.map(missing).sum::<usize>()
 }

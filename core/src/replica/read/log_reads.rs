@@ -1,7 +1,8 @@
-//! Applied log entries, for the stored log of backups.
+//! Reads applied entries of the raft log for the sidecar, which uploads them for point-in-time
+//! recovery.
 //!
-//! Only the consensus thread may read the log. It takes a small batch, as for a follower, and the
-//! thread that asked adds revisions and times.
+//! Only the consensus thread may read the log. It reads a small batch, as it would for a follower.
+//! The requesting thread then adds the revision and the time of each entry.
 
 use bytes::Bytes;
 use metastore_domain::Fault;
@@ -41,15 +42,16 @@ impl std::fmt::Debug for LogRead {
 pub struct DatedEntry {
     pub index: u64,
     pub term: u64,
-    /// The revision after it. `None`: it was applied before the log was kept for backups.
+    /// The store's revision after this entry. `None` if the entry was applied before the member
+    /// began to keep the log for backups.
     pub revision: Option<i64>,
-    /// `None`: the leader has added no time of day.
+    /// The wall-clock time that the leader recorded in the entry, if any.
     pub unix_ms: Option<i64>,
     pub payload: Bytes,
 }
 
 impl Reader {
-    /// Adds revisions and times to entries without gaps.
+    /// Adds the revision and the time to each entry. The entries must have consecutive indexes.
     pub fn date(&self, entries: Vec<Committed>) -> Result<Vec<DatedEntry>, Fault> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! Reads the events of a revision in slices, because they are too many for memory.
+//! Reads the events of one revision in slices, if they are too many to keep in memory.
 
 use metastore_domain::{Event, Rejection, Revision};
 
@@ -7,9 +7,9 @@ use super::reader::{Reader, Unreadable};
 use crate::replica::outputs::Hold;
 use crate::store::codec::EventRow;
 
-/// A cursor in a revision with too many events for memory. Compactions keep the rows of these
-/// events for a limited time (`store/kept.rs`), so that a second read returns the same events.
-/// After that time a read may fail.
+/// A cursor over the events of one large revision. Its hold protects the events from compactions
+/// for a limited time (`store/kept.rs`), so that a second read returns the same events. After that
+/// time a read may fail.
 #[derive(Debug, Clone)]
 pub struct LongEvents {
     reader: Reader,
@@ -22,7 +22,8 @@ pub struct LongEvents {
 }
 
 impl LongEvents {
-    /// `hold` is an earlier hold of these events. It is used if they are compacted by now.
+    /// Creates a cursor at the first event of `revision`. It takes a new hold, unless the revision
+    /// is compacted by now and the caller passes an earlier `hold` that still protects the events.
     pub fn new(reader: &Reader, revision: i64, hold: Option<Hold>) -> Self {
         let fresh = reader.hold();
         let hold = match hold {
@@ -34,12 +35,13 @@ impl LongEvents {
         Self { reader: reader.clone(), revision, next, last, hold }
     }
 
-    /// The same events, from the first one on.
+    /// Returns a new cursor at the first event of the same revision.
     pub fn again(&self) -> Self {
         Self { next: Some(Revision::start_of(self.revision)), ..self.clone() }
     }
 
-    /// The events from the position `first` to `last`, which an earlier read has returned.
+    /// Returns a new cursor over the positions `first..=last`. An earlier read must have returned
+    /// these positions.
     pub fn between(&self, first: Revision, last: Revision) -> Self {
         Self { next: Some(first), last, ..self.clone() }
     }
@@ -52,8 +54,8 @@ impl LongEvents {
         self.next.is_some()
     }
 
-    /// The next events that are `wanted`, in order, with about `bytes`. A slice may have none of
-    /// them, and a later one some.
+    /// Reads the next slice: about `bytes` bytes of the `wanted` events, in order. An empty result
+    /// does not mean the end; check [`Self::has_more`].
     pub fn read(
         &mut self,
         bytes: usize,
@@ -65,7 +67,8 @@ impl LongEvents {
         let is_over = self.hold.is_over();
         let compacted = self.reader.status.compacted();
         if is_over && self.revision < compacted {
-            // The client has stopped reading for long: rows may be missing.
+            // The client has paused for so long that the hold has ended, so a compaction may have
+            // removed some of the events.
             return Err(Rejection::Compacted { asked: self.revision, compacted }.into());
         }
         self.next = next;

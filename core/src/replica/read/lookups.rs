@@ -18,7 +18,8 @@ use crate::store::read::key_history::{key_written_at, last_written_keys};
 use crate::store::read::undo::{self, Deletions};
 use crate::store::read::users;
 
-/// A short queue has up to 256 keys, or fewer if they are long: each counts as 1 KiB and its bytes.
+/// A queue of a lock or an election is short if its keys take less than this. Each key counts as
+/// its length plus `ROW_BYTES`, so a short queue has fewer than 256 keys.
 const SHORT_BYTES: usize = 256 * ROW_BYTES;
 const ROW_BYTES: usize = 1 << 10;
 
@@ -48,9 +49,12 @@ impl Reader {
         self.report(users::digest(self.store.engine().snapshot().as_ref()))
     }
 
-    /// Adds a part of the revision after the newest one.
+    /// On a standby, passes `part` of the source's next revision to `condenser`, together with the
+    /// current rows. The condenser describes a revision that is too large for one log entry in
+    /// terms of these rows.
     pub fn condense(&self, condenser: &mut Condenser, part: &[KeyChange]) -> Result<(), Fault> {
-        // Another leader may replace and compact a value that lies apart meanwhile.
+        // Large values are stored apart from their versions. Without this guard, entries of another
+        // leader could replace and compact such a value during the read.
         let _kept = self.keep();
         self.report(self.store.at_one_moment(|rows| condenser.add(rows, part)))
     }
@@ -65,10 +69,11 @@ impl Reader {
         self.report(self.store.at_one_moment(last_written_keys))
     }
 
-    /// The keys of the scope at `revision`, from the key `from` on; 0 is the newest revision.
+    /// Reads one page of the keys of `scope` at `revision`, starting at the key `from`. The
+    /// revision 0 means the newest revision.
     pub fn page(&self, scope: &Scope, from: Bytes, revision: i64) -> Result<Page, Unreadable> {
         let oldest = if revision > 0 { revision } else { self.status.visible_revision() };
-        self.kept(&self.keep(), oldest, |rows| {
+        self.read_guarded(&self.keep(), oldest, |rows| {
             let state = rows.state()?;
             let at = compact::readable(revision, state.compacted, state.revision)?;
             Ok(undo::keys(rows, scope, from, at)?)
@@ -79,16 +84,16 @@ impl Reader {
     /// revision at the time of the read.
     pub fn deletions(&self, scope: &Scope, from: Revision) -> Result<(Deletions, i64), Unreadable> {
         let kept = self.keep();
-        self.kept(&kept, self.status.compacted().max(from.main - 1), |rows| {
+        self.read_guarded(&kept, self.status.compacted().max(from.main - 1), |rows| {
             let compacted = rows.state()?.compacted.max(0);
             let from = from.max(Revision::start_of(compacted + 1));
             Ok((undo::deletions(rows, scope, from)?, compacted))
         })
     }
 
-    /// Whether the key that `revision` has put was deleted since, or marked for deletion.
+    /// Whether `key`, which was put at `revision`, has since been deleted or marked for deletion.
     pub fn is_deleted_after(&self, key: &[u8], revision: i64) -> Result<bool, Unreadable> {
-        self.kept(&self.keep(), self.status.visible_revision(), |rows| {
+        self.read_guarded(&self.keep(), self.status.visible_revision(), |rows| {
             Ok(undo::is_deleted_after(rows, key, revision)?)
         })
     }
@@ -103,13 +108,14 @@ impl Reader {
         Ok(left > 0)
     }
 
-    /// The oldest key of `range`. Reads every key of the range.
+    /// The key of `range` with the lowest create revision. Reads every key of the range.
     pub fn first_in_queue(&self, range: &KeyRange) -> Result<Option<Place>, Fault> {
         let mut first: Option<Place> = None;
         self.report(self.store.at_one_moment(|rows| {
             rows.scan(range, Detail::Heads, &mut |row| {
                 let create = row.fields().create;
-                // The keys come in ascending order, so the smallest of one revision stays.
+                // The keys come in ascending order, so the smallest key wins if several have the
+                // same create revision.
                 if first.as_ref().is_none_or(|first| create < first.create) {
                     first = Some(Place { create, key: Bytes::copy_from_slice(row.key) });
                 }

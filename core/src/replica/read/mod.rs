@@ -1,4 +1,5 @@
-//! Reads of keys and events. Nothing here runs on the consensus thread.
+//! Reads keys and events from the store, and finds the watchers of each event. Nothing here runs on
+//! the consensus thread.
 
 mod deliveries;
 pub(super) mod event_log;

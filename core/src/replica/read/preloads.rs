@@ -1,5 +1,6 @@
-//! Reads what watchers need next, only to bring it into the page cache. Errors are left to the read
-//! that needs the rows.
+//! A *preload* reads the rows that watchers need next and discards the result. It runs on a pool
+//! thread, so that the serving thread later finds these rows in the page cache. Errors are ignored
+//! here, because the real read will meet and report them.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -12,7 +13,7 @@ use super::event_log::{Pass, Wanted};
 use super::reader::Reader;
 use crate::replica::outputs::Hold;
 
-/// What one pass for lagging watchers reads.
+/// The parameters of one *pass*, which is one read of the event log for lagging watchers.
 #[derive(Debug)]
 pub struct PassPlan {
     /// The streams that take part, sorted.
@@ -32,7 +33,8 @@ pub struct EventKey {
 }
 
 impl Reader {
-    /// The first events of the pass, as many as it may read.
+    /// Lists the events that the pass will read, up to its limits. Returns `None` if the read
+    /// fails.
     pub fn keys_of(&self, plan: &PassPlan) -> Option<Vec<EventKey>> {
         let mut keys = Vec::new();
         let mut bytes = 0;
@@ -49,14 +51,14 @@ impl Reader {
         read.is_ok().then_some(keys)
     }
 
-    /// Reads the events of the pass that are in `wanted`.
+    /// Preloads the events of the pass that are listed in `wanted`.
     pub fn load_events(&self, plan: &PassPlan, wanted: &BTreeMap<Revision, Wanted>) {
         drop(self.events(plan.from, plan.until, &plan.pass, plan.hold.as_ref(), &mut |event| {
             wanted.get(&event.at).copied().unwrap_or(Wanted::No)
         }));
     }
 
-    /// Reads the values that these versions lack.
+    /// Preloads the large values that are stored apart from these versions.
     pub fn load_values(&self, versions: &[Version]) {
         self.store.newest().load_values(versions);
     }

@@ -1,4 +1,5 @@
-//! Reads rows for the serving threads: one key without a snapshot, everything else at one moment.
+//! Reads rows for the serving threads. A single key is usually read without a RocksDB snapshot.
+//! Reads of several rows use a snapshot (`at_one_moment`).
 //!
 //! A read never waits for writes. A linearizable read must first check
 //! [`MemberStatus::reads_are_linear`], or wait for its read index.
@@ -25,10 +26,11 @@ use crate::store::read::hash::{Entries, KvHash};
 use crate::store::snapshot::{Checkpoint, has_unfinished_change};
 use crate::store::{Kept, Rows, Store};
 
-/// Counting the keys of an older revision reads the births and deaths of keys since then. Up to
-/// 1,000 revisions that is quick.
+/// A revision is *recent* if it is less than this many revisions behind the newest. Counting the
+/// keys at an older revision reads all creations and deletions since then, which is quick only for
+/// a recent revision.
 const NEW_REVISIONS: i64 = 1000;
-/// Keys of a lease that are in memory together.
+/// The number of keys of a lease that are read at once.
 const LEASE_KEYS_AT_ONCE: usize = 1000;
 
 type FaultHook = Arc<dyn Fn(&Fault) + Send + Sync>;
@@ -55,7 +57,7 @@ pub enum Unreadable {
     Rejected(#[from] Rejection),
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// All rows are needed to know which is the first, and they are too many for memory.
+    /// Sorting requires all rows in memory, and there are too many.
     #[error("the keys to sort take more than {} MiB", range::SORTED_BYTES_MAX >> 20)]
     Unsortable,
     /// The caller cannot keep the sorted or replaced rows until its client has read them.
@@ -89,7 +91,8 @@ impl Reader {
         Checkpoint::create(&self.store, data_dir, id)
     }
 
-    /// Whether a large delete is being written. A checkpoint would have a part of it now.
+    /// Whether a large delete is being written in parts. A checkpoint that is made now would
+    /// contain only some of the parts.
     pub fn has_unfinished_change(&self) -> Result<bool, Fault> {
         has_unfinished_change(self.store.engine().snapshot().as_ref())
     }
@@ -126,12 +129,14 @@ impl Reader {
     pub fn get(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
         let revision = self.status.visible_revision();
         let version = self.report(self.store.newest().live(key))?;
-        let lies_apart = version.as_ref().is_some_and(|version| version.fields().apart.is_some());
-        if !lies_apart && self.status.writing_revision() == revision {
+        let is_value_apart =
+            version.as_ref().is_some_and(|version| version.fields().apart.is_some());
+        if !is_value_apart && self.status.writing_revision() == revision {
             // No newer revision was being written, so the version belongs to this one.
             return Ok((version, revision));
         }
-        // A compaction may remove a value that lies apart once its version is replaced.
+        // A large value is stored apart from its version. Without this guard, a compaction could
+        // remove the value between the two reads, once the version is replaced.
         let _kept = self.keep();
         self.report(self.store.at_one_moment(|rows| {
             let version = rows.live(key)?.map(|version| rows.whole(version)).transpose()?;
@@ -145,7 +150,7 @@ impl Reader {
     }
 
     /// Whether keys at this revision can be counted quickly.
-    pub(crate) fn is_new(&self, revision: i64) -> bool {
+    pub(crate) fn is_recent(&self, revision: i64) -> bool {
         self.status.visible_revision() - revision < NEW_REVISIONS
     }
 
@@ -171,7 +176,8 @@ impl Reader {
         self.report(self.store.at_one_moment(|rows| compare::rows(rows, compares, most)))
     }
 
-    /// What a command would add to each prefix, by the prefix's position.
+    /// Computes what a command would add to each quota prefix. The result is keyed by the prefix's
+    /// position in `prefixes`.
     pub(crate) fn growth<T>(
         &self,
         command: &Command,
@@ -185,7 +191,8 @@ impl Reader {
         })
     }
 
-    /// HashKV at `revision`; 0 is the newest.
+    /// Computes etcd's HashKV at `revision`, where 0 means the newest revision. Also returns the
+    /// newest revision.
     pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Unreadable> {
         let kept = self.keep();
         self.report(self.store.at_one_moment(|rows| {
@@ -200,7 +207,8 @@ impl Reader {
             if is_over && state.compacted < compacted {
                 return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
             }
-            // The entries keep their rows from here on, however long the hash takes.
+            // From here on the open `entries` protect their rows, however long the hash takes, so
+            // the guard is no longer needed.
             drop(kept);
             Ok((entries.hash()?, state.revision))
         }))
@@ -237,9 +245,10 @@ impl Reader {
         Hold::new(&self.store, &self.status)
     }
 
-    /// Runs `read` on rows of one moment. `read` needs the history from the revision `oldest` on,
-    /// which was readable when `kept` was made.
-    pub(crate) fn kept<T>(
+    /// Runs `read` on a RocksDB snapshot, under the protection of the guard `kept`. `read` needs
+    /// the history from the revision `oldest` on, which was readable when the guard was taken.
+    /// Fails with `Compacted` if the guard has expired and that history is compacted by now.
+    pub(crate) fn read_guarded<T>(
         &self,
         kept: &Kept,
         oldest: i64,
@@ -256,17 +265,20 @@ impl Reader {
     }
 }
 
-/// With more lists, the one that has paused longest counts again.
+/// The maximum number of cached counts. The oldest count is evicted first, and its list then has to
+/// count its keys again.
 const LISTS_MAX: usize = 256;
-/// A list whose bounds are longer counts for each page. So all take at most about 1 MiB.
+/// A count is not cached if the start and the end of its range are longer than this together. That
+/// limits the cache to about 1 MiB.
 const BOUNDS_BYTES_MAX: usize = 4 << 10;
 
-/// The counts of the next pages of lists that are under way. Each is the number of keys that a
-/// range had before a position.
+/// A cache of key counts for paginated lists. Each count is the number of keys that a range
+/// contained before a position in the history.
 ///
-/// A client reads the pages of a list at one revision, and each response counts the keys from its
-/// page on. At an older revision that reads all creations and deletions since, or the rest of the
-/// range. But a count at a revision never changes, and each page knows that of the next one.
+/// A client reads all pages of a list at one revision, and each response reports the number of keys
+/// from its page to the end of the range. Counting at an older revision is expensive: it reads
+/// either all creations and deletions since then, or the rest of the range. But a count at a
+/// revision never changes, so each page caches the count for the next page.
 #[derive(Debug, Default)]
 pub(super) struct PageCounts(Mutex<VecDeque<PageCount>>);
 
@@ -278,7 +290,7 @@ struct PageCount {
 }
 
 impl PageCounts {
-    /// Removes the count, because a list reads each page once.
+    /// Removes and returns a cached count. A list reads each page only once.
     pub(super) fn take(&self, before: Revision, range: &KeyRange) -> Option<i64> {
         let mut counts = self.0.lock();
         let at = counts.iter().rposition(|page| page.before == before && page.range == *range)?;

@@ -1,4 +1,5 @@
-//! Reads the rows of a response in slices: they may be too many for memory.
+//! Cursors that read the rows of a response in slices, because the rows may be too many to keep in
+//! memory. Each cursor holds a [`Kept`] guard, which protects its rows from compactions.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,16 +17,18 @@ use parking_lot::Mutex;
 use super::reader::{Reader, Unreadable};
 use crate::store::{Kept, Rows};
 
-/// Only one sort at a time may take more memory than this.
+/// A sort that needs more memory than this must hold `LONG_SORT`, so only one such sort runs at a
+/// time.
 const SHORT_SORT_BYTES: usize = 2 << 20;
 static LONG_SORT: Mutex<()> = Mutex::new(());
 
-/// Rows that are read in slices. A clone reads the same rows again: they are kept from compactions.
+/// A cursor over rows. A clone reads the same rows again, even if they are compacted meanwhile.
 pub trait Slices: Clone + Send + 'static {
     fn has_more(&self) -> bool;
 
-    /// Makes the cursor ready to be kept until a client reads. It sorts, which each clone would
-    /// repeat, and copies its keys, which may be slices of a long request.
+    /// Prepares the cursor to be stored until its client reads. This sorts the rows now, so that
+    /// each clone need not do so. It also copies the keys of the range, which could otherwise keep
+    /// a large request in memory.
     fn prepare(&mut self) -> Result<(), Unreadable> {
         Ok(())
     }
@@ -43,7 +46,7 @@ fn row_bytes(kv: &KeyValue) -> usize {
     size_of_val(kv) + kv.key.len() + kv.version.fields.len()
 }
 
-/// Is called with each row.
+/// The callback that receives each row.
 type Take<'t> = &'t mut dyn FnMut(RowRef<'_>) -> Taken;
 
 /// Whether the caller has taken a row, and whether it wants more.
@@ -56,8 +59,8 @@ pub enum Taken {
 }
 
 impl Taken {
-    /// Counts the row if it was taken. Returns whether to go on.
-    fn count(self, taken: &mut i64) -> ControlFlow<()> {
+    /// Increments `taken` if the row was taken. Returns whether to continue.
+    fn add_to(self, taken: &mut i64) -> ControlFlow<()> {
         if self != Self::Refused {
             *taken += 1;
         }
@@ -140,11 +143,11 @@ impl Listing {
     /// Whether [`Self::summary`] is quick: all keys were read, or the revision is recent.
     pub fn is_count_cheap(&self) -> bool {
         let is_whole = !self.has_more && !self.query.count_only && !self.query.is_filtered();
-        is_whole || self.query.revision <= 0 || self.reader.is_new(self.query.revision)
+        is_whole || self.query.revision <= 0 || self.reader.is_recent(self.query.revision)
     }
 
-    /// What the response has beside its rows, and the newest revision at the first read. To be
-    /// called after the last row.
+    /// Returns the `more` and `count` fields of the response, and the store's revision at the first
+    /// read. Call this after the last row was read.
     pub fn summary(&mut self) -> Result<(Summary, i64), Unreadable> {
         if let Some(Sorted { summary, .. }) = self.sorted {
             return Ok((summary, self.newest));
@@ -152,15 +155,18 @@ impl Listing {
         let more = self.has_more;
         let all = (!more && !self.query.count_only).then_some(self.taken);
         let is_page = more && self.query.revision > 0 && self.is_unfiltered_by_key();
-        // The position that this reads, if it is a page of a list and another page follows.
-        let page = if is_page { self.before } else { None };
-        let known = page.and_then(|at| self.reader.page_counts.take(at, &self.query.range));
-        let count = match known {
+        // If this listing is one page of a list and another page follows, its count may be cached,
+        // and it caches the count for the next page. The cache is keyed by the position that is
+        // read.
+        let page_position = if is_page { self.before } else { None };
+        let cached =
+            page_position.and_then(|at| self.reader.page_counts.take(at, &self.query.range));
+        let count = match cached {
             Some(count) => count,
             None => self
                 .read_rows(|listing, rows, at| Ok(range::count(rows, &listing.query, at, all)?))?,
         };
-        if let Some(before) = page {
+        if let Some(before) = page_position {
             self.reader.page_counts.note(before, &self.rest, count - self.taken);
         }
         Ok((Summary { more, count }, self.newest))
@@ -174,13 +180,15 @@ impl Listing {
         let reader = self.reader.clone();
         let kept = self.kept.clone();
         let oldest = self.before.map_or(i64::MIN, |before| before.main - 1);
-        reader.kept(&kept, oldest, |rows| {
-            let at = self.moment(rows)?;
+        reader.read_guarded(&kept, oldest, |rows| {
+            let at = self.pin_moment(rows)?;
             read(self, rows, at)
         })
     }
 
-    fn moment(&mut self, rows: &Rows<'_>) -> Result<At, Unreadable> {
+    /// Returns the point in history to read. The first call pins it, so that all slices are read at
+    /// the same revision.
+    fn pin_moment(&mut self, rows: &Rows<'_>) -> Result<At, Unreadable> {
         if let Some(before) = self.before {
             return Ok(At::Before(before));
         }
@@ -203,7 +211,7 @@ impl Listing {
             let more = range::read_page(rows, &page, at, detail, &mut |row| {
                 let verdict = take(row);
                 is_refused = verdict == Taken::Refused;
-                let flow = verdict.count(&mut taken);
+                let flow = verdict.add_to(&mut taken);
                 if flow.is_break() || taken == page.limit {
                     last = Bytes::copy_from_slice(row.key);
                 }
@@ -230,6 +238,7 @@ impl Listing {
         Ok(())
     }
 
+    /// Returns all rows in the requested order. The first call reads and sorts them.
     fn sorted(&mut self) -> Result<Arc<Vec<KeyValue>>, Unreadable> {
         if let Some(sorted) = &self.sorted {
             return Ok(Arc::clone(&sorted.rows));
@@ -257,7 +266,8 @@ impl Listing {
         let mut taken = 0;
         self.read_rows(|_, rows, _| {
             let left = sorted.iter().skip(begun);
-            let visited = rows.visit_versions(left, detail, &mut |row| take(row).count(&mut taken));
+            let visited =
+                rows.visit_versions(left, detail, &mut |row| take(row).add_to(&mut taken));
             Ok(visited?)
         })?;
         self.taken += taken;
@@ -331,10 +341,10 @@ impl Slices for Removed {
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
         let mut taken = 0;
         let mut bytes = 0;
-        self.reader.kept(&self.kept, self.next.main - 1, |rows| {
+        self.reader.read_guarded(&self.kept, self.next.main - 1, |rows| {
             let ended = rows.ended(self.next, self.left, detail, &mut |row| {
                 bytes += row.key.len() + row.whole_len();
-                take(row).count(&mut taken)
+                take(row).add_to(&mut taken)
             });
             Ok(ended?)
         })?;
@@ -369,11 +379,12 @@ impl Slices for Replaced {
         let mut taken = 0;
         let whole = self.previous.as_ref().map(KeyValue::as_row).filter(RowRef::is_whole);
         if let Some(row) = whole {
-            let _only_row = take(row).count(&mut taken);
+            let _only_row = take(row).add_to(&mut taken);
         } else {
-            self.reader.kept(&self.kept, self.revision - 1, |rows| {
-                let visited = rows
-                    .visit_versions(&self.previous, detail, &mut |row| take(row).count(&mut taken));
+            self.reader.read_guarded(&self.kept, self.revision - 1, |rows| {
+                let visited = rows.visit_versions(&self.previous, detail, &mut |row| {
+                    take(row).add_to(&mut taken)
+                });
                 Ok(visited?)
             })?;
         }

@@ -1,13 +1,16 @@
 //! Finds the watchers of each event.
 //!
 //! Each serving thread has one hub. The streams to the clients are in `api/etcd/watch`. A *live*
-//! watcher has all events up to [`WatchHub::revision`], and gets new ones at once. A *lagging*
-//! watcher is behind, for example because its client reads slowly. It has only the revision that it
-//! needs next, so it takes no memory for events. All lagging watchers of a thread are served by one
-//! scan of the event log, in passes. A pass takes time for its events, for the watchers that get
-//! them and for each stream that lags, but not for any other watcher.
+//! watcher has received all events up to [`WatchHub::revision`], and gets new events at once. A
+//! *lagging* watcher is behind, for example because its client reads slowly. The hub stores only
+//! the revision that such a watcher needs next, and no events.
 //!
-//! A large delete makes only the watchers of its keys lag. `watch_holds.rs` keeps their history.
+//! All lagging watchers of a thread are served by one *scan* of the event log, which is divided
+//! into *passes* of limited size. The cost of a pass depends on its events, on the watchers that
+//! get them and on the number of lagging streams, but not on the other watchers.
+//!
+//! A large delete makes only the watchers of its keys lag. Their streams get a *hold*, which
+//! protects their events from compaction (`watch_holds.rs`).
 //!
 //! A change of rights is published before the events that follow it. The hub checks the rights of
 //! its watchers before it looks at events, so a watcher gets none from after its revocation.
@@ -38,17 +41,19 @@ use crate::replica::status::MemberStatus;
 
 pub use super::deliveries::{CaughtUp, Delivery, LongRevision};
 
-/// How much one pass reads for lagging watchers. It reads the bytes that a stream takes at once:
-/// events that do not fit would be dropped, and read again by the next pass.
+/// The limits of one pass. `bytes` is the amount that a stream accepts at once, because events that
+/// do not fit would be dropped, and read again by the next pass.
 pub const PASS: Pass =
     Pass { events: 1000, bytes: 1 << 20, bytes_max: 4 << 20, revision_bytes: 16 << 20 };
 
-/// A pass reads one event for each 4 streams that lag, if that is more than [`Pass::events`]. Its
-/// time for the streams then stays below its time for the events.
+/// If many streams lag, a pass reads one event for every 4 lagging streams instead of
+/// [`Pass::events`]. The time that it spends on the streams then stays below the time that it
+/// spends on the events.
 const STREAMS_PER_EVENT: usize = 4;
 /// For the same reason it reads this many bytes for each stream, up to [`Pass::bytes_max`].
 const BYTES_PER_STREAM: usize = 4 << 10;
-/// Looking up more events than this takes longer than waking the hub's thread.
+/// [`WatchHub::may_want`] does not examine a batch with more events than this, because the lookups
+/// would take longer than waking the hub's thread.
 const LOOKUPS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -62,11 +67,12 @@ struct Watcher {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Live(GroupId),
-    /// It starts at this revision, which comes after the hub's next one.
+    /// The watcher waits for this start revision, which is later than the hub's next revision.
     Early(i64),
-    /// The backlog has the revision that it needs next.
+    /// The watcher lags. `WatchHub::backlog` stores the revision that it needs next.
     Behind(GroupId),
-    /// It gets a long revision from the caller, or its start is compacted.
+    /// The hub gives the watcher no events: the caller is sending it a revision that is too large
+    /// for one pass, or its start revision is compacted.
     Busy,
 }
 
@@ -82,8 +88,9 @@ pub struct WatchHub {
     live_counts: HashMap<StreamId, usize>,
     live_total: usize,
     early: BTreeSet<(i64, WatcherId)>,
-    /// The watchers that are behind, by their keys and by their next revisions.
+    /// The lagging watchers, indexed by their key ranges.
     behind: Registry,
+    /// The lagging watchers, indexed by the revision that they need next.
     backlog: Backlog,
     scan: Option<Scan>,
     holds: WatchHolds,
@@ -92,6 +99,7 @@ pub struct WatchHub {
     has_fallen_behind: bool,
     revision: i64,
     next_id: u64,
+    /// A reusable buffer for the results of `Registry::find`.
     found: Vec<GroupId>,
     rights: WatchRights,
     revoked: Vec<(WatcherId, AuthError)>,
@@ -157,7 +165,7 @@ impl WatchHub {
         self.set_busy(id);
         if let Some(watcher) = self.watchers.remove(&id) {
             self.rights.remove(&watcher.caller, id);
-            self.holds.cancelled(watcher.stream, id);
+            self.holds.remove_watcher(watcher.stream, id);
             self.too_old.remove(&id);
             self.status.watchers.fetch_sub(1, Ordering::Relaxed);
             self.status.lagging_watchers.fetch_sub(1, Ordering::Relaxed);
@@ -166,16 +174,19 @@ impl WatchHub {
 
     /// The watchers that have lost their rights since the last call. The hub has removed them.
     pub fn take_revoked(&mut self) -> Vec<(WatcherId, AuthError)> {
-        self.follow_rights();
+        self.cancel_unauthorized();
         std::mem::take(&mut self.revoked)
     }
 
-    fn follow_rights(&mut self) {
+    /// If users or roles have changed, cancels the watchers that have lost their right to read, and
+    /// adds them to `revoked`.
+    fn cancel_unauthorized(&mut self) {
         let tables = self.status.auth();
         let refusal = |id: WatcherId| {
             let watcher = self.watchers.get(&id)?;
             let need = Need::Range(Access::Read, &watcher.spec.range);
-            // A range needs no lease, so nothing is read, and there is no fault.
+            // Checking a range never looks up the keys of a lease, so the callback reads nothing,
+            // and no fault can occur.
             let checked = tables.check(&watcher.caller, &need, &|_lease, _from| Ok(None));
             match checked {
                 Ok(Ok(_)) => None,
@@ -184,7 +195,7 @@ impl WatchHub {
             }
         };
         let mut revoked: Vec<_> =
-            self.rights.due(&tables).into_iter().filter_map(refusal).collect();
+            self.rights.take_due(&tables).into_iter().filter_map(refusal).collect();
         revoked.iter().for_each(|(id, _)| self.cancel(*id));
         self.revoked.append(&mut revoked);
     }
@@ -235,12 +246,13 @@ impl WatchHub {
         self.scan.is_some()
     }
 
-    /// The watcher did not get the events from revision `next` on: it lags now.
+    /// Makes a watcher lag, because it did not get the events from the revision `next` on.
     pub fn lag(&mut self, id: WatcherId, next: i64) {
         self.place(id, next);
     }
 
-    /// Keeps the next events of all live watchers from compactions, because a gap follows.
+    /// Protects the next events of all live watchers from compaction. Call this before
+    /// [`Self::gap`].
     pub fn hold_live(&mut self, hold: &Hold) {
         let live: Vec<_> = self.live.all_watchers().collect();
         for id in live {
@@ -248,7 +260,8 @@ impl WatchHub {
         }
     }
 
-    /// Events up to `revision` were dropped: all watchers lag now.
+    /// Records that the events up to `revision` were dropped before they reached the hub. All live
+    /// watchers lag from now on.
     pub fn gap(&mut self, revision: i64) {
         if revision <= self.revision {
             return;
@@ -283,7 +296,9 @@ impl WatchHub {
             return Vec::new();
         }
         let mut deliveries = self.find_live(batch, self.revision);
-        deliveries.retain(|delivery| delivery.spec.prev_kv && !self.is_heavy(delivery));
+        deliveries.retain(|delivery| {
+            delivery.spec.prev_kv && !self.has_too_many_previous_bytes(delivery)
+        });
         let events = deliveries.into_iter().flat_map(|delivery| delivery.events);
         let mut versions: Vec<_> = events.filter_map(missing).collect();
         versions.sort_unstable_by_key(|version| version.modified);
@@ -293,7 +308,7 @@ impl WatchHub {
 
     /// Finds the live watchers of new events, by their ranges and filters.
     pub fn live_deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
-        self.follow_rights();
+        self.cancel_unauthorized();
         if batch.revision <= self.revision {
             return Vec::new();
         }
@@ -321,7 +336,7 @@ impl WatchHub {
             deliveries = deliveries.iter().flat_map(|it| it.split_by_start(&starts)).collect();
         }
         let (heavy, light): (Vec<_>, Vec<_>) =
-            deliveries.into_iter().partition(|delivery| self.is_heavy(delivery));
+            deliveries.into_iter().partition(|delivery| self.has_too_many_previous_bytes(delivery));
         for Delivery { watchers, events, .. } in heavy {
             let next = events.first().map_or(batch.revision, |event| event.at.main);
             for id in watchers {
@@ -336,8 +351,9 @@ impl WatchHub {
         light
     }
 
-    /// Whether the watchers lag instead, because one revision has too many previous values.
-    fn is_heavy(&self, delivery: &Delivery<'_>) -> bool {
+    /// Whether the previous values of one revision are too large to deliver from memory. The
+    /// watchers of the delivery are then made to lag instead.
+    fn has_too_many_previous_bytes(&self, delivery: &Delivery<'_>) -> bool {
         delivery.previous_len() > self.pass.bytes_max
     }
 
@@ -367,19 +383,19 @@ impl WatchHub {
     fn hold(&mut self, id: WatcherId, hold: &Hold, from: i64) {
         if let Some(watcher) = self.watchers.get(&id) {
             self.holds.begin(watcher.stream, hold, from);
-            // Only a pass ends the hold.
+            // Requests a pass even if no watcher lags, because passes are what release holds.
             self.has_fallen_behind = true;
         }
     }
 
-    /// One pass for the lagging watchers whose streams are `ready` to take events.
+    /// Runs one pass for the lagging watchers whose streams are `ready` to take events.
     pub fn catch_up(
         &mut self,
         reader: &Reader,
         ready: &dyn Fn(StreamId) -> bool,
     ) -> Result<CaughtUp, Fault> {
-        self.follow_rights();
-        self.holds.release(ready);
+        self.cancel_unauthorized();
+        self.holds.release_finished(ready);
         let streams: Vec<_> = self.backlog.streams().filter(|stream| ready(*stream)).collect();
         if let Some(caught) = self.drop_compacted(&streams) {
             return Ok(caught);
@@ -401,7 +417,8 @@ impl WatchHub {
         let mut caught = match read {
             Ok(caught) => caught,
             Err(Unreadable::Rejected(Rejection::Compacted { .. })) => {
-                // The next pass removes the watchers that are left without their events.
+                // The events are gone, even if a hold covered them. The next pass removes the
+                // watchers that needed them.
                 if let Some(stream) = holder {
                     self.holds.end(stream);
                 }
@@ -460,7 +477,8 @@ impl WatchHub {
         PassPlan { streams, from, until: self.revision, pass, hold }
     }
 
-    /// What the watchers of the pass need of these events. The others are left out.
+    /// Determines what the watchers of the pass need from each event. Events that no watcher needs
+    /// are omitted.
     pub fn wanted(&self, plan: &PassPlan, events: &[EventKey]) -> BTreeMap<Revision, Wanted> {
         let next_of = |id| self.next_in(plan, id);
         let mut sharing = Sharing::new(&self.behind, &next_of);
@@ -501,7 +519,7 @@ impl WatchHub {
         let compacted = self.status.compacted();
         let mut ended = Vec::from_iter(std::mem::take(&mut self.too_old));
         for stream in streams {
-            let oldest = self.holds.oldest(*stream, compacted);
+            let oldest = self.holds.oldest_readable(*stream, compacted);
             ended.extend(self.backlog.watchers(&[*stream], i64::MIN..=oldest - 1));
         }
         if ended.is_empty() {
@@ -512,8 +530,8 @@ impl WatchHub {
         Some(CaughtUp { compacted, again: true, ..CaughtUp::default() })
     }
 
-    /// Makes the watchers live that start within the newest batch, and returns their starts. They
-    /// are up to date, so they must not lag.
+    /// Makes each watcher live whose start revision lies within the newest batch, and returns these
+    /// start revisions. Such a watcher has missed nothing, so it must not be treated as lagging.
     fn start_early_within_batch(&mut self) -> HashMap<WatcherId, i64> {
         let mut starts = HashMap::new();
         while let Some(&(start, id)) = self.early.first()
@@ -534,7 +552,8 @@ impl WatchHub {
         }
     }
 
-    /// Gives a watcher the state that follows from the revision that it needs next.
+    /// Makes a watcher lagging, live or early, depending on whether `next`, the revision that it
+    /// needs next, is before, at or after the hub's next revision.
     fn place(&mut self, id: WatcherId, next: i64) {
         let Some(watcher) = self.watchers.get(&id) else { return };
         if matches!(watcher.state, State::Behind(_)) && next <= self.revision {
@@ -547,13 +566,13 @@ impl WatchHub {
         if next <= self.revision {
             *state = State::Behind(self.behind.add(spec, id));
             self.backlog.add(id, *stream, next);
-            self.holds.fell_behind(*stream, id);
+            self.holds.record_lagging(*stream, id);
             self.has_fallen_behind = true;
         } else if next == self.revision + 1 {
             *state = State::Live(self.live.add(spec, id));
             *self.live_counts.entry(*stream).or_default() += 1;
             self.live_total += 1;
-            self.holds.caught_up(*stream, id);
+            self.holds.record_caught_up(*stream, id);
             self.status.lagging_watchers.fetch_sub(1, Ordering::Relaxed);
         } else {
             *state = State::Early(next);
@@ -568,6 +587,7 @@ impl WatchHub {
             State::Live(group) => {
                 self.live.remove(group, id);
                 self.live_total -= 1;
+                // Decrements the stream's count. A count that reaches 0 stays removed.
                 if let Some(count @ 2..) = self.live_counts.remove(stream) {
                     self.live_counts.insert(*stream, count - 1);
                 }

@@ -1,4 +1,5 @@
-//! Decides when the disk needs an alarm, and logs each alarm that is raised or cleared.
+//! Decides when to raise or clear the alarm NOSPACE for a member's disk, and logs every alarm that
+//! is raised or cleared.
 
 use metastore_domain::Command;
 use metastore_domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
@@ -6,20 +7,24 @@ use metastore_domain::cluster::membership::Membership;
 
 use crate::replica::status::reservations::Level;
 
-/// The command that raises or clears this member's alarm of the disk; `None` if nothing has to
-/// change.
-pub(crate) fn due_for_disk(member: u64, level: Level, alarms: &Alarms) -> Option<Command> {
+/// Returns the command that raises the member's disk alarm at a low level, or clears it at an ample
+/// level. Returns `None` if nothing has to change.
+pub(crate) fn command_for_disk_level(
+    member: u64,
+    level: Level,
+    alarms: &Alarms,
+) -> Option<Command> {
     let kind = AlarmKind::NoSpace;
     let cause = AlarmCause::Disk;
-    match (level, end_for_disk(member, alarms)) {
+    match (level, clear_command_for_disk(member, alarms)) {
         (Level::Low, None) => Some(Command::RaiseAlarm { member, kind, cause }),
-        (Level::Ample, end) => end,
+        (Level::Ample, clear_if_raised) => clear_if_raised,
         (Level::Low, Some(_)) | (Level::Between, _) => None,
     }
 }
 
 /// The command that clears the alarm of a member's disk; `None` if it is not raised.
-pub(crate) fn end_for_disk(member: u64, alarms: &Alarms) -> Option<Command> {
+pub(crate) fn clear_command_for_disk(member: u64, alarms: &Alarms) -> Option<Command> {
     let kind = AlarmKind::NoSpace;
     let cause = AlarmCause::Disk;
     let is_raised = alarms.all().contains(&Alarm { member, kind, cause });
@@ -33,9 +38,10 @@ pub(crate) struct AlarmLog {
 }
 
 impl AlarmLog {
-    /// To be called when the log is replayed, and after each change: a restart logs only the alarms
-    /// that are still raised.
-    pub(crate) fn follow(&mut self, alarms: &Alarms, membership: &Membership) {
+    /// Logs the alarms that were raised or cleared since the last call. The first call must come
+    /// after the replay of the raft log, so that a restart logs only the alarms that are still
+    /// raised.
+    pub(crate) fn log_changes(&mut self, alarms: &Alarms, membership: &Membership) {
         let raised = alarms.all();
         if self.logged == raised {
             return;
@@ -127,7 +133,7 @@ mod tests {
             (Level::Ample, &raised, clear),
             (Level::Ample, &other, None),
         ] {
-            assert_eq!(due_for_disk(member, level, alarms), due, "{level:?}");
+            assert_eq!(command_for_disk_level(member, level, alarms), due, "{level:?}");
         }
     }
 }

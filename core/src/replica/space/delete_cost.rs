@@ -1,4 +1,5 @@
-//! How much of the disk a command needs for the keys that it deletes. That is counted before it is
+//! Computes the disk space that a command needs to delete keys. A delete needs space because it
+//! copies each deleted version to the history. The space is computed before the command is
 //! proposed.
 
 use std::ops::ControlFlow;
@@ -14,21 +15,21 @@ use crate::store::Store;
 /// Keys of a lease that are read at once.
 const KEYS_AT_ONCE: usize = 1000;
 
-/// Bytes for all keys that a command deletes; of a transaction, for the branch that needs more.
-/// `None` if they are more than `most`: counting stops there.
+/// The bytes that a command needs for its deletes. For a transaction, the branch that needs more
+/// counts. Stops counting and returns `None` as soon as the bytes exceed `bytes_max`.
 pub(super) fn of_command(
     store: &Store,
     command: &Command,
-    most: u64,
+    bytes_max: u64,
 ) -> Result<Option<u64>, Fault> {
     match command {
-        Command::DeleteRange(delete) => of_range(store, &delete.range, most),
-        Command::Txn(txn) => of_txn(store, txn, most),
+        Command::DeleteRange(delete) => of_range(store, &delete.range, bytes_max),
+        Command::Txn(txn) => of_txn(store, txn, bytes_max),
         Command::LeaseRevoke { id, .. } => {
-            let fitting = of_lease(store, *id, most, &|| {})?;
+            let fitting = of_lease(store, *id, bytes_max, &|| {})?;
             Ok(fitting.is_all.then_some(fitting.bytes))
         }
-        Command::Follow(follow) => of_changes(store, follow.changes(), most),
+        Command::Follow(follow) => of_changes(store, follow.changes(), bytes_max),
         Command::Put(_)
         | Command::Compact { .. }
         | Command::LeaseGrant { .. }
@@ -42,17 +43,20 @@ pub(super) fn of_command(
     }
 }
 
-fn of_changes(store: &Store, changes: &[KeyChange], most: u64) -> Result<Option<u64>, Fault> {
+/// Like [`of_command`], for the changes that a standby copies from its source.
+fn of_changes(store: &Store, changes: &[KeyChange], bytes_max: u64) -> Result<Option<u64>, Fault> {
     let mut bytes = 0;
     for change in changes {
         let more = match change.clone() {
             KeyChange::Put(_) => Some(0),
-            KeyChange::Delete { key } => of_range(store, &KeyRange::single(key), most - bytes)?,
+            KeyChange::Delete { key } => {
+                of_range(store, &KeyRange::single(key), bytes_max - bytes)?
+            }
             KeyChange::DeleteRange { first, last } => {
-                of_range(store, &KeyRange::spanning(first, &last), most - bytes)?
+                of_range(store, &KeyRange::spanning(first, &last), bytes_max - bytes)?
             }
             KeyChange::DeleteLeased { lease, count } => {
-                let fitting = of_lease(store, lease, most - bytes, &|| {})?;
+                let fitting = of_lease(store, lease, bytes_max - bytes, &|| {})?;
                 (fitting.is_all || fitting.keys >= count).then_some(fitting.bytes)
             }
         };
@@ -62,14 +66,16 @@ fn of_changes(store: &Store, changes: &[KeyChange], most: u64) -> Result<Option<
     Ok(Some(bytes))
 }
 
-fn of_txn(store: &Store, txn: &Txn, most: u64) -> Result<Option<u64>, Fault> {
+fn of_txn(store: &Store, txn: &Txn, bytes_max: u64) -> Result<Option<u64>, Fault> {
     let mut larger = 0;
     for branch in [&txn.success, &txn.failure] {
         let mut bytes = 0;
         for operation in branch {
             let more = match operation {
-                Operation::DeleteRange(delete) => of_range(store, &delete.range, most - bytes)?,
-                Operation::Txn(txn) => of_txn(store, txn, most - bytes)?,
+                Operation::DeleteRange(delete) => {
+                    of_range(store, &delete.range, bytes_max - bytes)?
+                }
+                Operation::Txn(txn) => of_txn(store, txn, bytes_max - bytes)?,
                 Operation::Range(_) | Operation::Put(_) => Some(0),
             };
             let Some(more) = more else { return Ok(None) };
@@ -80,13 +86,13 @@ fn of_txn(store: &Store, txn: &Txn, most: u64) -> Result<Option<u64>, Fault> {
     Ok(Some(larger))
 }
 
-fn of_range(store: &Store, range: &KeyRange, most: u64) -> Result<Option<u64>, Fault> {
+fn of_range(store: &Store, range: &KeyRange, bytes_max: u64) -> Result<Option<u64>, Fault> {
     let mut bytes = 0;
     store.newest().scan(range, Detail::Heads, &mut |row| {
         bytes += end_bytes(row.key, row.fields);
-        if bytes > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if bytes > bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    Ok((bytes <= most).then_some(bytes))
+    Ok((bytes <= bytes_max).then_some(bytes))
 }
 
 /// How many keys of a lease the disk has space to delete, and the bytes that deleting them takes.
@@ -94,15 +100,16 @@ fn of_range(store: &Store, range: &KeyRange, most: u64) -> Result<Option<u64>, F
 pub(crate) struct Fitting {
     pub keys: i64,
     pub bytes: u64,
-    /// The lease has no other keys.
+    /// Whether these are all keys of the lease.
     pub is_all: bool,
 }
 
-/// Calls `before_read` before each read of some keys.
+/// Counts the keys of a lease, in order, whose deletion fits into `bytes_max`. The keys are read in
+/// batches, and `before_read` is called before each batch.
 pub(crate) fn of_lease(
     store: &Store,
     id: i64,
-    most: u64,
+    bytes_max: u64,
     before_read: &dyn Fn(),
 ) -> Result<Fitting, Fault> {
     before_read();
@@ -115,7 +122,7 @@ pub(crate) fn of_lease(
         let rows = store.newest().with_prefetched(&fetched);
         for key in keys {
             let bytes = rows.live(&key)?.map_or(0, |version| end_bytes(&key, &version.fields));
-            if fitting.bytes + bytes > most {
+            if fitting.bytes + bytes > bytes_max {
                 return Ok(fitting);
             }
             fitting.keys += 1;
@@ -191,7 +198,7 @@ mod tests {
             (Command::LeaseRevoke { id: 8, limit: 0 }, 0),
             (Command::Compact { revision: 1 }, 0),
         ] {
-            let counted = |most| of_command(&store, &command, most).unwrap();
+            let counted = |bytes_max| of_command(&store, &command, bytes_max).unwrap();
             assert_eq!(counted(keys * EACH), Some(keys * EACH));
             if keys > 0 {
                 assert_eq!(counted(keys * EACH - 1), None, "{command:?}");
@@ -202,8 +209,8 @@ mod tests {
     #[test]
     fn of_a_lease_the_first_keys_fit() {
         let store = store();
-        let most = 3 * EACH + 1;
+        let bytes_max = 3 * EACH + 1;
         let fitting = Fitting { keys: 3, bytes: 3 * EACH, is_all: false };
-        assert_eq!(of_lease(&store, 7, most, &|| {}).unwrap(), fitting);
+        assert_eq!(of_lease(&store, 7, bytes_max, &|| {}).unwrap(), fitting);
     }
 }

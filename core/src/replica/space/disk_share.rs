@@ -1,4 +1,5 @@
-//! How much of the volume this member may use, and how much of that stays free.
+//! Computes how much of the volume this member may use (its *share*), and how much of the share
+//! must stay free.
 
 use std::path::PathBuf;
 
@@ -12,7 +13,7 @@ use crate::disk::volume::{inodes, volume_bytes};
 const INODES_MIN: u64 = 256;
 const INODES_MIN_PERCENT: u64 = 10;
 
-/// What is configured of the disk.
+/// The settings that limit this member's use of the disk.
 #[derive(Debug, Clone)]
 pub struct DiskShare {
     pub directory: PathBuf,
@@ -24,8 +25,8 @@ pub struct DiskShare {
 }
 
 impl DiskShare {
-    /// The effective quota. What other programs have on the volume does not make it smaller: they
-    /// may give the space back.
+    /// The effective quota. The default depends on the size of the share, not on the free space,
+    /// because other programs that use the volume may give their space back.
     pub(crate) fn quota(&self) -> i64 {
         if self.quota_backend_bytes != 0 {
             return self.quota_backend_bytes;
@@ -34,7 +35,8 @@ impl DiskShare {
         i64::try_from(DEFAULT_QUOTA.bytes_of(share)).unwrap_or(i64::MAX)
     }
 
-    /// The bytes of `free` that this member may still take, when it takes `used` bytes.
+    /// How many of the volume's `free` bytes this member may still use, given that it already uses
+    /// `used` bytes.
     pub fn left(&self, free: u64, used: u64) -> u64 {
         if self.capacity_bytes == 0 {
             return free;
@@ -63,12 +65,13 @@ pub(super) enum Inodes {
     Enough,
     /// Enough for deletes, and for files that the store rewrites.
     Few,
-    /// Fewer than the ballast has.
+    /// Fewer than the number of ballast files, which reserve inodes for an emergency.
     Gone,
 }
 
 impl Inodes {
-    /// `counted`: all inodes of the volume, and the free ones.
+    /// `counted` contains the total and the free number of inodes, or is `None` if the file system
+    /// does not count them.
     fn of(counted: Option<(u64, u64)>) -> Self {
         match counted {
             Some((_, free)) if free < ballast::FILES => Self::Gone,

@@ -1,4 +1,5 @@
-//! Whether the disk and the quota have space for a command, and the alarm if they have not.
+//! Checks whether the disk and the quotas have space for a command, and decides on the alarm
+//! NOSPACE.
 
 pub(super) mod alarms;
 pub(super) mod delete_cost;

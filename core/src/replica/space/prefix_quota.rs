@@ -1,5 +1,7 @@
-//! Whether the quotas by prefix have space for a command. As for the disk, the check runs before
-//! the command is proposed. A refusal raises no alarm.
+//! Checks a command against the quotas of key prefixes. Like the check of disk space, this runs
+//! before the command is proposed. A refusal raises no alarm.
+//!
+//! An *enforced* quota refuses writes. A *trial* quota only counts the writes that it would refuse.
 
 use std::sync::Arc;
 
@@ -10,27 +12,31 @@ use crate::clock;
 use crate::replica::read::Reader;
 use crate::replica::status::quotas::{Lists, Sum};
 
-/// Space for a proposal in each of its prefixes. Drop it after the outcome.
+/// The space that a proposal has reserved in each prefix that it writes to. Dropping the value
+/// releases the space, so keep it until the proposal has an outcome.
 #[derive(Debug, Default)]
 pub struct Reservation(Vec<(Arc<Sum>, Amount)>);
 
 /// A quota that has no space for a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Refusal {
-    /// Whether stored keys use the space. If not, proposals in flight have only reserved it.
+    /// Whether stored keys fill the quota. If not, proposals in flight have reserved the remaining
+    /// space, and the command may fit later.
     pub is_full: bool,
+    /// The position of the quota in the list of enforced quotas.
     position: usize,
 }
 
 impl Reservation {
-    /// Reserves an upper bound, and reads nothing. `None` if a prefix is near its limit.
+    /// The fast path: reserves an upper bound of the command's growth without reading the store.
+    /// Returns `None` if a prefix is near its limit, and the caller must then use [`Self::exact`].
     pub fn if_ample(lists: &Lists, command: &Command) -> Option<Self> {
         let mut reservation = Self::default();
         let mut is_ample = true;
         quota::growth_at_most(command, &lists.enforced, &mut |position, at_most| {
             if is_ample && let Some(quota) = lists.enforced.get(position) {
-                is_ample =
-                    reservation.add(&quota.sum, at_most, |it| it.is_ample(quota.limit, at_most));
+                is_ample = reservation
+                    .try_reserve(&quota.sum, at_most, |it| it.is_ample(quota.limit, at_most));
             }
         });
         is_ample.then_some(reservation)
@@ -43,28 +49,34 @@ impl Reservation {
         command: &Command,
     ) -> Result<Result<Self, Refusal>, Fault> {
         let mut reservation = Self::default();
-        let mut waits = None;
+        let mut temporary_refusal = None;
         for (position, growth) in reader.growth(command, &lists.enforced)? {
             let Some(quota) = lists.enforced.get(position) else { continue };
             let mut verdict = Verdict::Fits;
-            reservation.add(&quota.sum, growth.added, |balance| {
+            reservation.try_reserve(&quota.sum, growth.added, |balance| {
                 verdict = balance.verdict(quota.limit, quota.observe(balance.used), growth);
                 verdict == Verdict::Fits
             });
             match verdict {
                 Verdict::Fits => {}
-                Verdict::Wait => waits = Some(Refusal { is_full: false, position }),
+                Verdict::Wait => temporary_refusal = Some(Refusal { is_full: false, position }),
                 Verdict::Full => return Ok(Err(Refusal { is_full: true, position })),
             }
         }
-        match waits {
+        match temporary_refusal {
             Some(refusal) => Ok(Err(refusal)),
             None => Ok(Ok(reservation)),
         }
     }
 
-    /// Returns `false` if `fits` does. A prefix that is not measured yet has space for everything.
-    fn add(&mut self, sum: &Arc<Sum>, amount: Amount, fits: impl FnOnce(&Balance) -> bool) -> bool {
+    /// Reserves `amount` in `sum` if `fits` accepts the current balance, and returns whether it
+    /// did. If the prefix is not measured yet, reserves nothing and returns `true`.
+    fn try_reserve(
+        &mut self,
+        sum: &Arc<Sum>,
+        amount: Amount,
+        fits: impl FnOnce(&Balance) -> bool,
+    ) -> bool {
         let reserve = |balance: &mut Balance| {
             let fits = fits(balance);
             if fits {
@@ -113,7 +125,7 @@ pub fn is_near_trial(lists: &Lists, command: &Command) -> bool {
     is_near
 }
 
-/// Counts the command at each trial quota that would refuse it.
+/// Records a refusal for each trial quota that would refuse the command.
 pub fn count_for_trial(reader: &Reader, lists: &Lists, command: &Command) -> Result<(), Fault> {
     for (position, growth) in reader.growth(command, &lists.trial)? {
         let Some(quota) = lists.trial.get(position) else { continue };

@@ -6,8 +6,8 @@
 //!
 //! * The data has reached the quota (`Quota`). The alarm stays until it is disarmed, as in etcd, or
 //!   until a new quota has space for the data.
-//! * Little is free on the volume (`Disk`). Core clears this alarm when there is space again
-//!   (`alarms.rs`). A member that the cluster can do without steps aside instead
+//! * The volume has little free space (`Disk`). Core clears this alarm when there is space again
+//!   (`alarms.rs`). A member that the cluster can do without refuses clients and raises no alarm
 //!   (`replica/cluster/spares.rs`).
 //!
 //! # What happens while a volume fills, in this order
@@ -15,12 +15,13 @@
 //! 1. Too little is free for growth: NOSPACE is raised. Writes that make the store grow are
 //!    refused. Reads and deletes go on, and the space that is left is for deletes
 //!    (`replica/status/reservations.rs`).
-//! 2. A delete writes history, so it needs space, too. Once not all keys could be deleted, the
+//! 2. A delete writes history, so it needs space. Once there is no space to delete all keys, the
 //!    bytes of each delete are counted and reserved (`delete_cost.rs`), and a delete without space
 //!    is refused. A lease that has expired waits, or ends in parts (`replica/lease/expiry.rs`).
 //! 3. Core tells the sidecar that a delete found no space. The sidecar compacts at once, and
 //!    `server/maintenance/reclaim.rs` gives the space back.
-//! 4. The volume is nearly full: the next write or flush deletes the ballast (`disk/ballast.rs`).
+//! 4. The volume is nearly full: the next write or flush deletes the *ballast*, which consists of
+//!    files that only reserve space (`disk/ballast.rs`).
 //! 5. A flush fails, and a write waits for it: the member exits (`server/maintenance/stall.rs`). It
 //!    starts again with the space of the ballast.
 
@@ -48,6 +49,7 @@ pub struct Quota {
     ballast: Arc<Ballast>,
     store: Store,
     share: ArcSwap<Share>,
+    /// Bytes of the store's files at the last measurement.
     physical: AtomicI64,
     /// Bytes of scratch files. They count against this member's share of the volume.
     scratch: AtomicU64,
@@ -55,7 +57,7 @@ pub struct Quota {
     lacks_inodes: AtomicBool,
 }
 
-/// What follows from the settings. They may change while core runs.
+/// The limits that are derived from the settings, which may change while core runs.
 #[derive(Debug)]
 struct Share {
     disk: DiskShare,
@@ -71,7 +73,7 @@ impl From<DiskShare> for Share {
     }
 }
 
-/// While this lives, no other request proposes the alarm.
+/// A guard that keeps other requests from proposing the alarm until it is dropped.
 #[derive(Debug)]
 pub struct Proposing<'q>(&'q AtomicBool);
 
@@ -112,13 +114,13 @@ impl Quota {
         self.share.store(Arc::new(share));
     }
 
-    /// Raises the default quota if the volume has grown. A smaller size is ignored: some file
-    /// systems report one when their pool fills.
+    /// Raises the default quota if the volume has grown. A smaller volume size is ignored, because
+    /// some file systems report a smaller size when their storage pool fills.
     pub fn follow_volume(&self) {
         let old = self.share.load_full();
         let new = Share::from(old.disk.clone());
         if new.quota > old.quota {
-            // New settings may have come meanwhile, and win.
+            // If the settings have changed meanwhile, the swap fails and the new settings stay.
             self.share.compare_and_swap(&old, Arc::new(new));
             self.status.set_quota(self.share.load().quota);
         }
@@ -172,7 +174,7 @@ impl Quota {
         Ok(())
     }
 
-    /// A scratch file with these reserved bytes is removed.
+    /// Releases the bytes of a scratch file that was removed.
     pub(super) fn release_scratch(&self, bytes: u64) {
         self.scratch.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -191,8 +193,9 @@ impl Quota {
         count()
     }
 
-    /// Reserves space for a proposal with deletes. Returns whether there was enough. The ballast
-    /// counts as space, so the next write deletes it if little else is left.
+    /// Reserves space for the deletes of a proposal, and returns whether there was enough. The
+    /// ballast counts as available space. If little else is free, it is marked for deletion before
+    /// the next write.
     pub fn reserve_deletes(&self, proposal: u64, bytes: u64) -> bool {
         let space = &self.status.space;
         if !space.reserve_deletes(proposal, bytes) {
@@ -250,8 +253,8 @@ impl Quota {
         });
     }
 
-    /// Frees the ballast if little is free. To be called before a flush or a compaction: they need
-    /// space, and give back more.
+    /// Deletes the ballast if little space is free. Call this before a flush or a compaction, which
+    /// needs space at first and frees more in the end.
     pub fn make_space(&self) {
         // Measure first: the volume may have filled a moment ago. After the ballast is freed, a
         // measurement would find enough space, and the alarm would not be raised.
@@ -280,8 +283,9 @@ impl Quota {
         let inodes = share.disk.inodes();
         let mut free = 0;
         self.status.space.measure(|| {
-            // Rows in memory will need files. In this order, rows that are flushed meanwhile may
-            // count twice, but are never left out.
+            // Rows that are not flushed yet will need disk space. They are counted before the free
+            // space is measured, so a concurrent flush can make them count twice, but never makes
+            // them missing.
             let unflushed = self.store.engine().unflushed_bytes();
             free = free_bytes(&share.disk.directory);
             self.divide(free.saturating_sub(unflushed), inodes)
@@ -314,7 +318,8 @@ impl Quota {
         }
     }
 
-    /// Whether the disk still has much space when the ballast is made.
+    /// Whether ballast is missing, and the disk would still have plenty of space after it is
+    /// written.
     fn has_space_for_ballast(&self, free: u64, physical: u64) -> bool {
         let missing = self.ballast.missing();
         if missing == 0 || self.status.has_alarm(AlarmKind::NoSpace) {

@@ -1,5 +1,6 @@
-//! Disk space for the sort of a snapshot that a client saves. Writes come first: the sort gets only
-//! space that they do not need soon, and ends when they do.
+//! Reserves disk space for the scratch file in which a snapshot is sorted when a client saves one.
+//! Writes have priority: the file gets only space that writes will not need soon, and the snapshot
+//! is aborted when they do need it.
 
 use std::sync::Arc;
 
@@ -8,12 +9,13 @@ use super::transfer_cost::TransferCost;
 use crate::clock;
 use crate::replica::status::MemberStatus;
 
-/// The space of one scratch file. Drop it after the file.
+/// The space that is reserved for one scratch file. Drop this value after the file is removed.
 #[derive(Debug)]
 pub struct Scratch {
     quota: Arc<Quota>,
     status: Arc<MemberStatus>,
-    /// The checkpoint that is read costs as much as one for another member.
+    /// The snapshot is read from a RocksDB checkpoint, which keeps old files on the disk. So the
+    /// limits for a transfer to another member apply here, too.
     cost: TransferCost,
     bytes: u64,
 }
@@ -31,19 +33,20 @@ impl Scratch {
         Ok(())
     }
 
-    /// The client has taken this number of bytes.
-    pub fn took(&mut self, bytes: usize) {
-        self.cost.took(bytes);
+    /// Records that the client has received `bytes` more.
+    pub fn record_received(&mut self, bytes: usize) {
+        self.cost.record_received(bytes);
     }
 
-    /// Why the snapshot has to end; `None`: it may go on.
-    pub fn excess(&self) -> Option<&'static str> {
-        // Half of what `Quota::reserve_scratch` leaves: it ends before a write is refused.
+    /// Returns why the snapshot must be aborted, or `None` if it may continue.
+    pub fn abort_reason(&self) -> Option<&'static str> {
+        // This is half of the margin that `Quota::reserve_scratch` leaves for writes, so the
+        // snapshot is aborted before any write is refused.
         let least = self.status.state().keep_free_bytes / 4;
         if self.bytes > 0 && self.status.space.left_for_growth() < least {
             return Some("the disk of this member fills, and writes need the snapshot's space");
         }
-        self.cost.excess(clock::monotonic_ms())
+        self.cost.abort_reason(clock::monotonic_ms())
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use crate::replica::status::MemberStatus;
 use crate::replica::status::reservations::Level;
 
-/// A receiver may be slow for a moment, so its speed counts only after this time.
+/// The receiver's speed is judged only after this time, so that a slow moment does not end the
+/// transfer.
 const TIMEOUT_MS: i64 = 300_000;
 /// A receiver that takes this many bytes a second is never too slow.
 const SPEED_ENOUGH: u64 = 1 << 20;
@@ -22,36 +23,36 @@ pub struct TransferCost {
     /// Bytes that the receiver has taken.
     taken: u64,
     /// Bytes of log entries that this member had applied when the transfer began.
-    written: u64,
+    applied_bytes_at_start: u64,
 }
 
 impl TransferCost {
-    /// A transfer begins.
+    /// Starts to track a transfer that begins at `now_ms`.
     pub fn new(status: Arc<MemberStatus>, now_ms: i64) -> Self {
         let was_low = status.space.level() == Level::Low;
-        let written = status.applied_bytes();
-        Self { status, was_low, since_ms: now_ms, taken: 0, written }
+        let applied_bytes_at_start = status.applied_bytes();
+        Self { status, was_low, since_ms: now_ms, taken: 0, applied_bytes_at_start }
     }
 
-    /// The receiver has taken this number of bytes.
-    pub fn took(&mut self, bytes: usize) {
+    /// Records that the receiver has taken `bytes` more.
+    pub fn record_received(&mut self, bytes: usize) {
         self.taken += bytes as u64;
     }
 
-    /// Why the transfer has to end; `None`: it may go on. After the end the receiver requests a
-    /// newer snapshot.
-    pub fn excess(&self, now_ms: i64) -> Option<&'static str> {
+    /// Returns why the transfer must be aborted, or `None` if it may continue. After an abort, the
+    /// receiver requests a newer snapshot.
+    pub fn abort_reason(&self, now_ms: i64) -> Option<&'static str> {
         let space = &self.status.space;
-        let is_enough = space.left_for_deletes().is_enough;
+        let has_space_for_deletes = space.left_for_deletes().is_enough;
         let has_become_low = space.level() == Level::Low && !self.was_low;
-        if has_become_low || !is_enough {
+        if has_become_low || !has_space_for_deletes {
             return Some("the disk of this member fills, and the transfer keeps old files on it");
         }
         let age_ms = now_ms - self.since_ms;
-        let enough = age_ms.unsigned_abs() / 1000 * SPEED_ENOUGH;
+        let bytes_at_enough_speed = age_ms.unsigned_abs() / 1000 * SPEED_ENOUGH;
         // A receiver that is slower than the new writes would never catch up.
-        let written = self.status.applied_bytes() - self.written;
-        if age_ms >= TIMEOUT_MS && self.taken < enough.min(written) {
+        let written = self.status.applied_bytes() - self.applied_bytes_at_start;
+        if age_ms >= TIMEOUT_MS && self.taken < bytes_at_enough_speed.min(written) {
             return Some(
                 "the receiver reads less than 1 MiB a second, and less than clients write",
             );
@@ -86,20 +87,20 @@ mod tests {
     fn a_transfer_ends_when_the_disk_fills() {
         let status = status(Level::Ample);
         let cost = TransferCost::new(Arc::clone(&status), 0);
-        assert_eq!(cost.excess(0), None);
+        assert_eq!(cost.abort_reason(0), None);
         set_space(&status, Level::Between, 100 << 20);
-        assert_eq!(cost.excess(0), None, "no alarm is due");
+        assert_eq!(cost.abort_reason(0), None, "no alarm is due");
         set_space(&status, Level::Low, 100 << 20);
-        assert!(cost.excess(0).is_some());
+        assert!(cost.abort_reason(0).is_some());
     }
 
     #[test]
     fn a_member_can_join_while_the_disk_is_low_but_not_full() {
         let status = status(Level::Low);
         let cost = TransferCost::new(Arc::clone(&status), 0);
-        assert_eq!(cost.excess(0), None);
+        assert_eq!(cost.abort_reason(0), None);
         set_space(&status, Level::Low, 1 << 20);
-        assert!(cost.excess(0).is_some());
+        assert!(cost.abort_reason(0).is_some());
     }
 
     #[test]
@@ -107,10 +108,10 @@ mod tests {
         let status = status(Level::Ample);
         let after_period = |taken: usize, written: usize| {
             let mut cost = TransferCost::new(Arc::clone(&status), 0);
-            cost.took(taken);
+            cost.record_received(taken);
             status.add_applied_bytes(written);
-            assert_eq!(cost.excess(TIMEOUT_MS - 1), None);
-            cost.excess(TIMEOUT_MS).is_some()
+            assert_eq!(cost.abort_reason(TIMEOUT_MS - 1), None);
+            cost.abort_reason(TIMEOUT_MS).is_some()
         };
         assert!(after_period(5 << 20, 6 << 20));
         assert!(!after_period(5 << 20, 5 << 20), "it is as fast as the writes");
@@ -121,8 +122,8 @@ mod tests {
     fn a_burst_of_writes_does_not_end_a_long_transfer() {
         let status = status(Level::Ample);
         let mut cost = TransferCost::new(Arc::clone(&status), 0);
-        cost.took(2 << 30);
+        cost.record_received(2 << 30);
         status.add_applied_bytes(1 << 30);
-        assert_eq!(cost.excess(12 * TIMEOUT_MS), None);
+        assert_eq!(cost.abort_reason(12 * TIMEOUT_MS), None);
     }
 }

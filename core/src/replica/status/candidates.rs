@@ -1,12 +1,14 @@
-//! The inputs of the ranking of voters. The consensus thread adds what it knows as the leader, and
-//! the links add what the other members report. Any thread can then choose a successor.
+//! Collects the facts by which a leader ranks the other voters as its successors. The consensus
+//! thread adds their replication progress, and the peer connections add what each member reports
+//! about itself. Any thread can then choose a successor.
 
 use std::collections::BTreeMap;
 
 use metastore_domain::cluster::leadership::{self, Candidate, Replication, Report, Speed, Voter};
 use parking_lot::Mutex;
 
-/// A member reports every 2 s, and a starved leader misses some of the reports.
+/// A report is dropped after this time. Members report every 2 s, but a leader that is short of CPU
+/// time misses some of the reports.
 const REPORT_AGE_MAX_MS: i64 = 10_000;
 
 #[derive(Debug, Default)]
@@ -15,9 +17,10 @@ pub struct Candidates(Mutex<Inputs>);
 #[derive(Debug, Default)]
 struct Inputs {
     own_speed: Speed,
-    /// It is not cleared when this member loses the leadership.
+    /// The replication progress of the other voters. It is not cleared when this member loses the
+    /// leadership.
     voters: Vec<Replication>,
-    /// Each with the time of its arrival.
+    /// The newest report of each member, with the time of its arrival.
     reports: BTreeMap<u64, (Report, i64)>,
 }
 
@@ -41,7 +44,8 @@ impl Candidates {
         self.0.lock().own_speed
     }
 
-    /// To be called each second. It also drops the reports that are too old.
+    /// Records this member's own speed, and drops the reports that are too old. Call this once a
+    /// second.
     pub fn sample(&self, own_speed: Speed, now_ms: i64) {
         let mut inputs = self.0.lock();
         inputs.own_speed = own_speed;
@@ -52,7 +56,7 @@ impl Candidates {
         self.0.lock().reports.insert(id, (report, now_ms));
     }
 
-    /// The member has not responded in time, so its last report may no longer hold.
+    /// Marks a member as hanging, because it has not responded in time.
     pub fn record_silence(&self, id: u64, now_ms: i64) {
         let mut inputs = self.0.lock();
         let (report, _) = inputs.reports.entry(id).or_insert((Report::default(), now_ms));

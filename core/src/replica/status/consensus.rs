@@ -51,12 +51,13 @@ impl MemberStatus {
         has_reported.then(|| self.leader_commit_index())
     }
 
-    /// What is read after this, such as the list of members, is at least as new.
+    /// The index of the last applied entry. State that is read after this call, such as the member
+    /// list, is at least as new as that entry.
     pub fn applied_index(&self) -> u64 {
         self.consensus.applied_index.load(Ordering::Acquire)
     }
 
-    /// The term of the last applied entry. What is read after this has all writes of earlier terms.
+    /// The term of the last applied entry. A read after this call sees all writes of earlier terms.
     pub fn applied_term(&self) -> u64 {
         self.consensus.applied_term.load(Ordering::Acquire)
     }
@@ -80,7 +81,8 @@ impl MemberStatus {
         *self.consensus.log_end.lock()
     }
 
-    /// This must be called before that entry is acknowledged.
+    /// Publishes the newest entry of the log. This must be called before that entry is
+    /// acknowledged.
     pub(in crate::replica) fn set_log_end(&self, term: u64, index: u64) {
         *self.consensus.log_end.lock() = (term, index);
     }
@@ -95,8 +97,9 @@ impl MemberStatus {
         self.contents.lists.lock().followers = followers;
     }
 
-    /// The facts for checking a membership change. `None` unless this member leads, and has applied
-    /// all changes of members that its log has: until then its list may be old. `own` is its id.
+    /// Returns the facts that are needed to check a membership change. `own` is the id of this
+    /// member. Returns `None` unless this member leads and has applied all membership changes in
+    /// its log, because its member list may be outdated until then.
     pub fn roster(&self, own: u64, is_connected: impl Fn(u64) -> bool) -> Option<Roster> {
         let state = self.state();
         if !state.has_current_members {
@@ -112,8 +115,9 @@ impl MemberStatus {
         })
     }
 
-    /// The vacancy of an announced voter whose id this member may assign, if enough voters confirm
-    /// it.
+    /// Returns the *vacancy*, if there is one: a voter that was added to the member list but has
+    /// not started. This member may give that voter's id to a new member without a log entry,
+    /// provided that enough voters confirm the vacancy (`domain/src/vacancy.rs`).
     pub fn vacancy(&self) -> Option<Vacancy> {
         self.contents.lists.lock().vacancy.clone()
     }
@@ -131,18 +135,20 @@ impl MemberStatus {
         self.contents.lists.lock().progress = progress;
     }
 
-    /// The cluster has waited for these members until now.
-    pub(in crate::replica) fn set_late(&self, members: &[Late], now_ms: i64) {
-        let late = &mut self.contents.lists.lock().late;
-        for member in members {
-            let known = late
-                .iter_mut()
-                .find(|(known, until)| known.member == member.member && member.since_ms <= *until);
-            if let Some((_, until)) = known {
+    /// Records that the cluster has been waiting for each of `members` until `now_ms`. If a wait
+    /// overlaps a recorded period of the same member, that period is extended. Otherwise a new
+    /// period is added, and the oldest period is dropped if the list is full.
+    pub(in crate::replica) fn record_late(&self, members: &[Late], now_ms: i64) {
+        let periods = &mut self.contents.lists.lock().late;
+        for late in members {
+            let overlapping = periods.iter_mut().find(|(recorded, until)| {
+                recorded.member == late.member && late.since_ms <= *until
+            });
+            if let Some((_, until)) = overlapping {
                 *until = now_ms;
             } else {
-                late.truncate(LATE_MAX - 1);
-                late.push_front((*member, now_ms));
+                periods.truncate(LATE_MAX - 1);
+                periods.push_front((*late, now_ms));
             }
         }
     }
@@ -151,9 +157,9 @@ impl MemberStatus {
     pub fn late_members(&self, from_ms: i64, to_ms: i64) -> Vec<String> {
         let members = self.members();
         let lists = self.contents.lists.lock();
-        let ids =
+        let overlapping =
             lists.late.iter().filter(|(late, until)| late.since_ms <= to_ms && *until >= from_ms);
-        let ids: BTreeSet<_> = ids.map(|(late, _)| late.member).collect();
+        let ids: BTreeSet<_> = overlapping.map(|(late, _)| late.member).collect();
         let name = |id: &u64| match members.iter().find(|member| member.id == *id) {
             Some(member) if !member.name.is_empty() => member.name.clone(),
             _ => format!("{id:x}"),
@@ -170,8 +176,9 @@ impl MemberStatus {
         self.consensus.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Publishes the indexes. `is_caught_up`: this member has applied all committed entries at
-    /// least once since it became the leader, and no other member can have applied more.
+    /// Publishes the commit index, the applied index, and whether reads are linearizable without a
+    /// ReadIndex request. `is_caught_up` means that this member has applied all committed entries
+    /// at least once since it became the leader, and that no other member can have applied more.
     pub(in crate::replica) fn set_indexes(
         &self,
         raft_status: &RaftStatus,
@@ -181,8 +188,9 @@ impl MemberStatus {
         let consensus = &self.consensus;
         consensus.commit_index.store(raft_status.commit, Ordering::Relaxed);
         consensus.applied_index.store(applied.index, Ordering::Release);
-        // A write is acknowledged after it is applied. So the store of a sole voter has all
-        // acknowledged writes once it has applied those that were acknowledged before its start.
+        // A write is acknowledged only after it is applied. So once a sole voter has applied the
+        // writes that were acknowledged before its start, its store always contains all
+        // acknowledged writes.
         let is_linear = raft_status.is_sole_voter && raft_status.leads_with_commit && is_caught_up;
         self.revisions.reads_are_linear.store(is_linear, Ordering::Release);
     }

@@ -1,4 +1,5 @@
-//! What is stored: numbers of keys and bytes, alarms, members, users and time marks.
+//! The part of `MemberStatus` that describes the contents of the store: the numbers of keys and
+//! bytes, the alarms, the members, the users and the time marks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,8 +31,8 @@ impl MemberStatus {
         self.logical_bytes().max(EMPTY_BYTES)
     }
 
-    /// Whether the disk has space to delete all keys. Then the space that one command needs is not
-    /// counted.
+    /// Whether the disk has space for the history that deleting all keys would write. If so, the
+    /// space that an individual delete needs is not computed.
     pub fn has_space_to_delete_all(&self) -> bool {
         self.space.fits_all(self.contents.end_bytes.load(Ordering::Relaxed))
     }
@@ -77,12 +78,14 @@ impl MemberStatus {
         member.map(|member| member.name.clone()).unwrap_or_default()
     }
 
-    /// Time marks, oldest first: the steady time, and the newest revision then.
+    /// The time marks, oldest first. Each is a pair of a time on the store's own clock (the steady
+    /// time), and the revision that was the newest at that time.
     pub fn marks(&self) -> Arc<Vec<(i64, i64)>> {
         Arc::clone(&self.contents.lists.lock().marks)
     }
 
-    /// Users and roles. They are never older than the keys that can be read.
+    /// The users and roles. They are published before the keys of the same write, so they are never
+    /// older than the keys that can be read.
     pub fn auth(&self) -> Guard<Arc<Tables>> {
         self.contents.auth.load()
     }

@@ -1,8 +1,9 @@
-//! Which members hold up the cluster, so that a slow call can name them.
+//! Finds the members that delay the cluster, so that the report of a slow call can name them.
 //!
-//! On each tick a member determines which members it waits for. The leader waits for the late
-//! voters when the other voters are no majority. It waits for itself when its own disk is slow,
-//! because new proposals wait for its sync. A follower waits for a silent leader, and also gets the
+//! On each tick, a member determines which members it waits for. A voter is *late* if it has been
+//! silent, or has not synced an entry, for too long. The leader waits for late voters only if the
+//! remaining voters are not a majority. It always waits for itself if its own disk is slow, because
+//! new proposals wait for its sync. A follower waits for a silent leader, and also receives the
 //! leader's list of late members.
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ const LATE_TICKS: i64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Late {
     pub member: u64,
-    /// On the monotonic clock of this member.
+    /// When the wait began, on the monotonic clock of this member.
     pub since_ms: i64,
 }
 
@@ -33,6 +34,7 @@ struct Seen {
 #[derive(Debug)]
 pub(crate) struct Delays {
     own: u64,
+    /// A member is late after this time.
     late_ms: i64,
     ticked_at: Option<i64>,
     members: BTreeMap<u64, Seen>,
@@ -46,8 +48,8 @@ impl Delays {
         Self { own, late_ms, ticked_at: None, members: BTreeMap::new(), leader: 0 }
     }
 
-    /// A packet of another member has come.
-    pub(crate) fn heard(&mut self, member: u64, now_ms: i64) {
+    /// Records that a packet from `member` has arrived.
+    pub(crate) fn record_packet(&mut self, member: u64, now_ms: i64) {
         let new = Seen { heard_at: now_ms, awaited_index: 0, awaited_since: now_ms };
         self.members.entry(member).or_insert(new).heard_at = now_ms;
     }
@@ -87,10 +89,10 @@ impl Delays {
             };
         }
 
-        let mut count = 0;
+        let mut voter_count = 0;
         let mut late = Vec::new();
         for (member, durable) in voters {
-            count += 1;
+            voter_count += 1;
             let new = Seen { heard_at: now_ms, awaited_index: last, awaited_since: now_ms };
             let seen = self.members.entry(member).or_insert(new);
             if member == self.own {
@@ -105,7 +107,7 @@ impl Delays {
                 late.push(Late { member, since_ms });
             }
         }
-        let is_majority_on_time = 2 * (count - late.len()) > count;
+        let is_majority_on_time = 2 * (voter_count - late.len()) > voter_count;
         if is_majority_on_time {
             late.retain(|it| it.member == self.own);
         }
@@ -124,7 +126,8 @@ mod tests {
         RaftStatus { role, leader, ..RaftStatus::default() }
     }
 
-    /// Ticks each 100 ms. `each` is what the members of a leader have at each time.
+    /// Ticks every 100 ms, and returns the late members of the last tick. `each` runs before every
+    /// tick, and returns the durable indexes of the three voters.
     fn run(
         delays: &mut Delays,
         leader: u64,
@@ -144,7 +147,10 @@ mod tests {
         let late = |has: fn(i64) -> [u64; 3], silent: &[u64]| {
             run(&mut Delays::new(OWN, 100), OWN, 1000, |delays, now_ms| {
                 let speaks = |member: &u64| now_ms < 500 || !silent.contains(member);
-                [2, 3].iter().filter(|id| speaks(id)).for_each(|id| delays.heard(*id, now_ms));
+                [2, 3]
+                    .iter()
+                    .filter(|id| speaks(id))
+                    .for_each(|id| delays.record_packet(*id, now_ms));
                 has(now_ms)
             })
         };
@@ -170,14 +176,14 @@ mod tests {
         let mut delays = Delays::new(OWN, 100);
         let late = run(&mut delays, 2, 900, |delays, now_ms| {
             if now_ms <= 300 {
-                delays.heard(2, now_ms);
+                delays.record_packet(2, now_ms);
             }
             [0; 3]
         });
         assert_eq!(late, [Late { member: 2, since_ms: 300 }]);
         let unknown = delays.tick(1000, &raft_status(0), [], 9);
         assert_eq!(unknown, late, "no other one leads yet");
-        delays.heard(3, 1100);
+        delays.record_packet(3, 1100);
         assert_eq!(delays.tick(1100, &raft_status(3), [], 9), []);
     }
 
@@ -185,7 +191,7 @@ mod tests {
     fn a_member_that_was_paused_names_itself() {
         let mut delays = Delays::new(OWN, 100);
         run(&mut delays, 2, 500, |delays, now_ms| {
-            delays.heard(2, now_ms);
+            delays.record_packet(2, now_ms);
             [0; 3]
         });
         let own = [Late { member: OWN, since_ms: 500 }];

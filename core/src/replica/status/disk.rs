@@ -1,4 +1,5 @@
-//! What is known of the disk: its speed, its limits, and whether space is being reclaimed.
+//! The part of `MemberStatus` that describes the disk: the quota, the bytes written to the log, and
+//! the duration of the latest sync and write.
 
 use std::sync::atomic::Ordering;
 

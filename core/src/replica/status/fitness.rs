@@ -1,19 +1,22 @@
-//! Whether this member can serve clients although it runs, and if not, why.
+//! Decides whether a running member can serve clients, and if not, why. An *unfit* member sends its
+//! clients to the other members. A member that *withholds* its data refuses to serve that data,
+//! because it may be outdated or incomplete.
 
 use super::{MemberStatus, Operation};
 use crate::clock;
 
 /// A disk call that takes longer counts as hanging. Writes begin to time out soon after.
 const HANGS_MS: i64 = 5000;
-/// A read gets this time in addition. One step may pass millions of deleted rows, at all members at
-/// once.
+/// A store read counts as hanging only after this additional time. A single step of a read may have
+/// to skip millions of deleted rows, and then does so on all members at once.
 const READ_EXTRA_MS: i64 = 25_000;
 
-/// Why a member of a cluster sends its clients to the other members. The texts are in errors and
-/// probes, which report a hung disk also if the member keeps its clients.
+/// Why a member of a cluster sends its clients to the other members. The texts appear in errors and
+/// in health probes. The probes report a hung disk even if the member keeps its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// If it passed for healthy, the next member would be replaced too early.
+    /// A joining member must not appear healthy, or the next member would be replaced before this
+    /// member can vote.
     #[error("this member is joining the cluster, and does not vote yet")]
     Joining,
     #[error("the disk of this member is full")]
@@ -25,16 +28,18 @@ pub enum Unfit {
 /// Why a member serves no data. The texts are in errors and probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
-    /// Clients that read serializably would take its old data for the current state.
+    /// Clients that use serializable reads would mistake the member's old data for the current
+    /// state.
     #[error("this member has just started, and serves no data until it has caught up")]
     CatchingUp,
-    /// It has found no leader since its start, and may have missed the revocation of a right
-    /// (`server/cluster/publishing.rs`).
+    /// The member has found no leader since its start, and may have missed the revocation of a
+    /// right (`server/cluster/publishing.rs`).
     #[error(
         "the cluster has users, so this member serves no data until it has caught up with a leader"
     )]
     OldRights,
-    /// See `server/standby/unwritten.rs`.
+    /// The cluster is configured as a standby, but was first started without that setting, and so
+    /// copies nothing (`server/standby/unwritten.rs`).
     #[error(
         "METASTORE_FOLLOW is set, but this cluster is empty and is not a copy of the source, so it \
          serves no data"
@@ -43,8 +48,8 @@ pub enum Withheld {
 }
 
 impl MemberStatus {
-    /// Returns `None` if this member can serve, or no other one could. Takes no lock, because each
-    /// RPC calls it.
+    /// Returns why this member is unfit, or `None` if it can serve or no other member could serve
+    /// in its place. Takes no lock, because each RPC calls it.
     pub fn unfit(&self) -> Option<Unfit> {
         let state = self.state();
         if !state.has_other_voters {
@@ -76,7 +81,8 @@ impl MemberStatus {
         clock::monotonic_ms() - call.since_us / 1000 > limit_ms
     }
 
-    /// Returns `None` if this member serves data. Takes no lock, because each RPC calls it.
+    /// Returns why this member withholds its data, or `None` if it serves data. Takes no lock,
+    /// because each RPC calls it.
     pub fn withholds_data(&self) -> Option<Withheld> {
         let state = self.state();
         if state.is_never_written {
@@ -88,7 +94,8 @@ impl MemberStatus {
         self.may_have_old_rights().then_some(Withheld::OldRights)
     }
 
-    /// The same for health checks, which report a lost quorum in their own way.
+    /// Like [`Self::withholds_data`], but ignores [`Withheld::OldRights`]. That reason results from
+    /// a missing leader, which the health checks that call this function report in their own way.
     pub fn withholds_data_despite_quorum(&self) -> Option<Withheld> {
         self.withholds_data().filter(|why| *why != Withheld::OldRights)
     }

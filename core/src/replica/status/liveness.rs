@@ -1,5 +1,5 @@
-//! Whether the member's loops make progress. The threads `consensus` and `apply` publish which disk
-//! call they are in, so that a slow disk can be told from a hung loop.
+//! Tracks whether the member's loops make progress. The threads `consensus` and `apply` publish the
+//! disk call that they are executing, so that a slow disk can be distinguished from a hung loop.
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +7,7 @@ use super::MemberStatus;
 use super::numbers::SharedDiskCall;
 use crate::clock;
 
-/// A disk call that a thread is inside of.
+/// The kind of disk call that a thread is executing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Operation {
@@ -32,7 +32,7 @@ impl Operation {
     }
 }
 
-/// The disk call that a thread is inside of, and when it began.
+/// The disk call that a thread is executing, and when it began.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskCall {
     pub operation: Operation,
@@ -41,7 +41,7 @@ pub struct DiskCall {
 }
 
 /// A consensus loop that has not ticked for 5 seconds counts as stalled.
-const STILL_MS: i64 = 5000;
+const STALLED_MS: i64 = 5000;
 
 impl MemberStatus {
     /// When the consensus loop last ticked, on the monotonic clock.
@@ -56,8 +56,10 @@ impl MemberStatus {
 
     /// The oldest disk call that is under way. A sync of the log in the background counts, too.
     pub fn disk_call(&self) -> DiskCall {
-        // A background sync cannot explain a stalled loop, unless that waits for the same log.
-        let is_ticking = clock::monotonic_ms() - self.ticked_at() < STILL_MS;
+        // A background sync is reported only if the consensus loop is ticking, or is appending to
+        // the same log. If the loop is stalled anywhere else, the sync is not the cause, and must
+        // not make the stall look like a slow disk.
+        let is_ticking = clock::monotonic_ms() - self.ticked_at() < STALLED_MS;
         let is_appending = self.liveness.consensus.get().operation == Operation::LogAppend;
         let syncing = match self.syncing_since() {
             Some(since_ms) if is_ticking || is_appending => {
@@ -72,7 +74,7 @@ impl MemberStatus {
         under_way.min_by_key(|call| call.since_us).unwrap_or(consensus)
     }
 
-    /// For how long the job that applies entries has been inside of one disk call.
+    /// How long the apply job has been in its current disk call, or 0 if it is in none.
     pub(in crate::replica) fn apply_call_ms(&self) -> i64 {
         let call = self.liveness.apply.get();
         match call.operation {
@@ -113,22 +115,23 @@ impl MemberStatus {
         Some(self.liveness.syncing_since.load(Ordering::Relaxed)).filter(|since_ms| *since_ms > 0)
     }
 
-    /// The consensus thread begins a disk call.
+    /// Records that the consensus thread begins a disk call.
     pub(in crate::replica) fn enter(&self, operation: Operation) {
         self.liveness.consensus.enter(operation);
     }
 
-    /// The call has returned.
+    /// Records that the disk call of the consensus thread has returned.
     pub(in crate::replica) fn leave(&self) {
         self.liveness.consensus.operation.store(Operation::None as u8, Ordering::Release);
     }
 
-    /// The job that applies entries begins a disk call.
+    /// Records that the apply job begins a disk call.
     pub(in crate::replica) fn enter_apply(&self, operation: Operation) {
         self.liveness.apply.enter(operation);
     }
 
-    /// The job's call has returned.
+    /// Records that the disk call of the apply job has returned, and how long it took if it was a
+    /// write.
     pub(in crate::replica) fn leave_apply(&self) {
         let ended = self.liveness.apply.get();
         self.liveness.apply.operation.store(Operation::None as u8, Ordering::Release);

@@ -1,8 +1,10 @@
-//! What other threads see of this member, and read without waiting.
+//! The status of this member, which all threads can read without waiting for the consensus thread
+//! or the disk.
 //!
-//! All threads share one [`MemberStatus`]. What changes rarely is one immutable [`MemberState`]
-//! (`state.rs`), for whose changes a task can wait. Counters and revisions are atomics:
-//! `numbers.rs` declares them, and each has its getter and its setter in the file of its subject.
+//! All threads share one [`MemberStatus`]. The facts that change rarely form one immutable
+//! [`MemberState`] (`state.rs`), and a task can wait for it to change. Counters and revisions are
+//! atomics. They are declared in `numbers.rs`, and their getters and setters are grouped by subject
+//! in the other files.
 //!
 //! | thread | publishes |
 //! |---|---|
@@ -14,7 +16,7 @@
 //! | main | the phase of the process, warnings, and the fault that stops it |
 //! | `admin` | when the sidecar last called, and whether the member drains |
 //!
-//! The sidecar gets all of it from `api/admin/observe.rs`, also while the disk hangs.
+//! The sidecar receives the whole status through `api/admin/observe.rs`, even while the disk hangs.
 
 mod candidates;
 mod consensus;

@@ -1,5 +1,6 @@
-//! The fields of [`MemberStatus`]. Each group is written and read by the functions of one file
-//! beside this one.
+//! The fields of [`MemberStatus`]. They are grouped by subject, and the accessors of each group,
+//! which also explain its fields, are in the sibling file of that name. The accessors of `Time` are
+//! in `revisions.rs`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,9 +26,11 @@ use crate::replica::status::sent_snapshots::SentSnapshots;
 use crate::replica::status::sidecar::Sidecar;
 use crate::replica::status::stored_log::StoredLog;
 
-/// What the threads of this member share: its [`MemberState`], and counters. Two counters need not
-/// be from the same moment. Only the revisions are ordered: `writing` is never behind what a reader
-/// of rows can see, and `visible` is never ahead of it.
+/// The status that the threads of this member share: its [`MemberState`], and counters.
+///
+/// Two counters need not be from the same moment. Only the revisions are ordered: the `writing`
+/// revision is never behind the rows that a reader can see, and the `visible` revision is never
+/// ahead of them.
 #[derive(Debug, Default)]
 pub struct MemberStatus {
     state: Published,
@@ -68,7 +71,8 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Counts the operations of requests. Each comes with whether this member responds to it.
+    /// Adds the operations of some requests to the totals. Each item is the tally of one request,
+    /// and whether this member is the one that responds to the client.
     pub(in crate::replica) fn add(&self, requests: impl IntoIterator<Item = (Tally, bool)>) {
         let mut sum = OperationCounts::default();
         requests.into_iter().for_each(|(tally, responds)| sum.add(tally, responds));
@@ -109,8 +113,9 @@ pub(super) struct Contents {
     pub(super) logical_bytes: AtomicI64,
     /// Bytes of the disk that deleting all keys would take.
     pub(super) end_bytes: AtomicI64,
-    /// Bytes of history that can be read, and of all that was ever compacted.
+    /// Bytes of history that can be read.
     pub(super) kept_bytes: AtomicI64,
+    /// Bytes of all history that was ever compacted.
     pub(super) compacted_bytes: AtomicI64,
     pub(super) lists: Mutex<Lists>,
     pub(super) auth: ArcSwap<Tables>,
@@ -125,7 +130,8 @@ pub(super) struct Lists {
     pub(super) followers: Vec<Follower>,
     /// The replication progress of followers and learners, from the leader's last report.
     pub(super) progress: Vec<Progress>,
-    /// Members for which the cluster waited, with the end of that time.
+    /// The periods in which the cluster waited for a slow member, newest first, each with its end
+    /// time.
     pub(super) late: VecDeque<(Late, i64)>,
     pub(super) marks: Arc<Vec<(i64, i64)>>,
 }
@@ -142,7 +148,8 @@ pub(super) struct Time {
 pub(super) struct Process {
     pub(super) replay_done: AtomicU64,
     pub(super) replay_total: AtomicU64,
-    /// This field, and all below whose names end with `_at` or `_since`, use the monotonic clock.
+    /// When the sidecar last called. Like all fields below whose names end with `_at` or `_since`,
+    /// it uses the monotonic clock.
     pub(super) admin_called_at: AtomicI64,
     pub(super) warnings: Mutex<Vec<String>>,
 }
@@ -183,12 +190,13 @@ impl MemberStatus {
         status
     }
 
-    /// Do not keep the result across an `await`.
+    /// Returns the current state. Do not keep the result across an `await`.
     pub fn state(&self) -> Guard<Arc<MemberState>> {
         self.state.load()
     }
 
-    /// Publishes the changed state, and wakes those that wait for it.
+    /// Applies `change` to the state. If the state has changed, publishes it and wakes the waiting
+    /// tasks.
     pub fn update<T>(&self, change: impl FnOnce(&mut MemberState) -> T) -> T {
         self.state.update(change)
     }
@@ -198,7 +206,8 @@ impl MemberStatus {
         self.state.changes.notified()
     }
 
-    /// Wakes those whose condition also depends on something beside the state.
+    /// Wakes the tasks that wait in [`Self::changed`], for conditions that depend on more than the
+    /// state.
     pub fn notify(&self) {
         self.state.changes.notify_waiters();
     }

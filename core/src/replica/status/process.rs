@@ -1,11 +1,13 @@
-//! What the process is doing: starting, replaying or serving; what it warns of, and why it stops.
+//! The part of `MemberStatus` that describes the process: its phase, the progress of its start, and
+//! its warnings for the operator.
 
 use std::sync::atomic::Ordering;
 
 use super::MemberStatus;
 use super::state::Phase;
 
-/// The replay of the log counts entries, a migration counts rows, and a restore counts bytes.
+/// The progress of a long step of the start. The unit is entries for the replay of the log, rows
+/// for a migration, and bytes for a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplayProgress {
     pub done: u64,
@@ -29,12 +31,14 @@ impl MemberStatus {
         self.process.replay_total.store(total, Ordering::Relaxed);
     }
 
-    /// An empty text ends the wait.
+    /// Publishes what the process waits for before it can serve. An empty text means that the wait
+    /// has ended.
     pub fn set_waiting(&self, what: &str) {
         self.update(|state| state.waiting = what.to_owned().into());
     }
 
-    /// Why the data of this member must not get into a backup or a client's snapshot.
+    /// Returns why the data of this member must not be used for a backup or a client's snapshot, or
+    /// `None` if the data can be trusted.
     pub fn distrust(&self) -> Option<&'static str> {
         let state = self.state();
         if state.damage.is_some() {
@@ -55,7 +59,7 @@ impl MemberStatus {
         );
     }
 
-    /// What an operator should know of the settings and the machine, one sentence each.
+    /// The warnings for the operator about the settings and the machine, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         self.process.warnings.lock().iter().cloned().chain(self.damage_warning()).collect()
     }

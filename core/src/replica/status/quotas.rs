@@ -1,7 +1,8 @@
-//! The quotas by prefix, and what their prefixes contain.
+//! The quotas of key prefixes, and the current usage of each prefix. An *enforced* quota refuses
+//! writes. A *trial* quota only counts the writes that it would refuse.
 //!
-//! A [`Sum`] is a scan of its prefix at one snapshot, plus the changes of all later writes. It
-//! exists only in memory.
+//! The usage of a prefix is a [`Sum`]: the result of one scan of a RocksDB snapshot, plus the
+//! changes of all later writes. It exists only in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -17,7 +18,8 @@ use crate::log_throttle::LogThrottle;
 #[derive(Debug, Default)]
 pub struct PrefixQuotas {
     lists: ArcSwap<Lists>,
-    /// This is held from the first decision of a group of entries until its changes are summed.
+    /// Held while a group of log entries is applied, until its changes are added to the sums. So a
+    /// scan cannot take its snapshot in the middle of a write.
     writing: Mutex<()>,
 }
 
@@ -39,11 +41,13 @@ pub struct PrefixQuota {
     /// The prefix as it is written in the settings.
     pub name: String,
     pub limit: Limit,
-    /// The quotas with this prefix share the sum, in both lists and across reloads.
+    /// The usage of the prefix. An enforced and a trial quota with the same prefix share it, and it
+    /// is kept when the settings are reloaded.
     pub sum: Arc<Sum>,
     /// The refusals are kept across reloads while the prefix stays in its list.
     pub refusals: Arc<Refusals>,
-    /// The allowance is kept across reloads while the limit of bytes stays, too.
+    /// The bytes by which existing keys may grow above the quota. It is kept across reloads while
+    /// the prefix stays in its list and the byte limit is unchanged.
     allowance: Arc<Mutex<Allowance>>,
 }
 
@@ -72,7 +76,8 @@ impl PrefixQuotas {
         self.lists.load()
     }
 
-    /// Replaces the quotas. Each is a prefix, its name and its limit. Calls must not overlap.
+    /// Replaces the quotas, and carries over the state of the prefixes that stay. Each quota is
+    /// given as its prefix, its name and its limit. Calls must not overlap.
     pub fn change(
         &self,
         enforced: Vec<(Bytes, String, Limit)>,
@@ -88,10 +93,12 @@ impl PrefixQuotas {
                     sums.push(Arc::clone(&sum));
                     sum
                 });
-                let same = before.find(&prefix);
-                let refusals = same.map(|quota| Arc::clone(&quota.refusals)).unwrap_or_default();
-                let same = same.filter(|quota| quota.limit.bytes == limit.bytes);
-                let allowance = same.map(|quota| Arc::clone(&quota.allowance)).unwrap_or_default();
+                let previous = before.find(&prefix);
+                let refusals =
+                    previous.map(|quota| Arc::clone(&quota.refusals)).unwrap_or_default();
+                let with_same_limit = previous.filter(|quota| quota.limit.bytes == limit.bytes);
+                let allowance =
+                    with_same_limit.map(|quota| Arc::clone(&quota.allowance)).unwrap_or_default();
                 (prefix, PrefixQuota { name, limit, sum, refusals, allowance })
             };
             quotas.into_iter().map(quota).collect()
@@ -101,7 +108,8 @@ impl PrefixQuotas {
         self.lists.store(Arc::new(lists));
     }
 
-    /// Keeps scans from beginning. The holder must count its changes with the [`Changes`].
+    /// Returns a guard that keeps scans from beginning. The caller must record its mutations in the
+    /// returned [`Changes`], which is `None` if there are no quotas.
     pub(crate) fn begin_write(&self) -> (MutexGuard<'_, ()>, Option<Changes>) {
         let writing = self.writing.lock();
         let lists = self.lists();
@@ -113,7 +121,8 @@ impl PrefixQuotas {
         (writing, Some(Changes { lists: Arc::clone(&lists), amounts }))
     }
 
-    /// Runs `snapshot` between two writes. From then on, `sum` has exactly the later changes.
+    /// Resets `sum` and calls `snapshot`, both between two writes. So `sum` accumulates exactly the
+    /// changes that the snapshot lacks.
     pub fn begin_scan<T>(&self, sum: &Sum, snapshot: impl FnOnce() -> T) -> T {
         let _writing = self.writing.lock();
         sum.state.lock().balance.used = Amount::ZERO;
@@ -130,7 +139,8 @@ impl Lists {
 }
 
 impl PrefixQuota {
-    /// Tells the allowance what the prefix contains now. `None` without a limit of bytes.
+    /// Updates the allowance with the current usage of the prefix, and returns the ceiling up to
+    /// which existing keys may grow. Returns `None` if the quota has no byte limit.
     pub fn observe(&self, used: Amount) -> Option<Ceiling> {
         let limit = self.limit.bytes?;
         Some(self.allowance.lock().observe(limit, used))
@@ -142,7 +152,7 @@ impl Refusals {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// The time of the newest one.
+    /// The time of the newest refusal, if there was any.
     pub fn last_ms(&self) -> Option<i64> {
         (self.count.load(Ordering::Acquire) > 0).then(|| self.last_ms.load(Ordering::Relaxed))
     }
@@ -156,7 +166,7 @@ impl Refusals {
 }
 
 impl Sum {
-    /// Returns `None` until the scan has ended.
+    /// The usage of the prefix, or `None` until the scan has ended.
     pub fn used(&self) -> Option<Amount> {
         self.with_balance(|balance| balance.used)
     }
@@ -167,7 +177,8 @@ impl Sum {
         state.is_measured.then(|| change(&mut state.balance))
     }
 
-    /// Adds what the snapshot of [`PrefixQuotas::begin_scan`] contains.
+    /// Completes the measurement by adding `scanned`, the usage in the snapshot of
+    /// [`PrefixQuotas::begin_scan`].
     pub fn end_scan(&self, scanned: Amount) {
         let mut state = self.state.lock();
         state.balance.used += scanned;
@@ -175,7 +186,7 @@ impl Sum {
     }
 }
 
-/// What the next write changes, by list and position.
+/// The amounts by which the next write changes the usage of each quota.
 #[derive(Debug)]
 pub(crate) struct Changes {
     lists: Arc<Lists>,
@@ -205,7 +216,8 @@ impl Changes {
                 continue;
             }
             let mut state = quota.sum.state.lock();
-            // A trial shares the sum of an enforced quota with the same prefix.
+            // A trial quota shares its sum with an enforced quota of the same prefix, and the
+            // change must be added only once.
             if !is_trial || enforced.find(&quota.sum.prefix).is_none() {
                 state.balance.used += *change;
             }

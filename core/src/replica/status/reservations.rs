@@ -6,25 +6,25 @@
 //! has the space to apply it.
 //!
 //! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk
-//! fills meanwhile, a flush fails and the member exits. So deletes leave as much free as they take,
-//! up to [`Measured::for_rewriting`]. All deletes whose space is not reclaimed yet count together
-//! for that.
+//! fills meanwhile, a flush fails and the member exits. So unless a delete is small, it is accepted
+//! only if the space that remains free is at least [`Measured::for_rewriting`], or at least the
+//! total size of all deletes whose space is not reclaimed yet.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
-/// Deletes that take at most this much are let through without space: memory holds their rows until
-/// a compaction has made some.
+/// A delete of at most this size is accepted even if the disk has no space. Its rows stay in memory
+/// until a compaction has freed some space.
 pub(crate) const SMALL_BYTES: u64 = 256 << 10;
 /// Small deletes pass without space only until all unreclaimed deletes together take 4 MiB.
 const ALL_SMALL_BYTES: u64 = 4 << 20;
 /// How long a refusal for lack of space counts as recent.
 const REFUSAL_MS: i64 = 30_000;
 
-/// How much is free, as far as it matters for the alarm of the disk. The order is from little to
-/// much.
+/// The amount of free space, as far as it matters for the alarm NOSPACE. The variants are ordered
+/// from the least to the most space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// The store must not grow: the alarm is raised.
@@ -42,10 +42,11 @@ pub struct Measured {
     pub level: Level,
     /// Bytes for writes that make the store grow.
     pub for_growth: u64,
-    /// Bytes for the leader's entries, while the cluster can do without this member
-    /// (`replica/cluster/spares.rs`).
+    /// Bytes for entries from the leader, while this member is *spare*, which means that the others
+    /// form a majority without it (`replica/cluster/spares.rs`).
     pub for_following: u64,
-    /// Bytes for deletes: all free space, with `for_growth` and the ballast.
+    /// Bytes for deletes. This is all free space, including `for_growth` and the ballast files,
+    /// which core deletes in an emergency.
     pub for_deletes: u64,
     /// The part of `for_deletes` that one compaction of RocksDB may need.
     pub for_rewriting: u64,
@@ -60,8 +61,8 @@ pub struct DeleteSpace {
     pub is_enough: bool,
 }
 
-/// The measured space, without the bytes that were reserved since. Before the first measurement
-/// there is no limit.
+/// The last measured free space, minus the bytes that were reserved since. Before the first
+/// measurement there is no limit.
 #[derive(Debug)]
 pub struct SpaceReservations {
     account: Mutex<Account>,
@@ -72,12 +73,14 @@ pub struct SpaceReservations {
 #[derive(Debug)]
 struct Account {
     measured: Measured,
-    /// Bytes that were reserved since the measurement, or before it and may not be in its figures.
+    /// Reserved bytes that the measurement may not reflect: those reserved after it, and those
+    /// reserved earlier but possibly not written in time.
     taken: u64,
     /// Bytes that proposals have reserved for deletes, by the number of the proposal. They are not
     /// applied yet.
     reserved: HashMap<u64, u64>,
-    /// The sum of all such bytes whose proposal has ended, since the start.
+    /// The total bytes that were removed from `reserved` since the start, because their proposals
+    /// ended.
     released: u64,
     /// Bytes that deletes have reserved since the disk had ample space, and that are not reclaimed.
     unreclaimed: u64,
@@ -128,7 +131,8 @@ impl SpaceReservations {
         let was_low = account.measured.level == Level::Low;
         account.measured = measured;
         if was_low && measured.level == Level::Between {
-            // The alarm may not be raised yet, and the ballast may have been freed since.
+            // The level stays low until space is ample. The space may have grown only because the
+            // ballast was deleted, and the alarm, which may not be raised yet, is still needed.
             account.measured.level = Level::Low;
         }
         if measured.level == Level::Ample {
@@ -141,8 +145,8 @@ impl SpaceReservations {
         if self.is_alarm_held.load(Ordering::Relaxed) { level.min(Level::Between) } else { level }
     }
 
-    /// While it is held, the level does not clear an alarm of the disk: the admin API has raised
-    /// it.
+    /// Sets whether the disk alarm is held, because the admin API has raised it. While it is held,
+    /// [`Self::level`] never returns [`Level::Ample`], so core does not clear the alarm.
     pub fn hold_alarm(&self, is_held: bool) {
         self.is_alarm_held.store(is_held, Ordering::Relaxed);
     }
@@ -187,8 +191,9 @@ impl SpaceReservations {
         fits
     }
 
-    /// A write that makes the store grow has found no space. The disk counts as full until it has
-    /// much space again: refused writes would never bring it down to [`Level::Low`].
+    /// Sets the level to [`Level::Low`], because a write that makes the store grow has found no
+    /// space. Refused writes use no space, so measurements alone would never reach that level. It
+    /// stays low until space is ample again.
     pub fn note_full(&self) {
         self.account.lock().measured.level = Level::Low;
     }
@@ -227,7 +232,8 @@ impl SpaceReservations {
         fits
     }
 
-    /// These proposals are applied, or never will be. Their bytes count until the next measurement.
+    /// Ends the reservations of proposals that are applied, or never will be. Their bytes still
+    /// count as taken until the next measurement.
     pub fn release(&self, proposals: impl Iterator<Item = u64>) {
         let mut account = self.account.lock();
         if account.reserved.is_empty() {
@@ -238,15 +244,16 @@ impl SpaceReservations {
         }
     }
 
-    /// History and the raft log can give back at most `bytes`. What earlier deletes have reserved
-    /// beyond that is free again, or was never written, and no longer counts against new deletes.
+    /// Records that history and the raft log can give back at most `bytes`. Whatever earlier
+    /// deletes have reserved beyond that is free again, or was never written, and no longer counts
+    /// against new deletes.
     pub fn note_reclaimable(&self, bytes: u64) {
         let mut account = self.account.lock();
         account.unreclaimed = account.unreclaimed.min(bytes.saturating_add(account.taken));
     }
 
-    /// A delete was refused because there was too little space. The sidecar then compacts, which
-    /// makes some.
+    /// Records that a delete was refused for lack of space. The sidecar then compacts history to
+    /// free some space.
     pub fn note_refusal(&self, now_ms: i64) {
         self.refused_at.store(now_ms, Ordering::Relaxed);
     }
@@ -263,19 +270,19 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn measured(ends: u64) -> Measured {
+    fn measured(for_deletes: u64) -> Measured {
         Measured {
             level: Level::Between,
-            for_growth: ends / 2,
+            for_growth: for_deletes / 2,
             for_following: 0,
-            for_deletes: ends,
+            for_deletes,
             for_rewriting: 32 * MIB,
         }
     }
 
-    fn space(ends: u64) -> SpaceReservations {
+    fn space(for_deletes: u64) -> SpaceReservations {
         let space = SpaceReservations::default();
-        space.measure(|| measured(ends));
+        space.measure(|| measured(for_deletes));
         space
     }
 

@@ -1,5 +1,6 @@
-//! Which revisions there are, whether the newest rows may be read at once, the steady time of the
-//! store (docs/design/replication.md#time), and which revision could be read when.
+//! The part of `MemberStatus` that describes revisions and time: the visible and the compacted
+//! revision, whether reads need a ReadIndex request, and the *steady time*, which is the store's
+//! own clock (docs/design/replication.md#time).
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +8,7 @@ use super::MemberStatus;
 use crate::replica::deadline::LeaderClock;
 
 impl MemberStatus {
-    /// The newest revision that clients may be told.
+    /// The newest revision that may be reported to clients.
     pub fn visible_revision(&self) -> i64 {
         self.revisions.visible.load(Ordering::Acquire)
     }
@@ -35,18 +36,19 @@ impl MemberStatus {
         Some(self.revisions.large_change_at.load(Ordering::Relaxed)).filter(|at_ms| *at_ms > 0)
     }
 
-    /// A part of a large change is applied. The time is that of the last tick, because the
-    /// replica decides by it and reads no clock of its own.
+    /// Records that a part of a large change was applied. It uses the time of the last tick,
+    /// because the replica bases decisions on this value and never reads a clock itself.
     pub(in crate::replica) fn advance_large_change(&self) {
         self.revisions.large_change_at.store(self.ticked_at().max(1), Ordering::Relaxed);
     }
 
-    /// The rows of `revision` are about to be written.
+    /// Records that the rows of `revision` are about to be written.
     pub(in crate::replica) fn begin_write(&self, revision: i64) {
         self.revisions.writing.store(revision, Ordering::Release);
     }
 
-    /// The rows of `revision` are written: clients may be told of it.
+    /// Records that the rows of `revision` are written, so that the revision may be reported to
+    /// clients.
     pub(in crate::replica) fn make_visible(&self, revision: i64, compacted: i64) {
         self.revisions.compacted.store(compacted, Ordering::Release);
         self.revisions.visible.store(revision, Ordering::Release);
@@ -58,8 +60,9 @@ impl MemberStatus {
         self.time.steady_ms.load(Ordering::Acquire)
     }
 
-    /// A steady time, and a revision that could be read then. That is the newest revision, or the
-    /// one before it until the consensus loop has run again.
+    /// Returns a steady time, and a revision that was already readable at that time. The revision
+    /// is normally the newest, but after a write it stays behind until the consensus loop has run
+    /// again.
     pub fn settled(&self) -> (i64, i64) {
         let revision = self.time.settled.load(Ordering::Acquire);
         (self.time.settled_at.load(Ordering::Acquire), revision)
@@ -79,7 +82,8 @@ impl MemberStatus {
         let time = &self.time;
         time.steady_ms.store(steady_ms, Ordering::Release);
         if time.settled.load(Ordering::Relaxed) != revision {
-            // In this order a reader that comes in between pairs the older revision with the later
+            // The time is stored first. A concurrent reader may then pair the older revision with
+            // the later time, which is still true, but never the newer revision with the earlier
             // time.
             time.settled_at.store(steady_ms, Ordering::Release);
             time.settled.store(revision, Ordering::Release);

@@ -1,4 +1,6 @@
-//! What the sidecar has told this pod of its StatefulSet.
+//! What the sidecar has reported about this pod's Kubernetes StatefulSet, and the progress of the
+//! pod's shutdown. A pod is *scaled away* if the StatefulSet has too few replicas to include its
+//! ordinal. The member of such a pod has to leave the cluster.
 
 use metastore_domain::cluster::rollout::Decision;
 use metastore_domain::cluster::siblings::Replicas;
@@ -9,15 +11,18 @@ pub struct Scale(Mutex<ScaleState>);
 
 #[derive(Debug, Clone, Default)]
 pub struct ScaleState {
-    /// `None` until the sidecar's first call.
+    /// The StatefulSet's number of replicas. `None` until the sidecar's first call.
     pub replicas: Option<Replicas>,
-    /// The pod stops, and is not scaled away.
+    /// The pod is stopping but is not scaled away, so its member may stop without leaving the
+    /// cluster.
     pub may_stop: bool,
     /// The member's clients are gone, so its removal fails no request.
     pub may_leave: bool,
-    /// When damaged or foreign data was set aside, in seconds since the epoch.
+    /// When damaged or foreign data was moved to a subdirectory so that the pod could join again,
+    /// in seconds since the epoch.
     pub set_aside_at: Option<u64>,
-    /// Whether the pod has been outdated since it began to stop; `None`: not known.
+    /// Whether the pod was outdated, and so due for replacement by a rollout, at any time since it
+    /// began to stop. `None` if that is not known.
     pub is_outdated: Option<bool>,
     pub drain: Option<Drain>,
 }
@@ -40,7 +45,8 @@ impl Scale {
         change(&mut self.0.lock());
     }
 
-    /// Whether the member keeps voting until the quorum can spare it.
+    /// Whether the preStop hook is delaying the stop, so that the member keeps voting until the
+    /// quorum no longer needs it.
     pub fn is_waiting(&self) -> bool {
         let state = self.0.lock();
         let decision = state.drain.as_ref().and_then(|it| it.decision.as_ref());

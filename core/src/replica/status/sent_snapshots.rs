@@ -2,8 +2,9 @@
 //! snapshot, so they are kept even if the log exceeds its size limit. Otherwise the receiver would
 //! need one snapshot after another.
 //!
-//! Every member keeps them, because any member may lead when the transfer ends. A sender reports
-//! its snapshots to the leader, and the leader reports those of all members to its followers.
+//! Every member keeps these entries, because any member may be the leader when the transfer ends. A
+//! sender reports its snapshots to the leader, and the leader reports the snapshots of all members
+//! to its followers.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,12 @@ use parking_lot::Mutex;
 
 /// Time for the receiver to restart.
 const RESTART_MS: i64 = 60_000;
-/// After a complete transfer the log entries stay for [`RESTART_MS`], and this many times as long
-/// as the transfer took. The receiver reads all files once more to verify them, and then it fetches
-/// all that was written meanwhile, while writes continue.
+/// After a complete transfer, the log entries are kept for [`RESTART_MS`] plus this multiple of the
+/// transfer's duration. The receiver needs that time to verify all files, and then to fetch
+/// everything that was written meanwhile, while writes continue.
 const CATCH_UP_FACTOR: i64 = 4;
-/// A report counts for this time, which is enough for an election.
+/// A report from another member expires after this time, which is long enough to outlast an
+/// election.
 const REPORT_MS: i64 = 60_000;
 
 /// The transfers that are under way, and those that have ended a short time ago.
@@ -30,7 +32,7 @@ pub struct SentSnapshots {
 struct Report {
     index: u64,
     until_ms: i64,
-    is_of_leader: bool,
+    is_from_leader: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,15 +45,15 @@ pub struct Transfer {
 }
 
 impl SentSnapshots {
-    /// A transfer begins, of a snapshot that includes the entry `index`.
+    /// Records the start of a transfer, whose snapshot includes the entry `index`.
     pub fn begin(&self, index: u64, now_ms: i64) -> Transfer {
         let transfer = Transfer { index, began_ms: now_ms, until_ms: None };
         self.own.lock().push(transfer);
         transfer
     }
 
-    /// Ends a transfer. `is_complete`: the receiver has the whole snapshot. Otherwise the receiver
-    /// will fetch a newer one, and does not need the log entries.
+    /// Records the end of a transfer. If it is not complete, its log entries are released at once,
+    /// because the receiver will fetch a newer snapshot.
     pub fn end(&self, transfer: Transfer, is_complete: bool, now_ms: i64) {
         let kept_ms = RESTART_MS + CATCH_UP_FACTOR * (now_ms - transfer.began_ms);
         if let Some(found) = self.own.lock().iter_mut().find(|it| **it == transfer) {
@@ -59,31 +61,36 @@ impl SentSnapshots {
         }
     }
 
-    /// Records what [`Self::report`] has returned at another member.
-    pub(crate) fn record_report(&self, member: u64, is_of_leader: bool, first: u64, now_ms: i64) {
+    /// Records `first`, the value that [`Self::report`] has returned on another member. The value 0
+    /// means that no entries are needed, and is ignored.
+    pub(crate) fn record_report(&self, member: u64, is_from_leader: bool, first: u64, now_ms: i64) {
         if let Some(index) = first.checked_sub(1) {
             let until_ms = now_ms + REPORT_MS;
-            self.reports.lock().insert(member, Report { index, until_ms, is_of_leader });
+            self.reports.lock().insert(member, Report { index, until_ms, is_from_leader });
         }
     }
 
-    /// The first entry that a receiver needs, for other members; 0 if there is none. Only a leader
-    /// passes reports on, and only those of followers, so that no report can circle for ever.
+    /// The value to report to other members: the first entry that a receiver needs, or 0 if none is
+    /// needed. Only a leader passes on the reports of others, and only reports from followers, so
+    /// that no report can circulate forever.
     pub(crate) fn report(&self, leads: bool, now_ms: i64) -> u64 {
-        self.oldest(now_ms, |report| leads && !report.is_of_leader).map_or(0, |index| index + 1)
+        self.oldest(now_ms, |report| leads && !report.is_from_leader).map_or(0, |index| index + 1)
     }
 
-    /// The index, at most `index`, up to which no receiver needs the log entries.
+    /// Lowers `index`, if necessary, so that truncating the log up to the result removes no entry
+    /// that a receiver needs.
     pub(crate) fn not_needed(&self, index: u64, now_ms: i64) -> u64 {
         self.oldest(now_ms, |_report| true).map_or(index, |oldest| oldest.min(index))
     }
 
-    fn oldest(&self, now_ms: i64, counts: impl Fn(&Report) -> bool) -> Option<u64> {
+    /// Drops the expired transfers and reports. Then returns the lowest snapshot index among this
+    /// member's transfers and the reports that `is_included` accepts.
+    fn oldest(&self, now_ms: i64, is_included: impl Fn(&Report) -> bool) -> Option<u64> {
         let mut own = self.own.lock();
         let mut reports = self.reports.lock();
         own.retain(|transfer| transfer.until_ms.is_none_or(|until_ms| now_ms < until_ms));
         reports.retain(|_, report| now_ms < report.until_ms);
-        let reported = reports.values().filter(|it| counts(it)).map(|it| it.index);
+        let reported = reports.values().filter(|it| is_included(it)).map(|it| it.index);
         own.iter().map(|transfer| transfer.index).chain(reported).min()
     }
 }

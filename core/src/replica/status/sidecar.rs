@@ -1,4 +1,5 @@
-//! What core knows of its sidecar.
+//! Tracks whether core has a sidecar, the companion program that normally schedules compactions.
+//! Core may compact history by itself only while no sidecar is present.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,13 +7,15 @@ use std::time::Duration;
 use metastore_messages::admin::ObserveRequest;
 use parking_lot::Mutex;
 
-/// A sidecar that is silent for this time no longer keeps core from compacting.
+/// A sidecar whose call is overdue by this time counts as gone, and no longer keeps core from
+/// compacting.
 const GONE_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct Sidecar {
     last_call: Mutex<Option<ObserveRequest>>,
-    /// Since that call, or since the store was opened. A pause of core does not count.
+    /// The seconds since the last call, or since the store was opened. They are counted rather than
+    /// read from a clock, so that a pause of core is not included.
     silent_seconds: AtomicU64,
     has_sent_settings: AtomicBool,
 }
@@ -32,20 +35,21 @@ impl Sidecar {
         self.silent_seconds.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `None`: no sidecar has called since the start.
+    /// The sidecar's last request, or `None` if no sidecar has called since the start.
     pub fn last_call(&self) -> Option<ObserveRequest> {
         self.last_call.lock().clone()
     }
 
-    /// For how long its next call has been overdue.
+    /// How long the sidecar's next call has been overdue.
     pub fn silence(&self) -> Duration {
         let interval_ms = self.last_call.lock().as_ref().map_or(0, |call| call.interval_ms);
         let silence = Duration::from_secs(self.silent_seconds.load(Ordering::Relaxed));
         silence.saturating_sub(Duration::from_millis(interval_ms))
     }
 
-    /// Such a sidecar counts until core ends. It sends only core's part of the settings, so core
-    /// could keep less history than the rest asks for.
+    /// Whether a sidecar has sent settings to core. Such a sidecar counts as present until core
+    /// exits, even if it falls silent. It sends only the settings that concern core, so a
+    /// compaction by core could keep less history than the sidecar's other settings require.
     pub fn has_sent_settings(&self) -> bool {
         self.has_sent_settings.load(Ordering::Relaxed)
     }

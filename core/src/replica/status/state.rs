@@ -26,8 +26,8 @@ pub enum Phase {
     Restoring,
 }
 
-/// All fields of one value held at the same moment. No field may change with every write, because
-/// each change copies the value and wakes all that wait.
+/// A consistent view of the member: all fields describe the same moment. Do not add a field that
+/// changes with every write, because each change copies the value and wakes all waiting tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct MemberState {
@@ -39,7 +39,9 @@ pub struct MemberState {
     /// The bytes of memory that the process may have, or 0 if there is no limit.
     pub memory_limit: u64,
 
+    /// Whether the process may write to the data directory.
     pub is_writable: bool,
+    /// The size of the ballast files, which reserve disk space for an emergency.
     pub ballast_bytes: u64,
     /// The free bytes of the volume below which writes that need space are refused.
     pub keep_free_bytes: u64,
@@ -53,8 +55,9 @@ pub struct MemberState {
     /// It is 0 if no leader is known.
     pub leader: u64,
     pub leader_changes: u64,
-    /// When, on the monotonic clock, an election replaced the known leader, as in a transfer.
-    /// `None` while there is a leader, and if this member has lost its leader by a timeout.
+    /// When an election began that replaces the known leader, as in a leadership transfer, on the
+    /// monotonic clock. It is `None` while there is a leader, and if this member has lost its
+    /// leader through a timeout.
     pub voting_since: Option<i64>,
     /// This member leads, and has applied all changes of members that its log contains.
     pub has_current_members: bool,
@@ -73,23 +76,26 @@ pub struct MemberState {
     pub level: u32,
     pub alarms: Vec<Alarm>,
     pub standby: Option<Standby>,
-    /// The newest attempt of a take-over.
+    /// The newest attempt of this cluster, as a standby, to take over from its source.
     pub take_over: Option<TakeOver>,
+    /// This cluster's part, as the source, in the take-over by a standby.
     pub hand_over: Option<HandOver>,
 
     /// The cluster can do without this member (`replica/cluster/spares.rs`).
     pub is_spare: bool,
     /// This member refuses clients, because its disk is full.
     pub refuses_for_space: bool,
-    /// See `Voters::can_serve` in `domain/src/cluster/disks.rs`.
+    /// A majority with working disks has a leader, so a member whose disk hangs may send its
+    /// clients away (`Voters::can_serve` in `domain/src/cluster/disks.rs`).
     pub can_others_serve: bool,
     /// This process has applied all that a leader had committed at some time after its start.
     pub has_caught_up: bool,
-    /// It has not caught up, and has been without a leader for at least a request timeout.
+    /// This member has not caught up, and has been without a leader for at least a request timeout.
     pub finds_no_leader: bool,
     /// At the start, the log contained a change of users that was not known to be committed.
     pub has_users_in_log: bool,
-    /// See `server/standby/unwritten.rs`.
+    /// The cluster is configured as a standby, but is empty and is not a copy of its source
+    /// (`server/standby/unwritten.rs`).
     pub is_never_written: bool,
 
     /// Which file is damaged, and how (`server/cluster/block_check.rs`).
@@ -99,10 +105,10 @@ pub struct MemberState {
     /// The log must not be truncated, because the snapshot that is on its way needs the entries
     /// that were applied since it was made.
     pub holds_log: bool,
-    /// The member whose snapshot this one has installed, until a consistency check confirms it
-    /// (`replica/cluster/checksums.rs`). Otherwise it is 0.
+    /// The id of the member whose snapshot this member has installed. It is 0 if there is none, and
+    /// once a consistency check has confirmed the data (`replica/cluster/checksums.rs`).
     pub origin: u64,
-    /// A majority of the members has other data than this one.
+    /// The data of this member differs from the data of the majority.
     pub is_different: bool,
     /// A majority has another history, so the log of this member is as wrong as its data.
     pub has_diverged: bool,
@@ -120,7 +126,8 @@ impl MemberState {
         self.take_over.is_some_and(|take_over| take_over.phase == phase)
     }
 
-    /// Whether no lease may expire here, because the source may renew it.
+    /// Whether lease expiry is suspended, because the source of this standby may still renew the
+    /// leases.
     pub fn suspends_leases(&self) -> bool {
         self.standby.is_some() || self.take_over_is(role::Phase::Settling)
     }

@@ -1,14 +1,18 @@
-//! Which log entries are kept for backups: those that the object store does not have yet.
+//! Decides which raft log entries are kept for backups. The sidecar uploads the log to an object
+//! store (the *stored log*) for point-in-time recovery, and core keeps the entries that are not
+//! uploaded yet.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use metastore_backups::Reading;
 
-/// Without a call of the sidecar for this time, core keeps no entries for it any more.
+/// If the sidecar has not reported for this time, core stops keeping entries for it.
 const SILENCE_MS_MAX: i64 = 3_600_000;
-/// After a backup, the sidecar gets this many times as long to store what was written meanwhile.
+/// After a backup, the sidecar gets this multiple of the backup's duration to upload the entries
+/// that were written meanwhile.
 const CATCH_UP_FACTOR: i64 = 4;
-/// A sidecar that runs calls more often than this.
+/// A running sidecar calls at shorter intervals than this, so a stopping core waits no longer for
+/// the next call.
 const PRESENT_MS: i64 = 1500;
 
 /// A part of `MemberStatus`. The sidecar of every member reports, because any may upload next.
@@ -16,56 +20,64 @@ const PRESENT_MS: i64 = 1500;
 pub struct StoredLog {
     /// Entries are kept until this time. 0: the sidecar has not called yet.
     until_ms: AtomicI64,
+    /// The newest entry that the object store contains.
     stored_index: AtomicU64,
     /// The newest checkpoint for a backup has the entries up to here.
     checkpoint_index: AtomicU64,
-    /// The backups that are under way, and until when the log after an ended one may be stored.
+    /// The number of backups that are under way.
     backups: AtomicU64,
+    /// Until when the sidecar may still be uploading the entries after a finished backup.
     catch_up_until_ms: AtomicI64,
     is_holding: AtomicBool,
-    /// The object store's clock less the monotonic one, by the last two reports. 0: not known.
+    /// The object store's clock minus the monotonic clock, according to the previous and the latest
+    /// report. 0 means that it is not known.
     store_offsets_ms: [AtomicI64; 2],
-    /// A stop waits for the sidecar until this time.
+    /// A stopping core waits for the sidecar until this time.
     present_until_ms: AtomicI64,
+    /// Whether core is stopping, and has begun to wait for the sidecar.
     is_waiting: AtomicBool,
 }
 
 impl StoredLog {
-    /// The sidecar reports the newest stored entry.
+    /// Records the newest stored entry, as the sidecar has reported it.
     pub fn report(&self, stored_index: u64, now_ms: i64) {
         self.stored_index.store(stored_index, Ordering::Relaxed);
         self.until_ms.store(now_ms + SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
-    /// The sidecar reports the object store's clock.
+    /// Records the object store's clock, as the sidecar has reported it.
     pub fn report_clock(&self, store_unix_ms: i64, now_ms: i64) {
         let [before, last] = &self.store_offsets_ms;
         let offset_ms = store_unix_ms.saturating_sub(now_ms);
         before.store(last.swap(offset_ms, Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// What entries get as their time, if the log is stored.
+    /// The wall-clock reading to record in new entries, or `None` if the log is not being stored.
     pub(in crate::replica) fn time_of_day(&self, unix_ms: i64, now_ms: i64) -> Option<Reading> {
-        // A report that was delayed makes the object store's clock seem behind.
+        // A delayed report makes the object store's clock seem behind, so the larger of the last
+        // two offsets is used.
         let [before, last] = self.store_offsets_ms.each_ref().map(|it| it.load(Ordering::Relaxed));
         let store_ms = (last != 0).then(|| before.max(last).saturating_add(now_ms));
         self.is_enabled(now_ms).then(|| Reading::of(unix_ms, store_ms))
     }
 
-    /// The sidecar reports whether it has more to store. Returns whether a stop waits for that.
+    /// Records whether the sidecar has uploaded everything. Returns whether a stopping core is
+    /// waiting for the upload.
     pub fn report_presence(&self, is_done: bool, now_ms: i64) -> bool {
         let until_ms = if is_done { 0 } else { now_ms + PRESENT_MS };
         self.present_until_ms.store(until_ms, Ordering::Relaxed);
         self.is_waiting.load(Ordering::Relaxed)
     }
 
-    /// To be called by a stop, until it returns `false`: whether a sidecar may yet store entries.
+    /// Records that core is stopping, and returns whether a sidecar may still upload entries. The
+    /// caller polls this until it returns `false`.
     pub fn awaits_sidecar(&self, now_ms: i64) -> bool {
         self.is_waiting.store(true, Ordering::Relaxed);
         now_ms < self.present_until_ms.load(Ordering::Relaxed)
     }
 
-    /// The log was stored before this start. All entries are kept until the sidecar reports.
+    /// Keeps all entries until the sidecar's first report. Call this at the start if the log was
+    /// being stored before.
     pub(in crate::replica) fn resume(&self) {
         self.until_ms.fetch_max(SILENCE_MS_MAX, Ordering::Relaxed);
     }
@@ -74,7 +86,7 @@ impl StoredLog {
         now_ms < self.until_ms.load(Ordering::Relaxed)
     }
 
-    /// A backup begins whose checkpoint has at least the entry `index`.
+    /// Records that a new backup's checkpoint includes at least the entry `index`.
     pub fn set_checkpoint(&self, index: u64) {
         self.checkpoint_index.store(index, Ordering::Relaxed);
     }
@@ -83,7 +95,8 @@ impl StoredLog {
         self.backups.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// `took_ms` is 0 for a backup that has failed: it leaves no log to be stored.
+    /// Records the end of a backup. `took_ms` is 0 if the backup has failed, because no entries
+    /// need to be uploaded after it.
     pub fn end_backup(&self, took_ms: i64, now_ms: i64) {
         let until_ms = now_ms + CATCH_UP_FACTOR * took_ms;
         self.catch_up_until_ms.fetch_max(until_ms, Ordering::Relaxed);
@@ -98,16 +111,18 @@ impl StoredLog {
             || now_ms < self.catch_up_until_ms.load(Ordering::Relaxed)
     }
 
-    /// The indexes up to which the log may be truncated, the better one first: without a gap in the
-    /// stored log, and without a gap after the newest backup. The last stored entry stays, too: the
-    /// sidecar compares it with the object store's.
+    /// Returns two indexes up to which the log may be truncated. The first is preferred, and leaves
+    /// no gap in the stored log. The second only leaves no gap after the newest backup. One more
+    /// entry is kept in each case, because the sidecar compares the last stored entry with its copy
+    /// in the object store.
     pub(in crate::replica) fn not_needed(&self) -> [u64; 2] {
         let stored = self.stored_index.load(Ordering::Relaxed);
         let checkpoint = self.checkpoint_index.load(Ordering::Relaxed);
         [stored, stored.max(checkpoint)].map(|index| index.saturating_sub(1))
     }
 
-    /// Whether the last truncation has left entries only for backups. Then it has to be repeated.
+    /// Whether the last truncation kept entries only for backups. If so, the truncation has to be
+    /// repeated later.
     pub fn is_holding(&self) -> bool {
         self.is_holding.load(Ordering::Relaxed)
     }

@@ -5,18 +5,22 @@
 pub struct Waiting {
     /// A sentence for the operator.
     pub reason: String,
-    /// This is a pod without data, so a rollout loses nothing if it deletes the pod.
+    /// Whether this pod has no data, so that a rollout loses nothing by deleting it.
     pub has_no_data: bool,
-    /// The pods that may have data and do not respond, if a pod without data waits for them.
+    /// If this pod has no data, the pods that it waits for because they may have data and do not
+    /// respond.
     pub silent_pods: Vec<String>,
 }
 
-// Released rollout controllers search the reason for these two phrases, so they must not change.
+// Released versions of the rollout controller search `reason` for the phrases "this pod has no
+// data" and "no pod has data", so these phrases must not change.
 impl Waiting {
+    /// The reason is "this pod has no data, and ", followed by the clause `and`.
     pub fn this_pod_has_no_data(and: &str) -> Self {
         Self { has_no_data: true, ..format!("this pod has no data, and {and}").into() }
     }
 
+    /// The reason is "no pod has data, and ", followed by the clause `and`.
     pub fn no_pod_has_data(and: &str) -> Self {
         Self { has_no_data: true, ..format!("no pod has data, and {and}").into() }
     }

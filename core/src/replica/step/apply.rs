@@ -1,8 +1,10 @@
-//! Applies committed entries, one [`Job`] at a time: a job decides a group and writes its changes
-//! together, and only then the replica publishes events and outcomes.
+//! Applies committed entries, one [`Job`] at a time. A job *decides* a group of entries, which
+//! means that it runs their commands, and writes their changes together. Only then does the replica
+//! publish the events and the outcomes.
 //!
-//! While a job is out, the replica knows the state from before it: `applied`, `revision`,
-//! `membership` and `alarms`. That is as if its entries were not applied yet.
+//! A job may run on another thread. Until it is finished, the replica's `applied`, `revision`,
+//! `membership` and `alarms` keep their values from before the job, as if its entries were not
+//! applied yet.
 
 use std::sync::Arc;
 
@@ -31,14 +33,15 @@ impl Replica {
         Ok(has_applied)
     }
 
-    /// Whether the thread that steps the replica may run the job itself. Even the shortest job can
-    /// meet a cold read or a write stall, so a member that exchanges heartbeats never does.
+    /// Whether the thread that steps the replica may run the job itself. That is allowed only for a
+    /// short job in a cluster of one member. Even the shortest job can meet a cold read or a write
+    /// stall, which would delay the heartbeats to other members.
     pub fn may_run_inline(&self, job: &Job) -> bool {
         self.is_alone() && !job.is_long()
     }
 
-    /// The read of the rows for the next job, if its group has at least `entries_min` entries. The
-    /// caller runs it on another thread than the jobs.
+    /// Forms the next group, and returns a task that reads its rows ahead if the group has at least
+    /// `entries_min` entries. The caller runs the task on a thread that does not run jobs.
     pub fn next_prefetch(&mut self, entries_min: usize) -> Result<Option<Prefetch>, Fault> {
         if self.next_group.is_some() || self.backlog.len() < entries_min {
             return Ok(None);
@@ -47,17 +50,18 @@ impl Replica {
         Ok((group.entries >= entries_min).then(|| group.prefetch(&self.store)))
     }
 
-    /// The next group of committed entries. `None`: there is none, it waits for a sync, or a job is
-    /// out. The caller runs the job on any thread, and then gives it to [`Self::finish_job`].
+    /// Returns a job for the next group of committed entries. Returns `None` if there is no work,
+    /// if the group must wait for a sync, or if the previous job is not finished. The caller runs
+    /// the job on any thread, and then passes it to [`Self::finish_job`].
     pub fn next_job(&mut self) -> Result<Option<Job>, Fault> {
-        let has_work = !self.backlog.is_empty() || self.expiry.counts.is_wanted();
+        let has_work = !self.backlog.is_empty() || self.expiry.counts.is_requested();
         if !has_work {
             return Ok(None);
         }
         let Some(mut applier) = self.applier.take() else { return Ok(None) };
         let prefetched = self.next_group.take();
-        let most = prefetched.as_ref().map_or(GROUP_MAX, |group| group.entries);
-        let group = self.backlog.next_group(most)?;
+        let entries_max = prefetched.as_ref().map_or(GROUP_MAX, |group| group.entries);
+        let group = self.backlog.next_group(entries_max)?;
         let last = group.last().map_or(self.applied, |entry| entry.position).index;
         debug_assert!(
             last <= self.driver.raft_status().commit,
@@ -94,11 +98,13 @@ impl Replica {
         if let Some(members) = members {
             self.membership.clone_from(&applier.machine.membership);
             self.last_shared = self.driver.last_index();
-            // Only after the write: after a crash the raft library starts with the stored members.
+            // Raft learns of the new members only after they are written to the store, because
+            // after a crash it starts with the stored members.
             self.driver.follow_members(&members)?;
         }
         if left.len() > 0 {
-            // Another group is the next one now.
+            // The entries that the job has left come first, so the prefetched group is no longer
+            // the next group.
             self.next_group = None;
         }
         self.backlog.put_back(left);
@@ -110,7 +116,7 @@ impl Replica {
         self.applier = Some(applier);
         self.publish_group(decisions, outputs);
         self.truncate_log()?;
-        self.is_expiry_due |= counts.is_wanted();
+        self.is_expiry_due |= counts.is_requested();
         self.revoke_expired(&counts);
         Ok(())
     }
@@ -146,8 +152,9 @@ impl Replica {
         !self.backlog.is_empty()
     }
 
-    /// Whether further committed entries stay in the log. So a member that applies slowly falls
-    /// behind on its disk, not in memory, and goes on with heartbeats and syncs.
+    /// Whether the backlog of committed entries in memory is full. Further entries then stay in the
+    /// log, so a member that applies slowly does not run out of memory, and continues with
+    /// heartbeats and syncs.
     pub fn is_backlog_full(&self) -> bool {
         self.backlog.bytes() >= self.config.backlog_bytes_max
     }
@@ -203,7 +210,8 @@ impl Replica {
                 self.give_up(counter, Unavailable::TimedOut, outputs);
             }
         }
-        // Must run after the loops above: own proposals of earlier terms that remain now are lost.
+        // This must run after the loops above. A proposal of this member from an earlier term that
+        // is still not applied now is lost.
         for counter in self.own.term_began(self.applied.term, timeout) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }

@@ -1,5 +1,7 @@
-//! The consistency check: sends this member's checksums to the leader, and acts when the members'
-//! data differs.
+//! The replica's part in the consistency check. Each member computes a checksum of the changes in
+//! each *section*, a fixed number of log entries, and sends it to the leader. The leader compares
+//! the checksums, and tells a member that differs from the majority to fetch a snapshot. If no
+//! majority agrees, the leader raises the alarm CORRUPT.
 
 use std::collections::BTreeMap;
 
@@ -53,12 +55,13 @@ impl Replica {
         self.act_on(finding, self.applied.index, outputs);
     }
 
-    /// `at` is the newest entry that the compared data may include.
+    /// Starts a repair or refuses writes, depending on the result of a comparison. `at` is the
+    /// newest entry that the compared data may include.
     fn act_on(&mut self, finding: Option<Finding>, at: u64, outputs: &mut Outputs) {
         match finding {
             None => {}
             Some(Finding::Differ(wrong)) => {
-                let members: Vec<_> = wrong.iter().map(|id| self.named(*id)).collect();
+                let members: Vec<_> = wrong.iter().map(|id| self.describe_member(*id)).collect();
                 tracing::error!(
                     ?members,
                     "the data of these members differs from the majority's, and is replaced by a snapshot; \
@@ -79,8 +82,8 @@ impl Replica {
         }
     }
 
-    /// Tells a member with wrong data to fetch a snapshot. Called on each tick: a packet may be
-    /// lost.
+    /// Tells a member with wrong data to fetch a snapshot, or refuses writes if every quorum needs
+    /// that member. This is repeated on each tick, because a packet may be lost.
     pub(super) fn request_repair(&mut self, outputs: &mut Outputs) {
         let Some(leadership) = &mut self.leadership else { return };
         let own = self.config.member;
@@ -91,7 +94,7 @@ impl Replica {
             Some(Remedy::Tell { member, at }) => outputs.packet_to(member).different_at = at,
             Some(Remedy::RefuseWrites { member }) => {
                 tracing::error!(
-                    member = self.named(member),
+                    member = self.describe_member(member),
                     "a member has wrong data and every quorum needs it, so writes are refused; \
                      see docs/operations/recovery.md#clear-the-corrupt-alarm"
                 );
@@ -100,8 +103,9 @@ impl Replica {
         }
     }
 
-    /// The leader reports that this member's data was wrong at the entry `at`. It repeats the
-    /// report until this member confirms that it has installed a snapshot.
+    /// Handles the leader's report that this member's data was wrong at the entry `at`. If this
+    /// member has since installed a snapshot that includes that entry, it confirms the repair, and
+    /// the leader stops repeating the report. Otherwise it requests a snapshot through `outputs`.
     pub(super) fn handle_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
         if self.status.state().was_different && at <= self.applied_at_open {
             outputs.packet_to(leader).different_at = at;
@@ -111,7 +115,7 @@ impl Replica {
     }
 
     /// The name and the id of a member.
-    fn named(&self, id: u64) -> String {
+    fn describe_member(&self, id: u64) -> String {
         let member = self.membership.members.get(&id);
         format!("{} ({id:x})", member.map_or("", |member| &member.name))
     }
@@ -141,7 +145,7 @@ mod tests {
     use crate::store::Store;
     use crate::store::engine::memory::MemoryEngine;
 
-    /// The number of raft-rs for a message with entries.
+    /// The raft-rs message type `MsgAppend`.
     const APPEND: u32 = 3;
     const SECTION: u64 = 4;
 

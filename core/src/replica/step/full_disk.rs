@@ -1,5 +1,6 @@
-//! What a member of a cluster does about a full disk, its own or another one's.
-//! `replica/cluster/spares.rs` has the rules.
+//! Handles full disks in a cluster. A member is *spare* if the others form a majority without it. A
+//! spare member with a full disk refuses clients, instead of raising the alarm NOSPACE for the
+//! whole cluster. The rules are in `replica/cluster/spares.rs`.
 
 use metastore_messages::peer::{Message, Packet};
 
@@ -13,8 +14,9 @@ use crate::replica::status::reservations::Level;
 const COPIES: u64 = 2;
 
 impl Replica {
-    /// On each tick: notes whether the disk is full. A leader also finds the spare members, and
-    /// transfers the leadership if it is one of them and lacks space.
+    /// Records whether the disk is full, and decides whether this member refuses clients. A leader
+    /// also determines the spare members, and tries to transfer the leadership if it refuses
+    /// clients itself. This runs on each tick.
     pub(super) fn follow_space(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let lacks_space = self.status.space.level() == Level::Low;
         self.spares.record_space(self.config.member, lacks_space);
@@ -83,9 +85,10 @@ impl Replica {
         }
     }
 
-    /// Whether the disk has space for a message of the leader. If not, the message is dropped, and
-    /// raft sends its entries again.
-    pub(super) fn has_space_for(&mut self, message: &Message) -> bool {
+    /// Reserves disk space for the entries of a message from the leader, where necessary, and
+    /// returns whether the message may be accepted. If not, the caller drops it, and raft sends its
+    /// entries again.
+    pub(super) fn reserve_space_for(&mut self, message: &Message) -> bool {
         if !wire::is_append(message) {
             return true;
         }
@@ -94,8 +97,9 @@ impl Replica {
         if self.status.state().is_spare {
             return self.status.space.reserve_following(bytes);
         }
-        // The quorum needs this member, so it takes new entries at any cost. What it has missed may
-        // not fit at all, and it must stay alive to vote.
+        // The quorum needs this member, so it accepts new entries at any cost. Entries that it has
+        // missed, which are committed already, are accepted only if they fit: there may be very
+        // many, and the member must stay alive to vote.
         let was_missed =
             message.index.saturating_add(message.entries.len() as u64) <= message.commit;
         let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
@@ -112,29 +116,33 @@ impl Replica {
         false
     }
 
-    /// Proposes to raise or clear the alarm of this member's disk. The leader also clears that of
-    /// spare members: they may be down, or take no entries.
+    /// Proposes to raise or clear the alarm of this member's disk. The leader also clears the disk
+    /// alarms of spare members, which may be unable to do so because they are down or accept no
+    /// entries.
     pub(super) fn propose_disk_alarms(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let own = self.config.member;
         let level = self.status.space.level();
-        // Only a leader can decide whether this member is spare.
+        // A spare member raises no alarm. Without a leader nothing is proposed, because only a
+        // leader can decide whether this member is spare.
         if self.is_recovered
             && raft_status.leader != 0
             && !(level == Level::Low && self.is_spare(raft_status))
-            && let Some(command) = alarms::due_for_disk(own, level, &self.alarms)
+            && let Some(command) = alarms::command_for_disk_level(own, level, &self.alarms)
         {
             self.propose_internal(command);
         }
         if !self.leads() {
             return;
         }
-        // A member of an earlier release would raise its alarm again.
-        let obeys = |it: &&Follower| !it.is_active || self.spares.lacks_space(it.id).is_some();
-        let members = followers.iter().filter(obeys).map(|it| it.id).chain([own]);
+        // An active member that has not reported its space runs an earlier release. Its alarm is
+        // left alone, because it would raise the alarm again.
+        let stays_cleared =
+            |it: &&Follower| !it.is_active || self.spares.lacks_space(it.id).is_some();
+        let members = followers.iter().filter(stays_cleared).map(|it| it.id).chain([own]);
         let survey = self.survey(raft_status.term);
         let spare = members.filter(|id| survey.is_some_and(|survey| survey.is_spare(*id)));
         let cleared: Vec<_> =
-            spare.filter_map(|id| alarms::end_for_disk(id, &self.alarms)).collect();
+            spare.filter_map(|id| alarms::clear_command_for_disk(id, &self.alarms)).collect();
         for command in cleared {
             self.propose_internal(command);
         }

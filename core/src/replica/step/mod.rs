@@ -1,5 +1,6 @@
-//! [`Replica`](replica::Replica), which the consensus thread steps. `replica.rs` has its fields and
-//! the order of an iteration. Each other file has its methods for one subject.
+//! [`Replica`](replica::Replica), which the consensus thread drives. `replica.rs` defines its
+//! fields and the order of an iteration. Each of the other files contains the replica's methods for
+//! one subject.
 
 mod apply;
 mod consistency;

@@ -1,4 +1,5 @@
-//! What a member does with the packets of other members.
+//! Handles the packets of other members. A packet contains raft messages and metastore's own
+//! fields, such as forwarded proposals, ReadIndex requests and checksums.
 //!
 //! Every program that reaches the peer port can claim to be a member. So this member checks the
 //! role of the sender: a follower obeys only the leader, and the leader takes proposals and
@@ -20,6 +21,8 @@ use crate::replica::outputs::Outputs;
 use crate::replica::status::delays::Late;
 
 impl Replica {
+    /// Passes the raft messages of a packet to raft, and then handles its other fields according to
+    /// the roles of this member and the sender.
     pub(super) fn take_packet(
         &mut self,
         from: u64,
@@ -30,7 +33,7 @@ impl Replica {
         if outputs.refused.contains(&from) {
             return Ok(());
         }
-        self.delays.heard(from, self.now_ms);
+        self.delays.record_packet(from, self.now_ms);
         let is_member = self.membership.members.contains_key(&from);
         let mut entries = packet.messages.iter().flat_map(|message| &message.entries);
         if let Err(fault) = entries.try_for_each(check_entry) {
@@ -42,7 +45,7 @@ impl Replica {
         }
 
         for message in std::mem::take(&mut packet.messages) {
-            if !self.has_space_for(&message) {
+            if !self.reserve_space_for(&message) {
                 continue;
             }
             let term = message.term;
@@ -69,8 +72,8 @@ impl Replica {
         let raft_status = self.driver.raft_status();
         if is_member {
             let first = packet.keep_for_snapshot;
-            let is_of_leader = raft_status.leader == from;
-            self.status.sent_snapshots.record_report(from, is_of_leader, first, self.now_ms);
+            let is_from_leader = raft_status.leader == from;
+            self.status.sent_snapshots.record_report(from, is_from_leader, first, self.now_ms);
         }
         if raft_status.role != Role::Leader {
             if raft_status.leader == from {
@@ -85,8 +88,8 @@ impl Replica {
         } else if is_member {
             self.handle_follower_packet(from, packet, &raft_status, outputs);
         } else if !packet.forwarded.is_empty() {
-            // The sender's addition may not be applied here yet. It resends its proposals on
-            // reconnect.
+            // The sender may have been added by an entry that is not applied here yet. Closing the
+            // connection makes it resend its proposals when it reconnects.
             refuse(from, "proposal", "the sender is not a member yet", outputs);
         }
         Ok(())
@@ -101,8 +104,9 @@ impl Replica {
         }
     }
 
-    /// The volumes of several members were set back to copies of different moments, and `from` has
-    /// another history. If that is the history of a majority, this member must adopt it.
+    /// Handles a member whose log has a different history. That happens if the volumes of several
+    /// members were restored from copies of different moments. If the history of `from` is shared
+    /// by a majority, this member must adopt it.
     fn handle_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
         if has_majority {
             self.status.update(|state| state.has_diverged = true);
@@ -133,11 +137,13 @@ impl Replica {
                 since_ms: self.now_ms.saturating_sub_unsigned(member.for_ms),
             };
             let late: Vec<_> = late_members.into_iter().map(late).collect();
-            self.status.set_late(&late, self.now_ms);
+            self.status.record_late(&late, self.now_ms);
         }
         if is_behind {
             self.behind.record_report(self.now_ms);
-            // Perhaps the leader does not know what this member has.
+            // The leader reports that it no longer has the entries that this member needs. It may
+            // have an outdated view of this member's log, so this member acknowledges its entries
+            // again.
             outputs.packet_to(leader).messages.push(self.driver.acknowledge());
         }
         if keep_from > 0 {
@@ -184,6 +190,7 @@ impl Replica {
             outputs.packet_to(from).resend_from = Some(first);
         }
 
+        // `question` is the number of the follower's ReadIndex request, or 0 if there is none.
         if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
             // When the follower sent the request, it had voted in no later term. The follower and
             // this leader are a majority, so there was no later leader, and this member knows every

@@ -1,4 +1,5 @@
-//! What follows from the state of raft after an iteration, and what other threads see of it.
+//! Runs at the end of each iteration: derives the replica's state from the state of raft, and
+//! publishes it to the other threads.
 
 use metastore_domain::Fault;
 use metastore_domain::vacancy::Vacancy;
@@ -11,13 +12,13 @@ impl Replica {
     /// Updates leadership, recovery and the right to renew leases, from the role and the applied
     /// index after an iteration.
     pub(super) fn follow_iteration(&mut self, raft_status: &RaftStatus) {
-        let leads = raft_status.leads_with_commit;
-        let has_all = self.applied.index >= self.replay_until.max(raft_status.commit);
+        let leads_with_commit = raft_status.leads_with_commit;
+        let has_applied_all = self.applied.index >= self.replay_until.max(raft_status.commit);
         if raft_status.role != Role::Leader {
             self.leadership = None;
-        } else if !leads {
+        } else if !leads_with_commit {
             self.leadership.get_or_insert_default().caught_up_in = None;
-        } else if has_all && self.leads_in() != Some(raft_status.term) {
+        } else if has_applied_all && self.leads_in() != Some(raft_status.term) {
             self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
             // A membership change or a leadership transfer may need the followers before the next
             // tick.
@@ -26,11 +27,11 @@ impl Replica {
 
         let is_all_committed = self.driver.last_index() == raft_status.commit;
         let has_advanced = self.last_commit < raft_status.commit;
-        if !leads || is_all_committed || has_advanced {
+        if !leads_with_commit || is_all_committed || has_advanced {
             self.commit_moved_at = Some(self.now_ms);
         }
         self.last_commit = raft_status.commit;
-        self.is_recovered |= has_all && (leads || !raft_status.is_sole_voter);
+        self.is_recovered |= has_applied_all && (leads_with_commit || !raft_status.is_sole_voter);
 
         // A new leader does not know how much time each lease has left. So it restarts all
         // deadlines as soon as clients can renew their leases.
@@ -38,10 +39,11 @@ impl Replica {
             self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
             self.leases.set_led_term(raft_status.term);
         }
-        let step_ms = self.config.election_timeout_ms / 3;
-        let has_slept = self.now_ms - self.followed_at > step_ms;
-        self.followed_at = self.now_ms;
-        if leads && has_slept {
+        // The right to renew leases is granted for this time, and each iteration extends it.
+        let renewal_span_ms = self.config.election_timeout_ms / 3;
+        let was_paused = self.now_ms - self.iteration_ended_at > renewal_span_ms;
+        self.iteration_ended_at = self.now_ms;
+        if leads_with_commit && was_paused {
             // After a pause another member may lead. No lease is renewed until a quorum confirms
             // the leadership.
             self.read_index.confirm_leadership();
@@ -53,12 +55,12 @@ impl Replica {
         } else if self.read_index.is_confirming() || self.driver.is_transferring() {
             Renewal::Suspended
         } else {
-            Renewal::Until(self.now_ms + step_ms)
+            Renewal::Until(self.now_ms + renewal_span_ms)
         };
-        self.leases.set_renewal(renewal, self.now_ms, step_ms);
+        self.leases.set_renewal(renewal, self.now_ms, renewal_span_ms);
 
         if self.is_recovered {
-            self.alarm_log.follow(&self.alarms, &self.membership);
+            self.alarm_log.log_changes(&self.alarms, &self.membership);
         }
     }
 
@@ -72,24 +74,27 @@ impl Replica {
         self.status.set_followers(followers.to_vec());
     }
 
-    /// The best voter among `eligible`, by what was last published.
+    /// The best successor among the `eligible` voters, according to the progress that was last
+    /// published.
     pub(super) fn best_successor(&self, eligible: &[u64]) -> Option<u64> {
         let ranked = self.status.candidates.ranked(self.config.member);
         ranked.iter().map(|candidate| candidate.id).find(|id| eligible.contains(id))
     }
 
-    /// Publishes the vacancy of an announced voter, if this member may assign its id. To be called
-    /// in each iteration, before an entry of that iteration is acknowledged.
+    /// Publishes the *vacancy*, a voter that was added but has not started, if this member may give
+    /// that voter's id to a new member without a log entry. This must be called in each iteration,
+    /// before an entry of that iteration is acknowledged.
     pub(super) fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
         let has_applied_all = self.is_recovered && self.applied.index >= raft_status.commit;
-        // A leader binds the id with an entry, unless no entry can be committed without the vacant
-        // voter.
+        // Normally a leader assigns the id through a log entry. The vacancy is needed only if no
+        // entry can be committed: there is no leader, or the vacant voter is one of only two
+        // voters.
         let is_needed =
             |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
         let log_end = (self.driver.last_term(), self.driver.last_index());
         let mut vacancy = Vacancy::of(self.membership.members.values(), log_end).filter(is_needed);
         if let Some(found) = &vacancy
-            && self.scan.contests(found, &mut self.driver, self.applied)?
+            && self.vacancy_scan.contests(found, &mut self.driver, self.applied)?
         {
             vacancy = None;
         }
@@ -98,11 +103,13 @@ impl Replica {
     }
 
     pub(super) fn publish(&self, raft_status: &RaftStatus) {
-        // A learner may apply a committed entry, and respond for it, before its leader does. So may
-        // a member that was just removed.
+        // Another member may apply a committed entry, and respond to its client, before this leader
+        // does. Even a sole voter must allow for that, because of learners and of members that were
+        // just removed. `shared` is the newest entry that another member may have applied.
         let shared = if self.driver.is_alone() { self.last_shared } else { raft_status.commit };
         let is_ahead_of_all = self.applied.index >= shared;
-        // The leader's id comes last, because a request to the leader needs its clock.
+        // The leader's clock is published before the leader's id, because a request to the leader
+        // needs that clock.
         self.status.set_leader_clock(self.leader_clock);
         self.status.set_indexes(raft_status, self.applied, self.leads() && is_ahead_of_all);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());

@@ -1,9 +1,10 @@
-//! One member, step by step.
+//! [`Replica`], which combines one member's raft node and state machine, and the order of its work.
 //!
-//! Proposals and reads wait for the next iteration; packets are taken at once. An iteration has
-//! three parts: [`Replica::begin`] appends the proposals to the log, `apply.rs` applies what is
-//! committed, and [`Replica::finish`] takes the results of the log's syncs. Only a single member on
-//! a fast disk waits for a sync, if it has nothing else to do.
+//! Packets are handled at once, whereas proposals and reads wait for the next *iteration*. An
+//! iteration has three parts: [`Replica::begin`] appends the proposals to the log, `apply.rs`
+//! applies the committed entries, and [`Replica::finish`] collects the results of the log's syncs.
+//! Syncs normally run in the background. An iteration waits for a sync only in a cluster of one
+//! member with a fast disk, and only if it has nothing else to do.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,10 +62,13 @@ pub struct Replica {
     pub(super) is_recovered: bool,
     /// Some member may still need the entries of the log from this index on. `None`: not known yet.
     pub(super) keep_from: Option<u64>,
-    /// The newest entry that is durable in the store, until the log is truncated for it.
+    /// The newest entry whose changes the store has flushed. It is set until the log has been
+    /// truncated accordingly.
     pub(super) flushed: Option<u64>,
     /// When the current sync of the log began. `None`: no sync is under way.
     pub(super) syncing_since: Option<i64>,
+    /// The last seen count of the steps that the log has taken to switch to a new file. A change
+    /// shows that the disk works, so it restarts `syncing_since`.
     rollover_stages: u64,
     /// The newest entry that the previous iteration knew to be committed.
     pub(super) last_commit: u64,
@@ -72,10 +76,11 @@ pub struct Replica {
     /// or has no uncommitted entries. `None` before the first iteration.
     pub(super) commit_moved_at: Option<i64>,
     /// When the last iteration ended.
-    pub(super) followed_at: i64,
+    pub(super) iteration_ended_at: i64,
 
     // The state machine.
-    /// `None` while a job has it. The next four fields are copies from the end of the last job.
+    /// `None` while an apply job owns the applier. The next four fields are copies of its state at
+    /// the end of the last job.
     pub(super) applier: Option<Box<Applier>>,
     pub(super) applied: Applied,
     pub(super) revision: i64,
@@ -83,7 +88,9 @@ pub struct Replica {
     pub(super) alarms: Alarms,
     /// The newest entry that the store had at the start.
     pub(super) applied_at_open: u64,
+    /// Committed entries that wait to be applied.
     pub(super) backlog: Backlog,
+    /// The group for the next job, if it was formed early so that its rows can be prefetched.
     pub(super) next_group: Option<NextGroup>,
     pub(super) store: Store,
     pub(super) leases: Arc<LeaseKeeper>,
@@ -91,12 +98,13 @@ pub struct Replica {
 
     // Proposals and reads.
     pub(super) own: OwnProposals,
-    /// Whether the last iteration came too early for the next group, and so appended no proposals.
+    /// Whether the last iteration appended no proposals because the log was not ready for another
+    /// sync.
     pub(super) is_paced: bool,
     /// The term and the leader to which proposals were forwarded last. When the pair changes, all
     /// unapplied proposals of the current term are sent again.
     pub(super) forwards_to: Option<(u64, u64)>,
-    /// From the newest message of a leader that has sent its clock.
+    /// The estimate of the leader's clock, from the newest message that contained a reading.
     pub(super) leader_clock: Option<LeaderClock>,
     pub(super) internal_counters: InternalCounters,
     /// When the replica last checked whether an internal proposal is due, such as a lease expiry.
@@ -106,26 +114,28 @@ pub struct Replica {
     // The other members.
     /// The end of the log at the last change of members. A removed member has no later entry.
     pub(super) last_shared: u64,
+    /// This member's checksums for the consistency check.
     pub(super) own_sums: OwnSums,
     pub(super) delays: Delays,
     pub(super) behind: Behind,
-    pub(super) scan: Scan,
+    pub(super) vacancy_scan: Scan,
     pub(super) spares: Spares,
     pub(super) successors: Successors,
-    /// The members that were logged to have another history.
+    /// The members whose different history was already reported in a log message.
     pub(super) other_histories: BTreeSet<u64>,
 
     pub(super) leadership: Option<Leadership>,
 
     // Work that a leader begins, and that outlasts its leadership.
-    /// Its revocations may still be committed under the next leader.
+    /// The revocations that it has proposed may still be committed under the next leader.
     pub(super) expiry: Expiry,
     pub(super) is_expiry_due: bool,
     /// When the replica last looked for leases that need a checkpoint.
     pub(super) checkpoints_at: i64,
     /// The followers' progress, to be sent with the next raft messages.
     pub(super) unsent_progress: Vec<Progress>,
-    /// Each measurement ends with an acknowledgement or with its timeout.
+    /// Measures how long followers take to sync traced entries. Each measurement ends with an
+    /// acknowledgement or with a timeout.
     pub(super) replications: ReplicationTimes,
 
     // The stages of writes.
@@ -160,7 +170,7 @@ impl Replica {
             keep_from: None,
             flushed: None,
             behind: Behind::new(config.election_timeout_ms),
-            scan: Scan::default(),
+            vacancy_scan: Scan::default(),
             spares: Spares::new(config.election_timeout_ms),
             successors: Successors::new(config.election_timeout_ms),
             other_histories: BTreeSet::new(),
@@ -200,7 +210,7 @@ impl Replica {
             syncing_since: None,
             rollover_stages: 0,
             commit_moved_at: None,
-            followed_at: 0,
+            iteration_ended_at: 0,
             now_ms: 0,
             time_of_day: None,
             // The loop runs several times per election timeout, so a longer gap is a pause.
@@ -246,8 +256,9 @@ impl Replica {
     pub fn set_now(&mut self, monotonic_ms: i64) {
         self.now_ms = monotonic_ms;
         self.leases.set_now(monotonic_ms);
-        // A time mark must not make a change look older than it is. So the steady time stops when
-        // the leader's pending entries have seen no commit for an election timeout.
+        // Time marks record which revision was the newest at a steady time, and must not make a
+        // change look older than it is. So the steady time stops if the leader has pending entries
+        // and nothing was committed for an election timeout.
         let timeout_ms = self.config.election_timeout_ms;
         let is_stuck = self.commit_moved_at.is_some_and(|at| monotonic_ms - at > timeout_ms);
         self.time.advance(monotonic_ms, is_stuck);
@@ -330,13 +341,14 @@ impl Replica {
         }
     }
 
-    /// Whether [`Self::finish`] waits for the sync. That saves two switches of threads.
+    /// Whether [`Self::finish`] waits for the sync, instead of letting it run in the background.
+    /// Waiting saves two thread switches.
     fn waits_for_syncs(&self) -> bool {
         self.driver.is_alone() && self.applier.is_some() && self.driver.syncs_quickly()
     }
 
-    /// When the replica has something to do without a new input, other than a tick or the end of a
-    /// sync or a job.
+    /// The time until the replica has work to do even without a new input, or `None` if it has
+    /// none. Ticks, and the ends of syncs and jobs, are not considered.
     pub fn due_in(&self) -> Option<Duration> {
         if self.driver.needs_sync() {
             return self.driver.sync_delay();
@@ -346,7 +358,8 @@ impl Replica {
         proposals_may_wait.then_some(delay)
     }
 
-    /// Whether a new proposal would go anywhere before [`Self::due_in`] or the end of a sync.
+    /// Whether a new proposal could be appended or forwarded at once. If not, it has to wait until
+    /// [`Self::due_in`] has passed or a sync has ended.
     pub fn takes_proposals(&self) -> bool {
         !self.leads() || self.driver.sync_delay() == Some(Duration::ZERO)
     }
@@ -412,7 +425,8 @@ impl Replica {
         self.driver.is_alone()
     }
 
-    /// The total is the index that must be applied before anything is served.
+    /// The progress of the log's replay. `total` is the index that must be applied before anything
+    /// is served.
     pub fn replay_progress(&self) -> ReplayProgress {
         let commit = self.driver.raft_status().commit;
         ReplayProgress { done: self.applied.index, total: self.replay_until.max(commit) }

@@ -1,4 +1,6 @@
-//! The replica's part in storing the log: it keeps entries that are not stored yet, and reads them.
+//! The replica's part in uploading the raft log for backups. The sidecar stores the log in an
+//! object store. The replica keeps the entries that are not stored yet, and reads them for the
+//! sidecar.
 
 use metastore_domain::Fault;
 
@@ -8,13 +10,17 @@ use crate::replica::read::log_reads::LogBatch;
 use crate::replica::status::MemberStatus;
 use crate::replica::status::reservations::Level;
 
-/// The bounds of a batch. It costs the consensus thread as much as one message to a follower.
+/// The limits of one batch that is read. Such a batch costs the consensus thread as much as one
+/// message to a follower.
 const ENTRIES_MAX: u64 = 4096;
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Truncates the log up to `index`. Entries that backups need stay, unless the log is too long with
-/// them or the disk is low on space. Those after a backup that is under way stay while space is
-/// ample.
+/// Truncates the log up to `index`, but keeps the entries that are not stored yet, unless the disk
+/// is low on space.
+///
+/// If these entries make the log exceed its size limit, those before the newest backup are given up
+/// first, and then all of them. As an exception, the entries after a current or recent backup may
+/// exceed the limit while disk space is ample.
 pub(super) fn truncate(
     driver: &mut Driver,
     index: u64,

@@ -1,5 +1,5 @@
-//! How proposals get into the log: into that of this member if it leads, and otherwise to the
-//! leader.
+//! Gets proposals into the log. A leader appends them to its own log, and a follower forwards them
+//! to the leader.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::replica::write::proposals::{Arrival, Own, entry_of};
 use crate::replica::write::proposer::Proposer;
 
 /// A proposal may enter the log for 5 seconds plus 1.5 election timeouts. That is half an election
-/// timeout less than the request timeout, so none enters it after its client was told "timed out".
+/// timeout less than the request timeout, so no proposal enters the log after its client was told
+/// "timed out".
 const TIMEOUT_MS: i64 = 5000;
 /// The leader appends forwarded proposals in batches of at most 500.
 const PART_ENTRIES: usize = 500;
@@ -28,8 +29,8 @@ impl Replica {
 
     /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
     pub(super) fn submit_proposals(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
-        let led = (raft_status.role == Role::Leader).then_some(raft_status.term);
-        for counter in self.own.forget_outdated(led) {
+        let led_term = (raft_status.role == Role::Leader).then_some(raft_status.term);
+        for counter in self.own.forget_outdated(led_term) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         let timeout = self.timeout();
@@ -40,11 +41,11 @@ impl Replica {
         }
 
         if raft_status.role == Role::Leader {
-            self.name_leadership();
+            self.append_second_entry_of_term();
             self.is_paced = self.driver.sync_delay() != Some(Duration::ZERO);
-            // Proposals wait until the log takes another sync, so that they share it. A new leader
-            // first applies the entries of earlier terms, so that its clock continues from the
-            // newest time mark.
+            // Proposals wait until the log is ready for another sync, so that they share that sync.
+            // A new leader first applies the entries of earlier terms, so that the time with which
+            // it stamps proposals continues from the newest time that the log has recorded.
             if self.leads_in() == Some(raft_status.term)
                 && !self.is_paced
                 && !self.has_too_much_unapplied()
@@ -85,9 +86,10 @@ impl Replica {
         }
     }
 
-    /// Appends a command without effect as the second entry of a term, so that the first message of
-    /// the term can name this leadership (`raft/log/lineage.rs`).
-    fn name_leadership(&mut self) {
+    /// Appends a no-op as the second entry of a term, if there is none yet. That entry contains
+    /// this process's random boot id, so its checksum identifies this leadership. The first message
+    /// of the term already needs the checksum (`raft/log/lineage.rs`).
+    fn append_second_entry_of_term(&mut self) {
         if !self.driver.is_alone() && self.driver.lacks_second_entry() {
             // If the entry is refused, the next iteration tries again.
             self.append_no_op();
@@ -113,6 +115,8 @@ impl Replica {
         2 * waiting as u64 >= uncommitted
     }
 
+    /// On the leader: appends the waiting proposals of this member, and then the forwarded
+    /// proposals. Proposals that the log does not accept are put back.
     fn append_proposals(&mut self, raft_status: &RaftStatus) {
         let Self { leadership: Some(leadership), driver, leases, .. } = self else { return };
         let proposed_at = self.time.now_ms();
@@ -127,8 +131,8 @@ impl Replica {
         };
 
         // The log takes one change of members at a time.
-        let mut may_change = !driver.is_changing_members();
-        let own = self.own.take_waiting(&mut may_change);
+        let mut may_change_members = !driver.is_changing_members();
+        let own = self.own.take_waiting(&mut may_change_members);
         if !own.is_empty() {
             // Most proposals got the leader's timestamp when they arrived.
             let entry = |own: &Own| {
@@ -143,12 +147,13 @@ impl Replica {
                 // resend.
                 Ok(()) if raft_status.is_sole_voter => {}
                 Ok(()) => self.own.given(own, raft_status.term),
-                // No forwarded proposal may overtake the revocation of an expired lease.
+                // The forwarded proposals wait too, because they must not overtake this member's
+                // revocation of an expired lease.
                 Err(NotAppended) => return self.own.put_back(own),
             }
         }
 
-        let mut foreign = leadership.foreign.take(raft_status.term, &mut may_change);
+        let mut foreign = leadership.foreign.take(raft_status.term, &mut may_change_members);
         let entry = |proposal: &Forwarded| stamped(&entry_of(proposal, self.now_ms));
         // Appends the forwarded proposals in parts, because the log may never have space for all of
         // them at once.
@@ -170,6 +175,8 @@ impl Replica {
         outputs.outcomes.push(ProposalOutcome { counter, outcome: Outcome::Unavailable(why) });
     }
 
+    /// Queues a proposal of this member for the next iteration. On the leader, it gets its final
+    /// timestamp now.
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal, call: CallTimes) {
         debug_assert_eq!(
             (proposal.id.member, proposal.id.boot),

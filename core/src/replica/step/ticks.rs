@@ -22,11 +22,14 @@ use crate::replica::write::proposer::Proposer;
 const OWN_PROPOSALS_MS: i64 = 500;
 /// How often the leader checks, between two checkpoints of a lease, whether the next one is due.
 const POLLS_PER_CHECKPOINT: i64 = 30;
-/// Election timeouts after which a call to the store counts as stuck. A write may wait for a flush.
+/// A call to the store counts as stuck after this many election timeouts, plus the time for a
+/// flush, because a write may have to wait for a flush.
 const STORE_TIMEOUTS: i64 = 3;
-/// It also gets the time of this many syncs. A flush takes one for each column, and a few more.
+/// The time for a flush is estimated as this many syncs. A flush takes one sync for each column
+/// family, and a few more.
 const FLUSH_SYNCS: i64 = 20;
-/// The successor's disk may be slow too, and a second candidate would split the votes.
+/// How often a transfer away from a stuck log is restarted after it times out. The same successor
+/// is tried again, because its disk may be slow too, and a second candidate would split the votes.
 const TRANSFER_REPEATS: u32 = 2;
 
 impl Replica {
@@ -42,30 +45,31 @@ impl Replica {
         if raft_status.role == Role::Leader {
             self.publish_followers(&followers);
         }
-        self.set_late(&raft_status, &followers, outputs);
+        self.publish_late(&raft_status, &followers, outputs);
         self.follow_space(&raft_status, &followers);
 
-        let is_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
-        if is_due {
+        let is_periodic_check_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
+        if is_periodic_check_due {
             self.propose_disk_alarms(&raft_status, &followers);
         }
         if raft_status.role == Role::Leader {
             self.transfer_leadership_if_stuck(raft_status.commit, &followers);
-            if is_due {
-                self.set_progress(&raft_status, &followers);
+            if is_periodic_check_due {
+                self.publish_progress(&raft_status, &followers);
             }
             self.request_repair(outputs);
         } else {
             self.check_overdue(&raft_status, outputs);
         }
-        if is_due {
+        if is_periodic_check_due {
             self.own_proposals_at = self.now_ms;
             self.propose_as_leader();
         }
     }
 
-    /// A leader sends heartbeats at each tick. As in etcd, each of them is late if more than two
-    /// intervals have passed since the one before.
+    /// Updates the metric of late heartbeats. A leader sends a heartbeat to each member at each
+    /// tick. As in etcd, a heartbeat is late if more than two intervals have passed since the
+    /// previous one.
     fn count_late_heartbeats(&self) {
         let ticked_at = self.status.ticked_at();
         if self.leads() && self.now_ms - ticked_at > 2 * self.config.heartbeat_ms() {
@@ -74,8 +78,8 @@ impl Replica {
         }
     }
 
-    /// Transfers the leadership if the log syncs far slower than those of the others, or if a job
-    /// is stuck.
+    /// Transfers the leadership if this member's log syncs far more slowly than the logs of the
+    /// others, or if the apply job is stuck in a call to the store.
     fn transfer_leadership_if_stuck(&mut self, commit: u64, followers: &[Follower]) {
         if self.driver.is_transferring() {
             return;
@@ -99,11 +103,13 @@ impl Replica {
             return;
         }
 
-        // A successor must be ahead of the part of this member that is stuck.
+        // A successor must have more entries than this member has synced (if the log is stuck) or
+        // applied (if the store is stuck).
         let stuck_at = if is_log_stuck { self.driver.durable() } else { self.applied.index };
-        let able = followers.iter().filter(|it| it.votes && it.is_active && it.matched > stuck_at);
-        let able: Vec<_> = able.map(|voter| voter.id).collect();
-        let Some(next) = self.best_successor(&able) else { return };
+        let eligible =
+            followers.iter().filter(|it| it.votes && it.is_active && it.matched > stuck_at);
+        let eligible: Vec<_> = eligible.map(|voter| voter.id).collect();
+        let Some(next) = self.best_successor(&eligible) else { return };
         if is_log_stuck {
             tracing::warn!(
                 "a sync of the log takes longer than an election timeout, so the leadership is transferred"
@@ -119,7 +125,7 @@ impl Replica {
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its
     /// followers.
-    fn set_late(
+    fn publish_late(
         &mut self,
         raft_status: &RaftStatus,
         followers: &[Follower],
@@ -143,12 +149,12 @@ impl Replica {
                 outputs.packet_to(follower.id).late_members = reported.clone().collect();
             }
         }
-        self.status.set_late(&late, self.now_ms);
+        self.status.record_late(&late, self.now_ms);
     }
 
     /// Publishes the followers' progress, and sends it with this tick's heartbeat, so that an
     /// operator sees it at any member.
-    fn set_progress(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
+    fn publish_progress(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let first = self.driver.first_index();
         // A follower's position is unknown until its first response.
         let known = followers.iter().filter(|it| it.matched > 0);
@@ -168,10 +174,12 @@ impl Replica {
         if !self.leases.is_kept_here() {
             return;
         }
-        if let Some(change) = self.due_for_joining() {
+        if let Some(change) = self.next_join_step() {
             self.propose_internal(Command::ChangeMember(change));
         }
-        // Each revocation would be refused, and proposed again.
+        // No lease expires while an alarm refuses all writes, because each revocation would be
+        // refused and proposed again. Nor does a lease expire while the source of a standby may
+        // still renew it.
         if self.alarms.refuse_everything().is_err() || self.status.state().suspends_leases() {
             return;
         }
@@ -179,8 +187,8 @@ impl Replica {
         if self.now_ms >= self.checkpoints_at + interval_ms / POLLS_PER_CHECKPOINT {
             self.checkpoints_at = self.now_ms;
             let mut due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
-            // A checkpoint names only the id. After a revocation it would shorten a lease that is
-            // granted with this id in between.
+            // Leases that are being revoked are left out. A checkpoint names only the id, so after
+            // the revocation it could shorten a new lease that is granted with the same id.
             let waiting = self.own.waiting_revocations();
             due.retain(|(id, _)| !waiting.contains(id) && !self.leases.is_being_revoked(*id));
             if !due.is_empty() {
@@ -191,8 +199,8 @@ impl Replica {
         self.revoke_expired(&Counts::default());
     }
 
-    /// Proposes the revocation of expired leases, if that is due. It needs the state machine, so
-    /// while a job is out it waits for the end of that job.
+    /// Proposes the revocation of expired leases, if that is due. This needs the state machine, so
+    /// it does nothing while an apply job is running, and is called again when the job ends.
     pub(super) fn revoke_expired(&mut self, counted: &Counts) {
         let Some(applier) = &self.applier else { return };
         if !std::mem::take(&mut self.is_expiry_due) || !self.leases.is_kept_here() {
@@ -210,7 +218,7 @@ impl Replica {
     /// A member that has lost its volume joins as a learner with the same URL. Returns the next
     /// step: first remove the old member at that URL, then promote the learner when it has caught
     /// up.
-    fn due_for_joining(&self) -> Option<MemberChange> {
+    fn next_join_step(&self) -> Option<MemberChange> {
         let members = &self.membership.members;
         let joining = || members.values().filter(|member| member.is_joining);
         if joining().next().is_none() || self.driver.is_changing_members() {
@@ -223,10 +231,10 @@ impl Replica {
         }
         let last = self.driver.last_index();
         let followers = self.driver.followers();
-        let mut in_step = followers
+        let mut caught_up = followers
             .iter()
             .filter(|it| it.is_active && it.matched > 0 && it.matched + CAUGHT_UP_LAG_MAX > last);
-        let next = in_step.find(|it| joining().any(|member| member.id == it.id))?;
+        let next = caught_up.find(|it| joining().any(|member| member.id == it.id))?;
         Some(MemberChange::Promote { id: next.id })
     }
 

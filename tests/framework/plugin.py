@@ -42,14 +42,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """`Unavailable` skips the test. With METASTORE_REQUIRE_ALL, every skip is a failure."""
+    """`Unavailable` skips the test. With METASTORE_REQUIRE_ALL or CI=true, every skip is a failure."""
     if call.excinfo and call.excinfo.errisinstance(Unavailable):
         try:
             pytest.skip(str(call.excinfo.value))
         except pytest.skip.Exception:
             call.excinfo = pytest.ExceptionInfo.from_current()
     report = yield
-    if report.skipped and call.excinfo and os.environ.get("METASTORE_REQUIRE_ALL"):
+    requires_all = os.environ.get("METASTORE_REQUIRE_ALL") or os.environ.get("CI") == "true"
+    if report.skipped and call.excinfo and requires_all:
         report.outcome = "failed"
-        report.longrepr = f"METASTORE_REQUIRE_ALL is set, and this test cannot run: {call.excinfo.value}"
+        report.longrepr = f"No test may be skipped here, and this one cannot run: {call.excinfo.value}"
     return report

@@ -63,7 +63,8 @@ def wish(item, name, default=None):
 def pytest_runtestloop(session):
     """pytest's own loop runs the other tests first."""
     config, families = session.config, {}
-    if config.option.collectonly or paths.READY.exists() or hasattr(config, "workerinput"):
+    only_lists = config.option.collectonly or config.option.setupplan
+    if only_lists or paths.READY.exists() or hasattr(config, "workerinput"):
         return (yield)
     for item in session.items:
         if item.get_closest_marker("node"):

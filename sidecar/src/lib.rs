@@ -1,7 +1,9 @@
-//! The sidecar of core: answers probes, compacts history, stores backups and shows metrics.
+//! The sidecar, which runs beside each core (the store itself). It answers probes, schedules the
+//! compaction of history, stores backups and serves metrics.
 //!
-//! It never decides about consistency and never writes data. It asks core over the admin socket and
-//! keeps the responses in memory, so that it answers probes while core is stopped.
+//! The sidecar makes no decision that affects consistency, and never writes the store's data. It
+//! polls core over the admin socket and keeps the responses in memory, so it can answer probes even
+//! while core is stopped.
 //!
 //! ```text
 //!  core ◄── admin ◄─┬─ health::observer ──► Observation ─┬─► health::evaluate ──► Verdict
@@ -12,7 +14,8 @@
 //!  clients ──► server ──► server::state (the newest result of each task)
 //! ```
 //!
-//! The command `rollout` is no sidecar: it runs in a pod of its own, and replaces outdated pods.
+//! The same program also contains the command `rollout`, which does not run beside a core. It runs
+//! in a pod of its own, and replaces outdated pods.
 
 pub mod admin;
 pub mod cli;

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use metastore_settings::{CompactionSettings, DiskSettings, HealthSettings, Settings};
 
-/// Each task reads the newest value whenever it needs one.
+/// The reloadable settings, and two fixed values that the report needs. Tasks read the newest value
+/// from a watch channel whenever they need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunable {
-    /// Absolute. It never changes; the report shows it until core has named its own.
+    /// The absolute path of the data directory, which never changes. The report shows it until core
+    /// has reported its own path.
     pub data_dir: PathBuf,
-    /// It never changes either.
+    /// Whether the sidecar runs in Kubernetes. This never changes.
     pub is_in_pod: bool,
     pub health: HealthSettings,
     pub disk: DiskSettings,
@@ -29,7 +31,7 @@ impl From<&Settings> for Tunable {
     }
 }
 
-/// Kubelet sets this variable in every container.
+/// Whether the process runs in Kubernetes, where kubelet sets this variable in every container.
 pub fn is_in_pod() -> bool {
     std::env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty())
 }

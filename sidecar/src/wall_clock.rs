@@ -1,11 +1,12 @@
-//! The time of day: for people, and for the time marks of an older core. Ages use monotonic time.
+//! Helpers for wall-clock time. The sidecar uses it for timestamps that people read, and to
+//! interpret the times that an older core records for its revisions. Ages use monotonic time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use time::UtcDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Tests have a clock of their own.
+/// The source of the current time, which tests replace.
 pub type WallClock = fn() -> SystemTime;
 
 /// Milliseconds since 1970; 0 for an earlier time.

@@ -1,5 +1,6 @@
-//! What a series of responses shows and a single response does not. The observer folds each
-//! response into a [`Trend`], so that `evaluate` stays a function of what is known.
+//! Tracks what only a series of core's responses can show, such as a leader that stays lost or a
+//! member that stops applying entries. The observer, which is the task that polls core, adds each
+//! response to a [`Trend`]. The health checks read the trend, and need no state of their own.
 
 use metastore_messages::admin::{ObserveResponse, Phase};
 use metastore_settings::HealthSettings;
@@ -7,8 +8,8 @@ use tokio::time::Instant;
 
 use super::response::{declares_operation, is_same_process, lag, lag_behind_leader, phase};
 
-/// Committed entries that a member may still have to apply and count as caught up. etcd refuses
-/// proposals beyond the same number.
+/// A member counts as caught up if it has at most this many committed entries left to apply. etcd
+/// refuses proposals beyond the same number.
 pub const LAG_MAX: u64 = 5000;
 
 /// How many consecutive responses must contradict a fact before it changes.
@@ -34,18 +35,22 @@ impl Default for Thresholds {
 /// What consecutive responses of core show. It is reset when core restarts.
 #[derive(Clone, Debug, Default)]
 pub struct Trend {
+    /// Whether core has a leader.
     pub leader: Debounced,
+    /// Whether core can read its own store.
     pub local_read: Debounced,
     /// Consecutive responses in which core's read of its own store had failed.
     pub unread: Option<Streak>,
-    /// Consecutive responses with entries to apply, no progress and no declared operation.
+    /// Consecutive responses in which core had entries to apply but made no progress, and reported
+    /// no slow operation that would explain the delay.
     pub unapplied: Option<Streak>,
-    /// Whether core has applied nearly all committed entries once since it started.
+    /// Whether core has been caught up (see [`LAG_MAX`]) at any time since it started.
     pub has_caught_up: bool,
 }
 
 impl Trend {
-    /// Adds a response. `before` is the response before it, with the time of its arrival.
+    /// Adds a response that arrived at the time `at`. `before` is the previous response, with its
+    /// time of arrival.
     pub(super) fn fold(
         &mut self,
         response: &ObserveResponse,
@@ -64,8 +69,11 @@ impl Trend {
         self.local_read.fold(liveness.map(|liveness| liveness.local_read_ok), thresholds);
         let is_unread = liveness.is_some_and(|liveness| !liveness.local_read_ok);
         Streak::fold(&mut self.unread, is_unread.then_some(at), at);
-        let stalled = before.filter(|(before, _)| serves && is_stalled(before, response));
-        Streak::fold(&mut self.unapplied, stalled.map(|(_, at)| at), at);
+        let stalled_since = match before {
+            Some((before, before_at)) if serves && is_stalled(before, response) => Some(before_at),
+            _ => None,
+        };
+        Streak::fold(&mut self.unapplied, stalled_since, at);
         let has_leader = consensus.is_some_and(|consensus| consensus.leader_id != 0);
         self.has_caught_up |= has_leader && lag_behind_leader(response) <= LAG_MAX;
     }
@@ -106,7 +114,7 @@ impl Debounced {
     }
 }
 
-/// Consecutive responses that say the same.
+/// A run of consecutive responses in which the same condition is true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Streak {
     pub since: Instant,
@@ -115,7 +123,9 @@ pub struct Streak {
 }
 
 impl Streak {
-    /// Extends the streak to `at`, or starts one at `began`. `None` ends the streak.
+    /// Updates `streak` for a response that arrived at `at`. If the condition is true in that
+    /// response, `began` is the time from which a new streak would count. If `began` is `None`, the
+    /// condition is false and the streak ends.
     fn fold(streak: &mut Option<Self>, began: Option<Instant>, at: Instant) {
         *streak = match (*streak, began) {
             (_, None) => None,

@@ -1,4 +1,5 @@
-//! The checks of core and its disk, and the probes that they decide.
+//! The results of the health checks. A check tests one fact about core or its disk, a probe fails
+//! if any of its checks fails, and a [`Verdict`] contains all checks at one moment.
 
 use std::time::Duration;
 
@@ -55,10 +56,10 @@ pub struct Check {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     Ok,
-    /// With the reason.
+    /// Contains the reason for the failure.
     Failed(String),
-    /// Core did not report the fact, or its response is stale. Fails no probe: where a probe needs
-    /// a fresh response, the check `observed` fails.
+    /// Core did not report the fact, or its response is stale. This status fails no probe. If a
+    /// probe requires a fresh response, its separate check `observed` fails instead.
     Unknown,
 }
 
@@ -76,7 +77,7 @@ impl Reading {
         Self { value: value.as_secs_f64(), threshold: threshold.as_secs_f64(), unit: "seconds" }
     }
 
-    /// Exact up to 2^53.
+    /// A reading of a count. The conversion to `f64` is exact up to 2^53.
     pub fn count(value: u64, threshold: u64, unit: &'static str) -> Self {
         Self { value: value as f64, threshold: threshold as f64, unit }
     }
@@ -104,7 +105,7 @@ impl Check {
     }
 }
 
-/// All checks. Of several failures the first is the reason that a probe gives.
+/// The results of all checks. If several checks of a probe fail, the probe reports the first one.
 #[derive(Clone, Debug)]
 pub struct Verdict {
     pub checks: Vec<Check>,
@@ -113,7 +114,7 @@ pub struct Verdict {
     pub role: Role,
 }
 
-/// The name of the check of the age of core's newest response.
+/// The name of the check that fails if core's newest response is too old.
 pub(super) const OBSERVED: &str = "observed";
 
 impl Verdict {
@@ -136,7 +137,7 @@ impl Verdict {
         self.checks.iter().filter(move |check| check.probes.contains(&probe))
     }
 
-    /// Whether core's newest response is new enough.
+    /// Whether core's newest response is recent enough for the probes to rely on.
     pub fn is_observed(&self) -> bool {
         self.checks.iter().all(|check| check.name != OBSERVED || check.status == Status::Ok)
     }

@@ -1,7 +1,8 @@
 //! Requests to the Kubernetes API server, as the pod's service account.
 //!
-//! Each request has a connection of its own, and reads the token and the CA again: kubelet replaces
-//! both while the pod runs, and outside a rollout there are only a few requests a minute.
+//! Each request opens a new connection and reads the token and the CA again, because kubelet
+//! replaces both files while the pod runs. This is cheap: outside a rollout there are only a few
+//! requests a minute.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,9 +26,10 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
-/// For each of these: the connection, the head of a response, and a body that is no stream.
+/// Applies separately to connecting, to receiving the head of a response, and to reading a whole
+/// body. It does not apply to the body of a watch.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The API server stores no larger object.
+/// The most bytes that are read for one object. The API server stores no larger object.
 pub(crate) const OBJECT_BYTES_MAX: usize = 3 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -46,6 +48,7 @@ pub(crate) enum ApiError {
     NotFound,
 }
 
+/// Converts an error to [`ApiError::Failed`], keeping only its root cause.
 pub(crate) fn failed(error: impl std::error::Error + 'static) -> ApiError {
     ApiError::Failed(root(&error).to_string())
 }
@@ -68,7 +71,8 @@ pub(crate) struct Body {
 }
 
 impl Api {
-    /// `None`: the process does not run in Kubernetes.
+    /// Uses `url` if it is given, and otherwise the address that kubelet puts in the environment.
+    /// Returns `None` if there is neither, which means that the process does not run in Kubernetes.
     pub(crate) fn find(url: Option<String>, service_account: PathBuf) -> Option<Self> {
         let in_cluster = || {
             let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
@@ -85,7 +89,8 @@ impl Api {
         group: &str,
         resource: &str,
     ) -> Result<T, ApiError> {
-        let body = self.send(Method::GET, group, resource, String::new()).await?.whole().await?;
+        let body =
+            self.send(Method::GET, group, resource, String::new()).await?.read_to_end().await?;
         serde_json::from_slice(&body).map_err(failed)
     }
 
@@ -98,8 +103,8 @@ impl Api {
         json: String,
     ) -> Result<Body, ApiError> {
         let server: Uri = self.url.parse().map_err(failed)?;
-        let namespace = self.read("namespace")?;
-        let token = self.read("token")?;
+        let namespace = self.read_account_file("namespace")?;
+        let token = self.read_account_file("token")?;
         let request = Request::builder()
             .method(method)
             .uri(format!("/{group}/namespaces/{namespace}/{resource}"))
@@ -123,6 +128,7 @@ impl Api {
         }
     }
 
+    /// Sends the request over an open connection, with TLS unless the server's scheme is `http`.
     async fn send_on(
         &self,
         stream: TcpStream,
@@ -137,8 +143,9 @@ impl Api {
         exchange(tls.connect(name, stream).await.map_err(failed)?, request).await
     }
 
-    /// The files are in memory (a projected volume), so reading them does not block.
-    fn read(&self, name: &str) -> Result<String, ApiError> {
+    /// Reads a file of the service account. The files are in memory (a projected volume), so the
+    /// read does not block.
+    fn read_account_file(&self, name: &str) -> Result<String, ApiError> {
         let path = self.service_account.join(name);
         let text = std::fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
         Ok(text.trim().to_owned())
@@ -146,7 +153,7 @@ impl Api {
 }
 
 impl Body {
-    async fn whole(self) -> Result<Bytes, ApiError> {
+    async fn read_to_end(self) -> Result<Bytes, ApiError> {
         let Self { frames, _connection } = self;
         let collected = timeout(TIMEOUT, Limited::new(frames, OBJECT_BYTES_MAX).collect()).await;
         let collected = collected.map_err(|_late| timed_out())?;

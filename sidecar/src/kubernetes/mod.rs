@@ -1,5 +1,5 @@
-//! What the sidecar's program does only on Kubernetes: it checks its pod, follows the number of
-//! replicas, and replaces outdated pods.
+//! The parts of the sidecar's program that are specific to Kubernetes: checking the sidecar's own
+//! pod, following the StatefulSet's number of replicas, and replacing outdated pods.
 
 pub(crate) mod api;
 pub(crate) mod stateful_set;

@@ -1,7 +1,8 @@
-//! Watches the pod's StatefulSet.
+//! Watches the pod's StatefulSet through the Kubernetes API.
 //!
-//! With a watch the sidecar learns of a new number of replicas when the controller does, and so
-//! before any pod is told to stop. Each watch begins with the present state, so none is resumed.
+//! A watch tells the sidecar of a new number of replicas at the same time as the StatefulSet
+//! controller, and so before any pod is told to stop. Each watch begins by sending the current
+//! state, so the sidecar never has to resume an earlier watch.
 
 use std::time::Duration;
 
@@ -14,11 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::api::{APPS_GROUP, Api, ApiError, OBJECT_BYTES_MAX, failed, timed_out};
 
-/// The server ends each watch after this time. A connection that has died in silence takes this
-/// long to show.
+/// The server is asked to end each watch after this time. If a watch lasts longer than
+/// `WATCH_TIMEOUT`, its connection is taken to be dead.
 const WATCH_SECONDS: u64 = 20;
 const WATCH_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 5);
-/// The pause between two watches after an error.
+/// The pause between two watches.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// What is known of the StatefulSet.
@@ -34,13 +35,15 @@ pub(crate) struct Knowledge {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reading {
-    /// 0 also if the StatefulSet is deleted: either way, all pods stop and stay members.
+    /// The desired number of pods. A deleted StatefulSet counts as 0, because in both cases all
+    /// pods stop and remain members.
     pub replicas: u32,
-    /// The state is from this moment or later.
+    /// When the watch began. The state is at least as new as this time.
     pub since: Instant,
 }
 
 impl Knowledge {
+    /// The newest state, or `None` if an error means that it may be outdated.
     pub(crate) fn current(&self) -> Option<Reading> {
         if self.error.is_none() { self.last } else { None }
     }
@@ -74,7 +77,7 @@ struct Metadata {
 #[serde(untagged)]
 enum Status {
     Observed(SetStatus),
-    /// The text in an error.
+    /// In an error event, `status` is a string.
     Other(IgnoredAny),
 }
 
@@ -105,13 +108,14 @@ struct Spec {
     replicas: Option<u32>,
 }
 
-/// The pod's label `controller-revision-hash`. The variable has no prefix, because earlier releases
-/// refuse unknown ones with it.
+/// The value of this pod's label `controller-revision-hash`. The variable lacks the prefix
+/// `METASTORE_`, because earlier releases refuse unknown variables with that prefix.
 pub(crate) fn own_revision() -> Option<String> {
     std::env::var("POD_REVISION").ok().filter(|it| !it.is_empty())
 }
 
-/// Never returns. `refresh` begins a new watch, whose first event is newer than the notification.
+/// Watches the StatefulSet forever, and publishes each state or error. A notification on `refresh`
+/// starts a new watch, whose first event is therefore newer than the notification.
 pub(crate) async fn follow(
     api: &Api,
     name: &str,
@@ -126,7 +130,8 @@ pub(crate) async fn follow(
         if let Err(error) = ended.unwrap_or_else(|_late| Err(timed_out())) {
             publish.send_modify(|known| known.error = Some(error));
         }
-        // Also after a regular end: a proxy may end every watch at once.
+        // Pause even if the watch ended without an error, because a proxy may end every watch
+        // immediately.
         drop(timeout(RETRY, refresh.notified()).await);
     }
 }
@@ -160,6 +165,8 @@ async fn watch_once(
     if is_found { Ok(()) } else { Err(ApiError::Failed(format!("it has no StatefulSet {name}"))) }
 }
 
+/// Parses one watch event. Returns `None` for an event without a number of replicas, such as a
+/// bookmark.
 fn parse(line: &[u8], since: Instant) -> Result<Option<Knowledge>, ApiError> {
     let Event { kind, object } = serde_json::from_slice(line).map_err(failed)?;
     let is_deleted = kind == "DELETED" || object.metadata.deletion_timestamp.is_some();

@@ -14,13 +14,13 @@ use crate::admin::client::CoreClient;
 /// Core's metrics are fetched every 5 s. Prometheus rarely scrapes more often.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The prefixes of the sidecar's names. Core's families with such a name are left out: a scrape may
-/// contain a family only once.
+/// The prefixes of the sidecar's own metric names. Core's metrics with these prefixes are dropped,
+/// because a scrape may contain each metric family only once.
 pub(super) const OWN_PREFIXES: [&str; 4] =
     [families::PREFIX, "metastore_core_up", "metastore_finding", probes::PREFIX];
 
-/// Publishes core's newest metrics, or nothing while core does not answer. All scrapes share the
-/// same bytes: there may be hundreds of kilobytes.
+/// The task that publishes core's newest metrics, or an empty text while core does not answer. The
+/// text may be hundreds of kilobytes long, so all scrapes share one copy.
 pub struct CoreMetrics<C> {
     pub core: C,
     pub publish: watch::Sender<Bytes>,
@@ -37,17 +37,17 @@ impl<C: CoreClient> CoreMetrics<C> {
                 debug!(%error, "the sidecar has no metrics of core");
                 String::new()
             });
-            self.publish.send_replace(without_own(&text).into());
+            self.publish.send_replace(without_sidecar_families(&text).into());
         }
     }
 }
 
-fn without_own(text: &str) -> String {
-    let kept = text.lines().filter(|line| !line.is_empty() && !is_own(line));
+fn without_sidecar_families(text: &str) -> String {
+    let kept = text.lines().filter(|line| !line.is_empty() && !is_in_sidecar_family(line));
     kept.flat_map(|line| [line, "\n"]).collect()
 }
 
-fn is_own(line: &str) -> bool {
+fn is_in_sidecar_family(line: &str) -> bool {
     let described = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE "));
     let name = described.unwrap_or(line);
     OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
@@ -69,7 +69,7 @@ mod tests {
             etcd_server_health_success 1\nmetastore_sidecar_x{a=\"b\"} 2\n\
             metastore_store_bytes 3";
         assert_eq!(
-            without_own(text),
+            without_sidecar_families(text),
             "# HELP a Words: metastore_sidecar_x\n# TYPE a gauge\na 1\nmetastore_store_bytes 3\n"
         );
     }

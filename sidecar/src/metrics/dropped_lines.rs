@@ -1,4 +1,5 @@
-//! Counts the lines that the sidecar's log has lost. The log begins before the metrics exist.
+//! Counts the log lines that the sidecar has lost. The counters are statics, because logging starts
+//! before the metrics are created.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,12 +9,13 @@ use tracing_appender::non_blocking::ErrorCounter;
 static QUEUE: OnceLock<ErrorCounter> = OnceLock::new();
 static FAILED: AtomicU64 = AtomicU64::new(0);
 
-/// Includes the lines that do not fit into the queue of the writing thread.
+/// Registers the log writer's own counter of the lines that did not fit into its queue, so that the
+/// total includes them.
 pub fn count_queue(counter: ErrorCounter) {
     QUEUE.get_or_init(|| counter);
 }
 
-/// Standard error has refused a line.
+/// Counts a line that could not be written to standard error.
 pub fn count_failed() {
     FAILED.fetch_add(1, Ordering::Relaxed);
 }

@@ -1,9 +1,10 @@
-//! How metrics of the sidecar are made. Their names begin with `metastore_sidecar_`.
+//! Helpers that create the sidecar's metrics, with names that begin with `metastore_sidecar_`.
 
 use prometheus::{Gauge, GaugeVec, Opts};
 
 pub const PREFIX: &str = "metastore_sidecar_";
 pub const BACKUP_PREFIX: &str = "metastore_backup_";
+/// The message for `expect` when a metric is created or encoded.
 pub const VALID: &str = "names, labels and helps are constants, and valid";
 
 pub fn opts(name: &str, help: &str) -> Opts {

@@ -6,11 +6,11 @@ use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
 use super::families::VALID;
 use crate::health::verdict::{Check, Probe};
 
-/// Core counts the probes of its client port under the same names. A scrape of the sidecar has only
-/// the sidecar's counts.
+/// The prefix of etcd's metrics about probes. Core uses the same names for the probes on its client
+/// port, but a scrape of the sidecar contains only the sidecar's counts.
 pub const PREFIX: &str = "etcd_server_health";
 
-/// Clones share their values.
+/// The counters of probe results. Clones share their values.
 #[derive(Clone)]
 pub struct ProbeCounts {
     success: IntCounter,
@@ -35,13 +35,14 @@ impl Default for ProbeCounts {
 }
 
 impl ProbeCounts {
-    pub fn health(&self, is_healthy: bool) {
+    /// Counts one response of `/health`.
+    pub fn count_health(&self, is_healthy: bool) {
         let counter = if is_healthy { &self.success } else { &self.failures };
         counter.inc();
     }
 
     /// Counts the checks of one response. An unknown check fails no probe and counts as a success.
-    pub fn probe(&self, probe: Probe, checks: &[&Check]) {
+    pub fn count_checks(&self, probe: Probe, checks: &[&Check]) {
         let kind = match probe {
             Probe::Startup => "startup",
             Probe::Live => "livez",

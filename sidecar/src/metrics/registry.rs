@@ -1,6 +1,7 @@
-//! All metrics of the sidecar, and their text.
+//! The registry of all the sidecar's metrics, which renders them in Prometheus's text format.
 //!
-//! Values that follow from the verdict are set when the text is made. Nothing here does I/O.
+//! The metrics that are derived from the health checks (the `Verdict`) are updated at each scrape.
+//! Nothing here does I/O.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -23,7 +24,8 @@ pub struct Metrics {
     checks: GaugeVec,
     findings: GaugeVec,
     warnings: Gauge,
-    /// Locked while a scrape updates it.
+    /// A scrape reads this counter and then adds the difference to the current total. The lock
+    /// keeps two scrapes from adding the same difference.
     dropped_lines: Mutex<IntCounter>,
 }
 
@@ -69,8 +71,9 @@ impl Metrics {
         }
     }
 
-    /// The text of all families, for this verdict, the kinds and members of these problems, and
-    /// this number of warnings about the settings.
+    /// Updates the derived metrics, and renders all metrics. Each entry of `problems` contains the
+    /// labels `kind` and `member` of a finding. `warnings` is the number of warnings about the
+    /// settings.
     pub fn text(&self, verdict: &Verdict, problems: &[[String; 2]], warnings: usize) -> String {
         self.warnings.set(warnings as f64);
         let dropped = self.dropped_lines.lock().unwrap_or_else(PoisonError::into_inner);
@@ -81,7 +84,7 @@ impl Metrics {
         for labels in problems {
             self.findings.with_label_values(labels).set(1.0);
         }
-        // A check that has become unknown loses its last value.
+        // Reset, so that a check that has become unknown does not keep its last value.
         self.checks.reset();
         for probe in Probe::ALL {
             let value = f64::from(u8::from(verdict.passes(probe)));

@@ -1,6 +1,6 @@
-//! Sends core its variables from METASTORE_ENV_FILE, after each start of core and each change of
-//! the file. Core accepts all of them or none. The sidecar warns of settings that are not
-//! effective.
+//! Sends core the variables that concern it from the settings file, METASTORE_ENV_FILE. This
+//! happens after each start of core and after each change of the file. Core accepts either all of
+//! the variables or none, and the sidecar warns of settings that have not taken effect.
 
 use std::future::pending;
 use std::path::Path;
@@ -25,15 +25,18 @@ use crate::metrics::families::{VALID, opts};
 /// has its settings.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The variables of core in the file.
+/// The variables in the file that concern core.
 pub type ForCore = Arc<[Setting]>;
 
 /// Extracts core's variables from the file's content. Ignores the sidecar's environment: core
 /// applies its own environment, which may set a different log level. Leaves out secrets, which
 /// core reads only at its start.
 pub fn of_core(content: &str) -> ForCore {
+    // Run the usual settings parser on a fake environment, whose only variable names a fake file
+    // with this content.
     let only_the_file = [("METASTORE_ENV_FILE".into(), "the file".into())];
-    // Core reads a YAML file itself.
+    // Any other file, such as a YAML configuration, reads as empty, because core reads that file
+    // itself.
     let file = |path: &Path| Ok(if path == "the file" { content } else { "" }.to_owned());
     let review = metastore_settings::review(only_the_file, file);
     let all = review.settings.effective.iter();
@@ -46,16 +49,17 @@ pub fn of_core(content: &str) -> ForCore {
 pub struct CoreSettings<C> {
     pub core: C,
     pub observed: watch::Receiver<Observation>,
-    /// `None`: the sidecar has no file, and core keeps the settings that it has.
+    /// The settings that core should have. With `None`, the sidecar has no file, and core keeps its
+    /// settings.
     pub wanted: watch::Receiver<Option<ForCore>>,
-    /// What is not effective in core, one sentence each.
+    /// Publishes warnings about settings that have not taken effect in core, one sentence each.
     pub publish: watch::Sender<Arc<[String]>>,
     pub metrics: CoreSettingsMetrics,
 }
 
-/// Settings for one process of core.
+/// Settings to send, and the boot id of the core process that they are for.
 #[derive(Clone, PartialEq)]
-struct Due {
+struct Delivery {
     boot_id: u64,
     settings: ForCore,
 }
@@ -63,18 +67,21 @@ struct Due {
 impl<C: CoreClient> CoreSettings<C> {
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let mut done = None;
+        let mut delivered = None;
         loop {
-            let due = self.next(done.as_ref()).await;
-            match self.core.configure(due.settings.to_vec()).await {
+            let delivery = self.next_delivery(delivered.as_ref()).await;
+            match self.core.configure(delivery.settings.to_vec()).await {
                 Ok(response) => {
-                    self.report(response.mistakes.is_empty(), &findings(&due.settings, &response));
-                    done = Some(due);
+                    self.publish_result(
+                        response.mistakes.is_empty(),
+                        &findings(&delivery.settings, &response),
+                    );
+                    delivered = Some(delivery);
                 }
                 Err(CoreError::Refused { code: Code::Unimplemented, .. }) => {
-                    let names = names(&due.settings);
-                    self.report(names.is_empty(), &of_an_older_core(&names));
-                    done = Some(due);
+                    let names = names(&delivery.settings);
+                    self.publish_result(names.is_empty(), &older_core_warnings(&names));
+                    delivered = Some(delivery);
                 }
                 Err(error) => {
                     self.warn_not_applied(&error);
@@ -84,11 +91,14 @@ impl<C: CoreClient> CoreSettings<C> {
         }
     }
 
-    /// Returns when a core runs that has not got the newest settings.
-    async fn next(&mut self, done: Option<&Due>) -> Due {
+    /// Waits until the running core or the settings differ from `delivered`, and returns what to
+    /// send.
+    async fn next_delivery(&mut self, delivered: Option<&Delivery>) -> Delivery {
         loop {
-            if let Some(due) = self.due().filter(|due| Some(due) != done) {
-                return due;
+            if let Some(delivery) =
+                self.current_delivery().filter(|delivery| Some(delivery) != delivered)
+            {
+                return delivery;
             }
             select! {
                 Ok(()) = self.observed.changed() => {}
@@ -99,17 +109,17 @@ impl<C: CoreClient> CoreSettings<C> {
         }
     }
 
-    /// The settings for the running core. `None` without a file, or until core has read its data
-    /// directory and so has a boot id.
-    fn due(&mut self) -> Option<Due> {
+    /// The settings for the running core. Returns `None` if there is no file, if core is not
+    /// running, or if core has no boot id yet because it has not read its data directory.
+    fn current_delivery(&mut self) -> Option<Delivery> {
         let observation = self.observed.borrow_and_update();
         let process = observation.response().and_then(|response| response.process.as_ref());
         let boot_id = process.map(|process| process.boot_id).filter(|id| *id != 0)?;
         let settings = self.wanted.borrow_and_update().clone()?;
-        (!observation.is_core_absent()).then_some(Due { boot_id, settings })
+        (!observation.is_core_absent()).then_some(Delivery { boot_id, settings })
     }
 
-    fn report(&self, is_effective: bool, findings: &[String]) {
+    fn publish_result(&self, is_effective: bool, findings: &[String]) {
         self.metrics.0.set(is_effective.into());
         if is_effective {
             info!("core has applied its settings from METASTORE_ENV_FILE");
@@ -128,7 +138,7 @@ impl<C: CoreClient> CoreSettings<C> {
         }
         let finding = format!("core has not applied its settings yet: {error}");
         if self.publish.borrow().first() != Some(&finding) {
-            self.report(false, &[finding]);
+            self.publish_result(false, &[finding]);
         }
     }
 }
@@ -137,7 +147,7 @@ fn names(settings: &[Setting]) -> Vec<&str> {
     settings.iter().map(|setting| setting.name.as_str()).collect()
 }
 
-fn of_an_older_core(names: &[&str]) -> Vec<String> {
+fn older_core_warnings(names: &[&str]) -> Vec<String> {
     let sentence = format!(
         "core is older than the sidecar and cannot reload settings; possibly not \
          effective: {}; use images of the same version",
@@ -146,7 +156,8 @@ fn of_an_older_core(names: &[&str]) -> Vec<String> {
     if names.is_empty() { Vec::new() } else { vec![sentence] }
 }
 
-/// What core says of these settings, in sentences.
+/// Converts core's response to warnings: errors, settings that require a restart, settings that
+/// core's environment overrides, and core's own warnings.
 fn findings(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
     let errors = response.mistakes.iter();
     let errors = errors.map(|it| format!("core keeps its old settings: {}", harmless(it)));

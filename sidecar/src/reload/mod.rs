@@ -1,4 +1,4 @@
-//! Changed settings reach the sidecar and core while they run.
+//! Applies changed settings to the sidecar and to core without a restart.
 
 pub mod core_settings;
 pub mod reloader;

@@ -27,7 +27,7 @@ use crate::validate::report::concerns_the_sidecar;
 /// ConfigMap.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The text of the file, or why its bytes are refused.
+/// The text of the file, or the reason why the file is not acceptable as text.
 type Content = Result<String, String>;
 
 /// Reads the environment and its file.
@@ -38,19 +38,24 @@ pub struct Reloader<H> {
     pub current: Settings,
     pub read: ReadEnvironment,
     pub hangup: H,
+    /// Publishes the reloadable settings to the sidecar's other tasks.
     pub tune: watch::Sender<Tunable>,
+    /// Changes the level of the sidecar's log.
     pub log_level: Box<dyn Fn(LogLevel) + Send>,
     pub warnings: Warnings,
+    /// Publishes the warnings that the status page shows, one sentence each.
     pub warn: watch::Sender<Arc<[String]>>,
+    /// Publishes core's variables to the task that sends them to core.
     pub for_core: watch::Sender<Option<ForCore>>,
     pub metrics: ReloadMetrics,
 }
 
-/// The warnings that stay while new settings are refused.
+/// The warnings about the settings that are in effect. A refused reload does not change them.
 pub struct Warnings {
-    /// About the settings that were last read without an error.
+    /// Warnings about the settings that were last read without an error.
     pub of_settings: Vec<Warning>,
-    /// The machine is checked only at the start. A warning stays until its variable changes.
+    /// Warnings from the check of the machine, which runs only at startup. Each warning stays until
+    /// its variable changes.
     pub of_machine: Vec<Warning>,
 }
 
@@ -81,30 +86,31 @@ impl<H: Hangup> Reloader<H> {
     /// Runs until dropped.
     pub async fn run(mut self) {
         let file = self.current.env_file.clone();
-        let mut seen = content(file.as_deref()).await;
-        // The file may have changed while the sidecar checked the machine. Then it counts as
-        // unseen.
+        let mut seen = read_content(file.as_deref()).await;
+        // The file may have changed since the sidecar read its settings at startup. If so, forget
+        // the content, so that the first poll triggers a reload.
         if seen.is_some() && !self.is_current().await {
             seen = None;
         }
-        self.hand_on(seen.as_ref());
+        self.publish_for_core(seen.as_ref());
         loop {
             let cause = tokio::select! {
                 () = self.hangup.next() => {
-                    seen = content(file.as_deref()).await.or(seen);
+                    seen = read_content(file.as_deref()).await.or(seen);
                     "SIGHUP"
                 }
-                changed = another_content(file.as_deref(), &seen) => {
+                changed = wait_for_change(file.as_deref(), &seen) => {
                     seen = changed;
                     "a change of METASTORE_ENV_FILE"
                 }
             };
-            // A network file system may hang, and a large file takes time; probes need this thread.
+            // Read on another thread: this thread answers probes, and a network file system may
+            // hang.
             match tokio::task::spawn_blocking(self.read).await {
                 Ok(Ok((fresh, warnings))) => {
                     let is_blank = matches!(&seen, Some(Ok(text)) if text.trim().is_empty());
-                    self.take(cause, &fresh, warnings, is_blank);
-                    self.hand_on(seen.as_ref());
+                    self.apply(cause, &fresh, warnings, is_blank);
+                    self.publish_for_core(seen.as_ref());
                 }
                 Ok(Err(errors)) => self.refuse(cause, &errors),
                 Err(error) => error!(cause, %error, "the sidecar cannot reload its settings"),
@@ -118,10 +124,12 @@ impl<H: Hangup> Reloader<H> {
         matches!(read, Ok(Ok((fresh, _))) if fresh.effective == self.current.effective)
     }
 
-    /// Applies the new values of the sidecar's variables, and warns of those that need a restart.
-    /// Core reports the same for its own variables. A value that the file has lost is a warning in
-    /// the log; if the whole file `is_blank`, that is hardly meant, and the page shows it too.
-    fn take(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
+    /// Applies the new values of the sidecar's variables, and warns of those that require a
+    /// restart. Core does the same for its own variables.
+    ///
+    /// A variable that has disappeared from the file is logged as a warning. If the whole file
+    /// `is_blank`, which is probably a mistake, the status page shows these warnings too.
+    fn apply(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
         let Change { settings, mut now, mut later, lost } = self.current.change_to(fresh);
         self.warnings.of_settings = warnings;
         self.warnings.of_machine.retain(|it| !now.contains(&it.variable.as_str()));
@@ -134,7 +142,7 @@ impl<H: Hangup> Reloader<H> {
         }
         self.tune.send_replace(Tunable::from(&settings));
         self.current = settings;
-        self.metrics.applied();
+        self.metrics.count_applied();
         let later = later.iter().map(|name| {
             format!("{name} has changed: the new value takes effect at the next start")
         });
@@ -142,10 +150,11 @@ impl<H: Hangup> Reloader<H> {
         if is_blank {
             shown.extend(lost.iter().map(Warning::to_string));
         }
-        self.show(shown);
+        self.publish_warnings(shown);
     }
 
-    fn hand_on(&self, file: Option<&Content>) {
+    /// Publishes core's variables from the file, if the file could be read.
+    fn publish_for_core(&self, file: Option<&Content>) {
         if let Some(Ok(content)) = file {
             self.for_core.send_replace(Some(of_core(content)));
         }
@@ -153,14 +162,15 @@ impl<H: Hangup> Reloader<H> {
 
     fn refuse(&mut self, cause: &str, errors: &[ConfigError]) {
         error!(cause, "the new settings have errors: the old ones stay in effect");
-        self.metrics.refused();
+        self.metrics.count_refused();
         for error in errors {
             warn!("{error}");
         }
-        self.show(errors.iter().map(|error| format!("not applied: {error}")));
+        self.publish_warnings(errors.iter().map(|error| format!("not applied: {error}")));
     }
 
-    fn show(&self, found: impl IntoIterator<Item = String>) {
+    /// Publishes the lasting warnings, followed by those that this reload has `found`.
+    fn publish_warnings(&self, found: impl IntoIterator<Item = String>) {
         self.warn.send_replace(self.warnings.texts().chain(found).collect());
     }
 }
@@ -169,8 +179,9 @@ fn is_of_the_sidecar(name: &str) -> bool {
     Variable::find(name).is_some_and(|it| it.process.concerns(Process::Sidecar))
 }
 
-/// `None` without a readable file: it is missing for a moment while it is replaced.
-async fn content(file: Option<&Path>) -> Option<Content> {
+/// Reads the file. Returns `None` if no file is configured or the file cannot be read, which
+/// happens briefly while it is replaced.
+async fn read_content(file: Option<&Path>) -> Option<Content> {
     let file = file?.to_owned();
     // A network file system may hang: then only this task waits.
     match tokio::task::spawn_blocking(move || read_file(&file)).await.ok()? {
@@ -182,14 +193,15 @@ async fn content(file: Option<&Path>) -> Option<Content> {
     }
 }
 
-/// Returns the next content that is different.
-async fn another_content(file: Option<&Path>, seen: &Option<Content>) -> Option<Content> {
+/// Polls the file until its content differs from `seen`, and returns the new content. Never returns
+/// if no file is configured.
+async fn wait_for_change(file: Option<&Path>, seen: &Option<Content>) -> Option<Content> {
     if file.is_none() {
         return std::future::pending().await;
     }
     loop {
         sleep(POLL_INTERVAL).await;
-        let found = content(file).await;
+        let found = read_content(file).await;
         if found.is_some() && found != *seen {
             return found;
         }
@@ -221,12 +233,12 @@ impl Default for ReloadMetrics {
 }
 
 impl ReloadMetrics {
-    fn applied(&self) {
+    fn count_applied(&self) {
         self.reloads.with_label_values(&["taken"]).inc();
         self.last_ok.set(1);
     }
 
-    fn refused(&self) {
+    fn count_refused(&self) {
         self.reloads.with_label_values(&["refused"]).inc();
         self.last_ok.set(0);
     }
@@ -411,13 +423,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("settings");
         fs::write(&file, "A=1").unwrap();
-        let seen = content(Some(&file)).await;
+        let seen = read_content(Some(&file)).await;
         assert_eq!(seen, Some(Ok("A=1".to_owned())));
         // The file is missing for a moment when Kubernetes replaces it.
         fs::remove_file(&file).unwrap();
-        assert_eq!(content(Some(&file)).await, None);
+        assert_eq!(read_content(Some(&file)).await, None);
         fs::write(&file, "A=2").unwrap();
-        let found = another_content(Some(&file), &seen).await;
+        let found = wait_for_change(Some(&file), &seen).await;
         assert_eq!(found, Some(Ok("A=2".to_owned())));
     }
 }

@@ -1,4 +1,6 @@
-//! From what the sidecar knows to the report. Pure: the clocks are arguments.
+//! Builds the status [`Report`] from core's newest response and the state of the sidecar's tasks.
+//! Most functions build the part of the report that they are named after. There is no I/O, and the
+//! current time is an argument.
 
 use std::time::{Duration, SystemTime};
 
@@ -30,7 +32,7 @@ use crate::health::verdict::{self, Verdict};
 use crate::tunable::Tunable;
 use crate::wall_clock::{ms, rfc3339, unix_ms};
 
-/// The basis of a report.
+/// The input from which a report is built.
 pub struct Facts<'a> {
     pub observation: &'a Observation,
     pub verdict: &'a Verdict,
@@ -66,17 +68,19 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         usage: response.and_then(|response| response.usage.clone()),
         work: response.map(work),
         memory: response.and_then(memory),
-        cluster: all(response, |response| cluster(response, &facts.diagnosis.findings)),
+        cluster: list_from(response, |response| cluster(response, &facts.diagnosis.findings)),
         quorum: response.and_then(|response| response.consensus.as_ref()).and_then(quorum),
         requests: response.and_then(|response| response.requests.as_ref()).map(requests),
-        quotas: all(response, |response| response.quotas.clone()),
-        limits: all(response, |response| response.rate_rules.iter().map(limit).collect()),
-        clients: all(response, |response| response.clients.iter().map(client).collect()),
-        slow_calls: all(response, |response| response.slow_calls.iter().map(slow_call).collect()),
-        tls: all(response, |response| response.tls_ports.iter().map(tls_port).collect()),
+        quotas: list_from(response, |response| response.quotas.clone()),
+        limits: list_from(response, |response| response.rate_rules.iter().map(limit).collect()),
+        clients: list_from(response, |response| response.clients.iter().map(client).collect()),
+        slow_calls: list_from(response, |response| {
+            response.slow_calls.iter().map(slow_call).collect()
+        }),
+        tls: list_from(response, |response| response.tls_ports.iter().map(tls_port).collect()),
         backup: backup(facts.backup, unix_ms(facts.time)),
         standby: response.and_then(|response| response.standby.as_ref()).map(standby),
-        alarms: all(response, |response| alarms(facts, response)),
+        alarms: list_from(response, |response| alarms(facts, response)),
         findings: Some(facts.diagnosis.findings.clone()),
         may_stop: may_stop(facts.observation, verdict, &facts.diagnosis.findings),
         advice: facts.diagnosis.advice.clone(),
@@ -91,8 +95,8 @@ pub fn compose(facts: &Facts<'_>) -> Report {
     }
 }
 
-/// Empty before core has answered.
-fn all<T>(
+/// Extracts a list from core's response. The list is empty if core has not answered yet.
+fn list_from<T>(
     response: Option<&ObserveResponse>,
     of: impl FnOnce(&ObserveResponse) -> Vec<T>,
 ) -> Vec<T> {
@@ -133,10 +137,10 @@ fn standby(standby: &pb::Standby) -> Standby {
 }
 
 fn tls_port(port: &pb::TlsPort) -> TlsPort {
-    // The end of the year 9999, and of RFC 3339.
-    const LAST: u64 = 253_402_300_799;
+    // The last second of the year 9999, which is the latest time that RFC 3339 can express.
+    const LATEST_SECONDS: u64 = 253_402_300_799;
     let expiry = |expiry: &pb::TlsExpiry| {
-        let since_1970 = Duration::from_secs(unsigned(expiry.unix_seconds).min(LAST));
+        let since_1970 = Duration::from_secs(unsigned(expiry.unix_seconds).min(LATEST_SECONDS));
         Expiry {
             file: expiry.file.clone(),
             at: rfc3339(SystemTime::UNIX_EPOCH + since_1970),
@@ -150,6 +154,7 @@ fn tls_port(port: &pb::TlsPort) -> TlsPort {
     }
 }
 
+/// Converts a negative number to 0.
 fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
@@ -181,6 +186,7 @@ fn check(check: &verdict::Check) -> Check {
     }
 }
 
+/// Describes how recently core has responded.
 fn heard(facts: &Facts<'_>) -> Heard {
     Heard {
         age_ms: facts.verdict.age.map(ms),
@@ -216,7 +222,7 @@ fn member(consensus: &pb::Consensus) -> Member {
     }
 }
 
-/// `None` for a member that is not listed, or has not started.
+/// The name of the member with this id; `None` if the member is not listed or has not started.
 fn name_of(consensus: &pb::Consensus, id: u64) -> Option<String> {
     let member = consensus.members.iter().find(|it| it.id == id && !it.name.is_empty())?;
     Some(member.name.clone())
@@ -234,8 +240,8 @@ fn connectable(url: &str) -> String {
 }
 
 fn history(history: &pb::History) -> History {
-    // All revisions since the first mark that is not older than the compacted revision are
-    // readable.
+    // A time mark records which revision was the newest at a given time. The age of the oldest mark
+    // that is not compacted is a lower bound for the time that the history covers.
     let oldest = history.marks.iter().find(|mark| mark.revision >= history.compacted_revision);
     let kept = oldest.and_then(|mark| history.now_ms.checked_sub(mark.unix_ms));
     let kept = kept.and_then(|kept| u64::try_from(kept).ok());
@@ -280,14 +286,17 @@ fn disk(facts: &Facts<'_>) -> Disk {
     let response = facts.observation.response();
     let core = response.and_then(|response| response.disk);
     let kept = core.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0);
-    let marked = |space::Space { total, free }, warn, low| Space { total, free, warn, low };
-    let of_core = response.map(|it| it.data_dir.clone()).filter(|it| !it.is_empty());
+    let with_thresholds =
+        |space::Space { total, free }, warn, low| Space { total, free, warn, low };
+    let core_directory = response.map(|it| it.data_dir.clone()).filter(|it| !it.is_empty());
     let action = if state.level == Level::Low { "raised" } else { "cleared" };
     let age = |at| facts.now.duration_since(at);
     Disk {
-        directory: of_core.unwrap_or_else(|| facts.tunable.data_dir.display().to_string()),
-        space: state.space.map(|space| marked(space, Some(warn.bytes_of(space.total)), kept)),
-        inodes: state.inodes.map(|inodes| marked(inodes, warn.of(inodes.total), None)),
+        directory: core_directory.unwrap_or_else(|| facts.tunable.data_dir.display().to_string()),
+        space: state
+            .space
+            .map(|space| with_thresholds(space, Some(warn.bytes_of(space.total)), kept)),
+        inodes: state.inodes.map(|inodes| with_thresholds(inodes, warn.of(inodes.total), None)),
         level: state.level.as_str().to_owned(),
         age_ms: state.measured_at.map(age).map(ms),
         kept,
@@ -356,7 +365,7 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
     response.alarms.iter().map(alarm).collect()
 }
 
-/// Shell lines that end an alarm NOSPACE.
+/// The shell commands with which an operator can clear a NOSPACE alarm. Other alarms have none.
 fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAlarm) -> Vec<String> {
     let revision = response.history.as_ref().map_or(0, |history| history.revision);
     let compact = format!("etcdctl compact {revision}   # a delete changes this number");
@@ -388,20 +397,22 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
     }
 }
 
-/// A quota to suggest: twice the present quota, or as much as fits on the volume. `None` if the
-/// gain is 5 % or less.
+/// A quota to suggest: twice the present quota, or as much as fits on the volume if that is less.
+/// Returns `None` if the increase would be 5 % or less.
 fn larger_quota(facts: &Facts<'_>, response: &ObserveResponse) -> Option<u64> {
     let disk = response.disk?;
     let quota = unsigned(disk.quota_bytes);
     let space = facts.disk.space?;
     let free = space.free.saturating_sub(disk.keep_free_bytes);
     let fits = unsigned(disk.logical_bytes).saturating_add(free);
-    // A larger quota would cause a warning: disk space would run out before the quota is reached.
+    // A quota above this size would cause a warning, because the disk would fill up before the
+    // quota is reached.
     let most = space.total.saturating_sub(disk.keep_free_bytes).saturating_sub(disk.ballast_bytes);
     let larger = quota.saturating_mul(2).min(fits).min(most);
     (larger > quota.saturating_add(quota / 20)).then_some(larger)
 }
 
+/// The values for the charts: the samples of the last hour, followed by one that is taken now.
 fn hour(facts: &Facts<'_>) -> Hour {
     let newest = Sample::take(facts.observation, facts.disk, facts.now);
     let samples: Vec<Sample> = facts.hour.samples().copied().chain([newest]).collect();

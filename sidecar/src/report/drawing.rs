@@ -1,4 +1,5 @@
-//! The curves of the last hour: their scale and their words. Pure.
+//! Prepares the charts of the last hour, for both the HTML page and the terminal: scales the
+//! values, and formats the labels. No I/O.
 //!
 //! Each scale begins at 0, so that the height of a curve is proportional to its value.
 
@@ -11,7 +12,7 @@ use super::rows::{latency, per_second};
 /// The height of a drawing, in its own units.
 pub const HEIGHT: u64 = 100;
 
-/// The window of the rates and latencies.
+/// The note below the charts, which explains how rates and latencies are measured.
 pub const WINDOW_NOTE: &str = "Rates and latencies are measured over one minute. Calls are those of this \
     member, and revisions those of the cluster.";
 
@@ -38,7 +39,7 @@ pub struct Mark {
     pub text: String,
 }
 
-/// The most important drawing is the first.
+/// Returns all charts, the most important first.
 pub fn drawings(report: &Report) -> [Drawing; 7] {
     let hour = &report.last_hour;
     let warn = report.disk.space.and_then(|space| space.warn);
@@ -53,6 +54,7 @@ pub fn drawings(report: &Report) -> [Drawing; 7] {
     let p99 = |id, title, values: &[Option<u64>]| {
         let in_words = |ms| latency(Some(ms).filter(|ms| *ms < LATENCY_BEYOND_MS));
         let drawn = drawing(id, title, hour.places, values, &[], in_words);
+        // The newest sample has a revision but no latency: core responded, and had no requests.
         let is_idle = values.last() == Some(&None) && matches!(hour.revision.last(), Some(Some(_)));
         if is_idle { Drawing { now: "no requests".to_owned(), ..drawn } } else { drawn }
     };
@@ -60,7 +62,7 @@ pub fn drawings(report: &Report) -> [Drawing; 7] {
         rate("failed", "Failed calls", &hour.failed_per_minute),
         p99("write-latency", "Write latency, p99", &hour.write_p99_ms),
         p99("read-latency", "Read latency, p99", &hour.read_p99_ms),
-        rate("writes", "New revisions", &writes(hour)),
+        rate("writes", "New revisions", &revisions_per_minute(hour)),
         bytes("free", "Free disk space", &hour.free_bytes, &free),
         bytes("physical", "Database files", &hour.physical_bytes, &[]),
         bytes("logical", "Live data and history", &hour.logical_bytes, &[("quota", quota)]),
@@ -69,13 +71,15 @@ pub fn drawings(report: &Report) -> [Drawing; 7] {
 
 /// The number of new revisions in the minute before each sample. The last sample is left out,
 /// because it is taken now and not at the end of an interval.
-fn writes(hour: &Hour) -> Vec<Option<u64>> {
-    let minute = usize::try_from(60 / hour.interval_s.max(1)).unwrap_or_default();
+fn revisions_per_minute(hour: &Hour) -> Vec<Option<u64>> {
+    let samples_per_minute = usize::try_from(60 / hour.interval_s.max(1)).unwrap_or_default();
     let samples = hour.revision.split_last().map_or(&[][..], |(_, samples)| samples);
-    let pairs = samples.iter().zip(samples.iter().skip(minute));
+    let pairs = samples.iter().zip(samples.iter().skip(samples_per_minute));
     pairs.map(|(before, after)| Some((*after)?.saturating_sub((*before)?))).collect()
 }
 
+/// Builds one chart. Each of the `marks` is the label and the value of a horizontal line, and
+/// `in_words` formats a value.
 fn drawing(
     id: &'static str,
     title: &'static str,
@@ -152,12 +156,12 @@ mod tests {
             |revision: Vec<Option<u64>>| Hour { interval_s: 15, revision, ..Hour::default() };
         // 10,001 writes within a quarter of a minute.
         let burst = [1, 1, 1, 10_002, 10_002, 10_002, 10_002, 10_002, 10_002];
-        let found = writes(&hour(burst.map(Some).into()));
+        let found = revisions_per_minute(&hour(burst.map(Some).into()));
         assert_eq!(found, [Some(10_001), Some(10_001), Some(10_001), Some(0)]);
         let gaps = vec![Some(5), None, Some(9), Some(9), Some(8), Some(u64::MAX), None];
-        assert_eq!(writes(&hour(gaps)), [Some(3), None]);
+        assert_eq!(revisions_per_minute(&hour(gaps)), [Some(3), None]);
         let falling = [u64::MAX, 0, 0, 0, 0, 0];
-        assert_eq!(writes(&hour(falling.map(Some).into())), [Some(0)]);
-        assert_eq!(writes(&Hour::default()), []);
+        assert_eq!(revisions_per_minute(&hour(falling.map(Some).into())), [Some(0)]);
+        assert_eq!(revisions_per_minute(&Hour::default()), []);
     }
 }

@@ -1,5 +1,6 @@
-//! The recent events of a member: elections, voluntary transfers, alarms, refusals, backups and
-//! restarts. They are the differences between consecutive states, and exist only in memory. Pure.
+//! The recent events of a member: elections, leadership transfers, alarms, calls that a quota or a
+//! rate limit refused, backups and restarts. The sidecar detects them by comparing each state with
+//! the previous one, and keeps them only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +12,8 @@ use tokio::time::Instant;
 use crate::backup::state::{BackupState, BackupStep};
 use crate::health::response::{alarm_name, name, phase};
 
-/// Of each kind, so that a flood of refusals hides no election.
+/// How many events of each kind are kept. The limit is per kind, so that a flood of refusals cannot
+/// push out an election.
 const EVENTS_MAX: usize = 4;
 /// Refusals by one quota or limit are one event until they pause for this long.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
@@ -31,11 +33,14 @@ pub struct Event {
     pub at: Instant,
     pub kind: EventKind,
     pub is_trouble: bool,
+    /// The text of the event. For a refusal, it only names the quota or the rate limit.
     subject: String,
-    /// The calls that the subject has refused.
+    /// For a refusal, the number of refused calls; otherwise 0.
     refused: u64,
 }
 
+/// The recorded events in `list`, and in the other fields the previous state, with which the next
+/// state is compared.
 #[derive(Clone, Debug, Default)]
 pub struct Events {
     /// Oldest first.
@@ -44,7 +49,8 @@ pub struct Events {
     leader: Option<Leader>,
     transfer_id: Option<u64>,
     alarms: BTreeSet<&'static str>,
-    /// By quota and rate limit. `None` before the first response, whose counts may be old.
+    /// Core's count of refused calls for each quota and rate limit. It is `None` until the first
+    /// response, whose counts are only a baseline, because those refusals may be old.
     refused: Option<BTreeMap<String, u64>>,
     backup_ms: Option<i64>,
     failing_steps: BTreeSet<BackupStep>,
@@ -104,6 +110,7 @@ impl Events {
             let subject = format!("core {} {verb}", process.version);
             self.add(started, EventKind::Restart, is_restart, subject);
             self.boot_id = process.boot_id;
+            // A restarted core counts from 0, so all its refusals are new.
             self.refused = is_restart.then(BTreeMap::new);
         }
         // In other phases core reports neither a leader nor alarms.
@@ -117,7 +124,8 @@ impl Events {
         }
     }
 
-    /// `now_ms` is the time of day at `now`.
+    /// Adds an event for a new backup, and for each backup step that has begun to fail. `now_ms` is
+    /// the wall-clock time at `now`.
     pub fn observe_backups(&mut self, state: &BackupState, now: Instant, now_ms: i64) {
         if let Some(backup_ms) = state.backup_ms.filter(|it| Some(*it) > self.backup_ms) {
             let at = now.checked_sub(state.age(backup_ms, now_ms)).unwrap_or(now);
@@ -153,9 +161,10 @@ impl Events {
 
     fn observe_transfer(&mut self, consensus: &Consensus, now: Instant) {
         let Some(transfer) = consensus.voluntary_transfer else { return };
-        if self.transfer_id.replace(transfer.id) == Some(transfer.id) {
+        if self.transfer_id == Some(transfer.id) {
             return;
         }
+        self.transfer_id = Some(transfer.id);
         let subject = format!(
             "{} asked {} to lead, because {}",
             name_of(consensus, transfer.from),
@@ -178,6 +187,7 @@ impl Events {
     }
 
     fn observe_refusals(&mut self, response: &ObserveResponse, at: Instant) {
+        // A trial quota or limit only counts calls, and refuses none.
         let quotas = response.quotas.iter().filter(|quota| !quota.is_trial && quota.refused > 0);
         let quotas = quotas.map(|quota| (format!("the quota of {}", quota.prefix), quota.refused));
         let rules = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
@@ -189,8 +199,10 @@ impl Events {
             if refused == 0 {
                 continue;
             }
-            let goes_on = |event: &Event| event.subject == subject && at - event.at < REFUSAL_PAUSE;
-            if let Some(position) = self.list.iter().position(goes_on) {
+            // Merge these refusals with a recent event of the same quota or limit.
+            let is_continued =
+                |event: &Event| event.subject == subject && at - event.at < REFUSAL_PAUSE;
+            if let Some(position) = self.list.iter().position(is_continued) {
                 refused += self.list.remove(position).refused;
             }
             self.insert(Event { at, kind: EventKind::Refusal, is_trouble: true, subject, refused });
@@ -201,6 +213,8 @@ impl Events {
         self.insert(Event { at, kind, is_trouble, subject, refused: 0 });
     }
 
+    /// Inserts the event in order of time, and drops the oldest event of its kind if there are too
+    /// many.
     fn insert(&mut self, event: Event) {
         let kind = event.kind;
         self.list.insert(self.list.partition_point(|earlier| earlier.at <= event.at), event);

@@ -1,4 +1,5 @@
-//! The banner of a report: its findings, below the title of the most serious one. Without markup.
+//! The banner at the top of the status report, without markup. It consists of a headline and the
+//! list of findings, each of which states something that is wrong and what to do about it.
 
 use super::model::Report;
 use super::rows::Level;
@@ -7,21 +8,25 @@ use crate::findings::{Finding, Severity};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Headline {
     pub level: Level,
-    /// Such as `Healthy`, or `2 of 3 members`.
+    /// The title, such as `Healthy` or `2 of 3 members`.
     pub word: String,
-    /// The state of this member, if no finding is a problem.
+    /// Describes the state of this member. It is set only if no finding is a problem, that is, a
+    /// warning or worse.
     pub sentence: Option<String>,
 }
 
+/// The headline is the title of the most serious problem, or of the first one if several are
+/// equally serious.
 pub fn headline(report: &Report) -> Headline {
     let problems = report.findings().iter().filter(|finding| finding.is_problem());
     let worst = problems.min_by_key(|finding| std::cmp::Reverse(finding.level));
     let reason = report.probes.iter().find_map(|probe| probe.reason.clone());
     let (level, word, sentence) = match worst {
         Some(finding) => (level(finding), finding.title.as_str(), None),
-        // The report of an earlier release has no findings.
+        // A report from an earlier release has no findings, so only a failing probe shows a
+        // problem.
         None if reason.is_some() => (Level::Bad, "Not healthy", reason),
-        None => (Level::Good, "Healthy", Some(service(report).to_owned())),
+        None => (Level::Good, "Healthy", Some(describe_service(report).to_owned())),
     };
     Headline { level, word: word.to_owned(), sentence }
 }
@@ -34,7 +39,7 @@ fn level(finding: &Finding) -> Level {
     }
 }
 
-fn service(report: &Report) -> &'static str {
+fn describe_service(report: &Report) -> &'static str {
     match (&report.standby, report.member.as_ref().map(|member| member.role.as_str())) {
         (Some(standby), _) if standby.forwards => {
             "core serves reads as a standby, and forwards writes"
@@ -50,7 +55,8 @@ fn service(report: &Report) -> &'static str {
 pub struct Item<'r> {
     pub finding: &'r Finding,
     pub level: Level,
-    /// Consecutive findings with the same advice show it only after the last one.
+    /// Whether the finding's advice is shown. Consecutive findings of the same kind and with the
+    /// same advice show it once, after the last of them.
     pub shows_advice: bool,
 }
 

@@ -20,10 +20,11 @@ use crate::wall_clock::unix_ms;
 pub const INTERVAL: Duration = Duration::from_secs(15);
 /// The number of samples in an hour.
 pub const SAMPLES: usize = 240;
-/// Stands for a latency above core's highest bucket, which ends at 8 s.
+/// The value that is recorded for a latency above the highest bucket of core's histogram, which
+/// ends at 8 s.
 pub const LATENCY_BEYOND_MS: u64 = 10_000;
 
-/// The values of one moment. The default is a gap.
+/// The values at one moment. The default, which has no values, is a gap in the charts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     /// Free bytes of the member's share of the disk.
@@ -31,7 +32,7 @@ pub struct Sample {
     pub core: Option<CoreSample>,
 }
 
-/// Values of a response that is not older than an interval.
+/// The values from core's newest response, if that response is at most [`INTERVAL`] old.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CoreSample {
     pub logical_bytes: u64,
@@ -56,7 +57,8 @@ impl Sample {
 }
 
 impl CoreSample {
-    /// `None` before core serves: its figures are not complete.
+    /// Returns `None` unless core is serving or draining, because its figures are incomplete in
+    /// other phases.
     fn of(response: &ObserveResponse) -> Option<Self> {
         if !matches!(phase(response), Phase::Serving | Phase::Draining) {
             return None;
@@ -79,20 +81,20 @@ impl CoreSample {
     }
 }
 
-/// At most [`SAMPLES`] samples, one for each interval since the start, and the events.
+/// The recent events and the newest [`SAMPLES`] samples, one for each interval.
 #[derive(Clone, Debug)]
 pub struct LastHour {
     start: Instant,
     samples: VecDeque<Sample>,
-    /// The interval of the newest sample, counted from the start.
-    newest: u128,
+    /// The number of the interval that the newest sample belongs to, counted from `start`.
+    newest_slot: u128,
     pub events: Events,
 }
 
 impl LastHour {
     pub fn starting(start: Instant) -> Self {
         let samples = VecDeque::with_capacity(SAMPLES);
-        Self { start, samples, newest: 0, events: Events::starting(start) }
+        Self { start, samples, newest_slot: 0, events: Events::starting(start) }
     }
 
     /// When the sidecar started.
@@ -100,19 +102,20 @@ impl LastHour {
         self.start
     }
 
-    /// Intervals without a sample become gaps. A second sample of an interval replaces the first.
+    /// Adds a sample. Skipped intervals become gaps, and a second sample in the same interval
+    /// replaces the first.
     pub fn add(&mut self, sample: Sample, now: Instant) {
         let slot = now.duration_since(self.start).as_millis() / INTERVAL.as_millis();
         if self.samples.is_empty() {
-            self.newest = slot;
-        } else if slot <= self.newest {
+            self.newest_slot = slot;
+        } else if slot <= self.newest_slot {
             self.samples.pop_back();
         } else {
-            let missed = usize::try_from(slot - self.newest - 1).unwrap_or(SAMPLES);
+            let missed = usize::try_from(slot - self.newest_slot - 1).unwrap_or(SAMPLES);
             for _ in 0..missed.min(SAMPLES) {
                 self.push(Sample::default());
             }
-            self.newest = slot;
+            self.newest_slot = slot;
         }
         self.push(sample);
     }
@@ -157,7 +160,8 @@ impl Sampler {
     }
 
     fn record_events(&mut self) {
-        // Copies, because a report borrows these channels in another order.
+        // Copy the values instead of keeping them borrowed. A report locks the same channels in
+        // another order, so holding several locks here could deadlock.
         let latest = self.observed.borrow_and_update().latest.clone();
         let backup = self.backup.borrow().clone();
         self.publish.send_modify(|hour| {

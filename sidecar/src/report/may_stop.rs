@@ -1,4 +1,6 @@
-//! Whether this member may be stopped, in words. Core decides that while it responds. Pure.
+//! The part of the report that says whether this member can be stopped without costing the quorum.
+//! If core responds, it makes that decision, and this module only puts it into words. Otherwise the
+//! sidecar decides. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,9 @@ pub struct MayStop {
     pub reason: String,
     /// What an allowed stop would cost.
     pub warning: Option<String>,
-    /// The voters that do not count because they do not advance or lack a link.
-    /// A rollout uses this list, so it has no members of an older release.
+    /// The voters that do not count towards the quorum because they store no new entries or lack a
+    /// connection to another voter. The rollout controller acts on this list, so members of an
+    /// older release are never listed.
     pub impaired: Vec<String>,
     /// The age of the oldest fact on which the answer relies.
     pub age_ms: u64,
@@ -33,7 +36,7 @@ impl MayStop {
     }
 }
 
-/// `None` if core is of a release that cannot tell.
+/// Returns `None` if core's release is too old to make the decision.
 pub(super) fn may_stop(
     observation: &Observation,
     verdict: &Verdict,
@@ -63,10 +66,11 @@ pub(super) fn may_stop(
     }
 
     let check = consensus.stop_check.as_ref()?;
-    let reports =
+    // Members of an older release send no facts about themselves.
+    let sends_facts =
         |name: &str| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
     let is_impaired =
-        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && reports(&voter.name);
+        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && sends_facts(&voter.name);
     let impaired = check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect();
     let mut answer = in_words(check, slow_others(findings, &consensus.name))?;
     let has_expired = findings.iter().any(|finding| finding.kind == Kind::CertificateExpired);
@@ -77,7 +81,8 @@ pub(super) fn may_stop(
     Some(MayStop { impaired, age_ms: age_ms.saturating_add(check.age_ms), ..answer })
 }
 
-/// Core's decision with its reason and warning. `slow` has the names of the slow other members.
+/// Puts core's decision into words; `None` if core has made none. `slow` lists the other members
+/// that are slow.
 fn in_words(check: &StopCheck, slow: Option<String>) -> Option<MayStop> {
     Some(match check.outcome() {
         StopOutcome::Unspecified => return None,

@@ -1,5 +1,5 @@
-//! Everything that the sidecar knows, for people: one value, shown by the page, in a terminal and
-//! as JSON.
+//! The status report, which shows an operator everything that the sidecar knows. It is one value,
+//! which is rendered as an HTML page, as text for a terminal, or as JSON.
 //!
 //! ```text
 //!  Facts ─► compose ─► Report ─┬─► rows ─┬─► page (HTML)

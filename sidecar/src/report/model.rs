@@ -1,9 +1,9 @@
-//! The report as a value. `/report.json` returns its JSON, so the names of fields must not
-//! change.
+//! The data types of the status report. `/report.json` returns them as JSON, so the names of the
+//! fields must not change.
 //!
-//! Ids are texts in hexadecimal digits, as etcdctl prints them: many programs read JSON numbers
-//! with 53 bits. An unknown value is `null`. Values of core stay after core has become silent:
-//! `heard` has their age.
+//! Ids are hexadecimal strings, as etcdctl prints them, because many programs read JSON numbers
+//! with only 53 bits of precision. An unknown value is `null`. If core stops responding, the report
+//! keeps core's last values, and `heard` gives their age.
 
 use metastore_messages::admin::{PrefixQuota, UsageReport};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub struct Report {
     pub at: String,
     /// Whether the probe `health` succeeds.
     pub healthy: bool,
-    /// Why it fails.
+    /// Why the probe `health` fails.
     pub reason: Option<String>,
     /// startup, liveness, readiness, health.
     pub probes: Vec<Probe>,
@@ -29,20 +29,20 @@ pub struct Report {
     pub compaction: Compaction,
     pub disk: Disk,
     pub database: Option<Database>,
-    /// The heaviest prefixes; `null` before core's first scan.
+    /// The key prefixes that use the most space; `null` before core's first scan.
     #[serde(default)]
     pub usage: Option<UsageReport>,
     pub work: Option<Work>,
-    /// `null` where core does not tell it.
+    /// `null` if core does not report its memory.
     #[serde(default)]
     pub memory: Option<Memory>,
-    /// The members of the cluster, this one too. Empty where core does not tell them.
+    /// All members of the cluster, including this one. Empty if core does not report them.
     #[serde(default)]
     pub cluster: Vec<ClusterMember>,
-    /// `null` where core does not tell the members.
+    /// `null` if core does not report the members.
     #[serde(default)]
     pub quorum: Option<Quorum>,
-    /// `null` where core does not tell it.
+    /// `null` if core does not report its requests.
     #[serde(default)]
     pub requests: Option<Requests>,
     /// Quotas by prefix; trial quotas come last.
@@ -67,19 +67,19 @@ pub struct Report {
     #[serde(default)]
     pub standby: Option<Standby>,
     pub alarms: Vec<Alarm>,
-    /// What is wrong at any member, each cause above its symptoms. Missing in the report of an
-    /// earlier release.
+    /// What is wrong at any member, with each cause listed before its symptoms. A report from an
+    /// earlier release lacks this field.
     #[serde(default)]
     pub findings: Option<Vec<Finding>>,
-    /// `null` if core is of an earlier release.
+    /// Whether this member can be stopped safely; `null` if core is from an earlier release.
     #[serde(default)]
     pub may_stop: Option<MayStop>,
-    /// About the settings and the machine, one sentence each.
+    /// Advice about the settings and the machine, one sentence each.
     #[serde(default)]
     pub advice: Vec<String>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
-    /// The newest of each kind since the sidecar started, the newest first.
+    /// The most recent events of each kind since the sidecar started, the newest first.
     #[serde(default)]
     pub events: Vec<Event>,
     pub sidecar: Sidecar,
@@ -97,23 +97,26 @@ pub struct Event {
     /// RFC 3339.
     pub at: String,
     pub age_ms: u64,
-    /// election, alarm, refusal, backup or restart.
+    /// election, transfer, alarm, refusal, backup or restart.
     pub kind: String,
     pub is_trouble: bool,
     pub text: String,
 }
 
+/// The state of a standby, which is a live copy of another cluster, its source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standby {
     pub source_cluster_id: String,
-    /// At the source's last response.
+    /// The source's revision in its last response.
     pub source_revision: Option<i64>,
     pub lag_revisions: u64,
     pub lag_ms: u64,
-    /// Why only a new copy can follow the source.
+    /// Why the standby has stopped following the source, so that it needs a new copy; `null` if it
+    /// has not stopped.
     pub stopped: Option<String>,
     /// The tasks that fail at this member. The warnings contain the reasons.
     pub failing: Vec<String>,
+    /// The result of the last comparison of HashKV with the source; `null` before the first.
     pub hashes_agree: Option<bool>,
     pub compared_revision: Option<i64>,
     /// This member forwards writes to the source.
@@ -128,9 +131,9 @@ pub struct Backup {
     pub url: String,
     pub encrypted: bool,
     pub interval_ms: u64,
-    /// 0: no log is stored.
+    /// The time between uploads of the log; 0 if the log is not uploaded.
     pub log_interval_ms: u64,
-    /// Whether the object store was read. Until then the values below are not known.
+    /// Whether the sidecar has listed the object store. Until then, the fields below are not known.
     pub is_listed: bool,
     pub is_uploader: bool,
     /// The name of the member that uploads.
@@ -139,7 +142,7 @@ pub struct Backup {
     pub is_running: bool,
     pub is_late: bool,
     pub backup_age_ms: Option<u64>,
-    /// Every write that is older is stored.
+    /// Every write that is older than this age is in the object store.
     pub log_age_ms: Option<u64>,
     pub verified_age_ms: Option<u64>,
 }
@@ -148,19 +151,21 @@ pub struct Backup {
 pub struct TlsPort {
     /// client or peer.
     pub port: String,
-    /// Why the files on the disk are not in use; `null` if they are.
+    /// Why core could not reload the port's TLS files; `null` if the files on disk are in use.
     pub reload_failure: Option<String>,
     pub expiries: Vec<Expiry>,
 }
 
-/// The earliest end of a certificate, or next update of a revocation list, in a file.
+/// The earliest time at which a certificate in a file expires, or a revocation list in the file is
+/// due for its next update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
-    /// The variable in lower case, without the prefix.
+    /// The variable that names the file, in lower case and without `METASTORE_`, such as
+    /// `cert_file`.
     pub file: String,
     /// RFC 3339.
     pub at: String,
-    /// Negative when it is over.
+    /// Negative if the time has passed.
     pub left_seconds: i64,
 }
 
@@ -172,30 +177,30 @@ pub struct Quorum {
     pub unreachable: Vec<String>,
 }
 
-/// A member of the cluster, as this one sees it.
+/// A member of the cluster, as the reporting member sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMember {
     pub name: String,
     pub id: String,
     /// leader, voter, learner, or not started.
     pub role: String,
-    /// Committed log entries that it lacks, as the leader says.
+    /// The number of committed log entries that the member lacks, according to the leader.
     pub lag: Option<u64>,
-    /// The time since the reporting member last heard from this one; `null` for the reporting
-    /// member.
+    /// The time since the reporting member last heard from the member; `null` in the reporting
+    /// member's own entry.
     pub contact_age_ms: Option<u64>,
     /// The version of core.
     pub version: Option<String>,
     /// What the member waits for; `null` if it does not wait.
     pub waits_for: Option<String>,
-    /// Why the reporting member has no connection to this one; `null` if it has one. It is absent
-    /// up to 0.3.0.
+    /// Why the reporting member cannot connect to the member; `null` if they are connected.
+    /// Releases up to 0.3.0 omit this field.
     #[serde(default)]
     pub connection_failure: Option<String>,
     /// The duration of the newest sync of its log.
     #[serde(default)]
     pub sync_us: Option<u64>,
-    /// The duration of the reporting member's newest ping to this one.
+    /// The round-trip time of the newest ping from the reporting member to the member.
     #[serde(default)]
     pub round_trip_us: Option<u64>,
     #[serde(default)]
@@ -205,21 +210,21 @@ pub struct ClusterMember {
     pub has_problem: bool,
 }
 
-/// What clients have lately asked of this member.
+/// Statistics of the recent client requests to this member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requests {
-    /// Of the last minute.
+    /// Reads and writes are measured over the last minute.
     pub reads: RequestRate,
     pub writes: RequestRate,
-    /// Of the last five minutes.
+    /// The calls that failed in the last five minutes.
     pub failures: Vec<Failure>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRate {
     pub per_minute: u64,
-    /// Half of the requests took at most `half_within_ms`, and 99 of 100 at most `most_within_ms`.
-    /// `null`: there were none, or they took longer than 8 s.
+    /// `half_within_ms` is the median latency, and `most_within_ms` is the 99th percentile. Each is
+    /// `null` if there were no requests, or if it exceeds 8 s.
     pub half_within_ms: Option<u64>,
     pub most_within_ms: Option<u64>,
 }
@@ -271,14 +276,14 @@ pub enum Status {
     Unknown,
 }
 
-/// How new the values of core are.
+/// How recently the sidecar has heard from core, and so how current core's values are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
     /// The age of core's newest response; `null` before the first.
     pub age_ms: Option<u64>,
     /// Whether that response is new enough for the probes.
     pub is_current: bool,
-    /// Why the newest call has no response.
+    /// Why the newest call to core got no response; `null` if core responded.
     pub silence: Option<String>,
 }
 
@@ -288,7 +293,8 @@ pub struct Core {
     pub version: String,
     /// In words, with the progress of a replay or the fault.
     pub phase: String,
-    /// Whether core is a pod that waits without data. It is absent up to 0.3.0.
+    /// Whether core runs in a pod without data, and waits for other pods. Releases up to 0.3.0 omit
+    /// this field.
     #[serde(default)]
     pub has_no_data: bool,
     pub uptime_ms: u64,
@@ -320,7 +326,7 @@ pub struct History {
     /// Reads of older revisions fail; 0 before the first compaction.
     pub compacted_revision: i64,
     pub keys: i64,
-    /// The least age of the oldest readable revision, by the time marks.
+    /// The readable history reaches back at least this far.
     pub kept_ms: Option<u64>,
 }
 
@@ -334,12 +340,12 @@ pub struct Compaction {
     pub last_run: Option<Run>,
     /// The end of the newest successful run, RFC 3339.
     pub last_success: Option<String>,
-    /// `null` while compaction is off. In the past: the run waits until the reason to skip it has
-    /// ended.
+    /// When the next run is due; `null` while compaction is off. A time in the past means that the
+    /// run is being skipped until the reason for that has ended.
     pub next_due: Option<String>,
     /// Negative for a time in the past.
     pub next_due_in_ms: Option<i64>,
-    /// This sidecar compacts, because the leader has none.
+    /// Whether this sidecar compacts in place of the leader's, because the leader has no sidecar.
     #[serde(default)]
     pub stands_in: bool,
 }
@@ -360,8 +366,8 @@ pub struct Run {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// The absolute path of core's data directory; the sidecar's own until core has opened its
-    /// store.
+    /// The absolute path of core's data directory. Until core has opened its store, the path comes
+    /// from the sidecar's own settings.
     #[serde(default)]
     pub directory: String,
     /// `null` when the measurement fails.
@@ -374,11 +380,12 @@ pub struct Disk {
     pub age_ms: Option<u64>,
     /// Core refuses writes when fewer bytes are free; `null` before core has answered.
     pub kept: Option<u64>,
-    /// When the disk is full if it fills as in the last minutes; `null` if it does not fill.
+    /// The time until the disk is full, at the growth rate of the last minutes; `null` if the disk
+    /// is not filling up.
     #[serde(default)]
     pub full_in_ms: Option<u64>,
-    /// Whether core raises the alarm NOSPACE before the disk is full: it has said what it keeps
-    /// free.
+    /// Whether core raises the alarm NOSPACE before the disk is full. It is true exactly if `kept`
+    /// is set.
     #[serde(default)]
     pub guard: bool,
     /// When core last raised or cleared that alarm, in words.
@@ -386,14 +393,15 @@ pub struct Disk {
     pub last_action: Option<String>,
 }
 
-/// Bytes, or inodes.
+/// The capacity of a volume, in bytes or in inodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
     pub total: u64,
     pub free: u64,
-    /// There is a warning when less is free; `null` where the setting is in another unit.
+    /// The sidecar warns if less than this is free. It is `null` for inodes if the threshold is set
+    /// in bytes.
     pub warn: Option<u64>,
-    /// For bytes the same as `kept`; `null` for inodes.
+    /// For bytes, the same value as `Disk::kept`; `null` for inodes.
     #[serde(default)]
     pub low: Option<u64>,
 }
@@ -407,7 +415,7 @@ pub struct Database {
     /// `null`: no quota.
     pub quota_bytes: Option<u64>,
     pub writable: bool,
-    /// Bytes that core frees when the disk is full; 0 where it holds none.
+    /// The size of the reserve files that core deletes when the disk is full; 0 if there are none.
     pub ballast_bytes: u64,
     /// The duration of the newest sync of the raft log.
     pub last_sync_us: u64,
@@ -423,7 +431,9 @@ pub struct Work {
     pub operation_age_ms: u64,
     /// Operations that may take long.
     pub long_operations: Vec<LongOperation>,
+    /// Proposals that wait for the consensus loop.
     pub proposals_waiting: u64,
+    /// Proposals that have no outcome yet.
     pub proposals_pending: u64,
     pub watchers: u64,
     pub lagging_watchers: u64,
@@ -433,7 +443,7 @@ pub struct Work {
     pub leases: Option<u64>,
 }
 
-/// Memory of core, without what the kernel can take back.
+/// The memory that core uses, excluding what the kernel can reclaim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
     pub used_bytes: u64,
@@ -462,7 +472,7 @@ pub struct Client {
     pub address: String,
     /// Over the last ten seconds.
     pub calls_per_second: u64,
-    /// Of requests and responses.
+    /// The bytes of both requests and responses.
     pub bytes_per_second: u64,
     pub calls_under_way: u64,
     pub calls_waiting: u64,
@@ -472,7 +482,8 @@ pub struct Client {
     pub watchers: u64,
     #[serde(default)]
     pub has_lagging_watchers: bool,
-    /// The prefix of one of its lists of the last ten seconds, as far as the page may name it.
+    /// A key prefix that the client listed in the last ten seconds, cut to the levels that
+    /// unauthenticated callers may see.
     #[serde(default)]
     pub listed_prefix: Option<String>,
 }
@@ -537,8 +548,9 @@ pub struct Sidecar {
     pub in_pod: bool,
 }
 
-/// One value each `interval_s` seconds, oldest first; the last one is from now. `null` where core
-/// or the sidecar did not run.
+/// The values for the charts of the last hour. Each list has one value every `interval_s` seconds,
+/// oldest first, and ends with the current value. A value is `null` if core or the sidecar was not
+/// running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hour {
     pub interval_s: u64,
@@ -548,7 +560,8 @@ pub struct Hour {
     pub physical_bytes: Vec<Option<u64>>,
     pub logical_bytes: Vec<Option<u64>>,
     pub revision: Vec<Option<u64>>,
-    /// Each over the minute before. `null` also without requests; 10,000 for more than 8 s.
+    /// Each latency covers the minute before its sample. It is also `null` if there were no
+    /// requests, and 10,000 stands for more than 8 s.
     #[serde(default)]
     pub read_p99_ms: Vec<Option<u64>>,
     #[serde(default)]

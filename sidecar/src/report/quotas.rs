@@ -1,4 +1,4 @@
-//! The quotas by prefix as a table. Pure.
+//! Builds the report's table of quotas, each of which limits the keys with one prefix. No I/O.
 
 use metastore_messages::admin::PrefixQuota;
 use metastore_messages::words::{bytes, count};
@@ -23,7 +23,7 @@ fn level(quota: &PrefixQuota) -> Level {
     }
 }
 
-/// The full quotas come first. `None` without quotas.
+/// Returns the table with the full quotas first, or `None` if there are no quotas.
 pub fn table(report: &Report) -> Option<Table> {
     let mut quotas: Vec<_> = report.quotas.iter().collect();
     quotas.sort_by_key(|quota| (!is_full(quota), !is_almost_full(quota)));
@@ -39,15 +39,15 @@ pub fn table(report: &Report) -> Option<Table> {
 }
 
 fn line(quota: &PrefixQuota) -> Line {
-    let of = |used: Option<i64>, limit: Option<i64>, shown: fn(u64) -> String| {
+    let used_of_limit = |used: Option<i64>, limit: Option<i64>, shown: fn(u64) -> String| {
         let used = used.map_or_else(|| "-".to_owned(), |it| shown(it.unsigned_abs()));
         match limit {
             Some(limit) => format!("{used} of {}", shown(limit.unsigned_abs())),
             None => used,
         }
     };
-    let live = of(quota.used_bytes, quota.limit_bytes, bytes);
-    let keys = of(quota.used_keys, quota.limit_keys, count);
+    let live = used_of_limit(quota.used_bytes, quota.limit_bytes, bytes);
+    let keys = used_of_limit(quota.used_keys, quota.limit_keys, count);
     let permille = used_permille(quota);
     let refused = count(quota.refused);
     let used = permille.map_or_else(|| "measuring".to_owned(), |it| format!("{} %", it / 10));

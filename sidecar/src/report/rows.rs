@@ -1,4 +1,6 @@
-//! The report in words: sections of labelled rows. Pure, without markup.
+//! Turns the status report into sections of labelled rows, which both the HTML page and the
+//! terminal output show. Most functions build the rows for the part of the report that they are
+//! named after. There is no markup and no I/O.
 
 use std::time::Duration;
 
@@ -46,7 +48,7 @@ fn row(label: &'static str, value: impl Into<String>, note: impl Into<String>) -
 }
 
 impl Row {
-    fn at(self, level: Level) -> Self {
+    fn with_level(self, level: Level) -> Self {
         Self { level, ..self }
     }
 }
@@ -55,7 +57,7 @@ fn age(heard: &Heard) -> String {
     heard.age_ms.map_or_else(|| "never".to_owned(), milliseconds)
 }
 
-/// The measured value and its limit; empty for a check without them.
+/// Formats the measured value of a check and its limit; empty if the check has no reading.
 pub fn reading(reading: Option<&Reading>) -> String {
     let Some(Reading { value, threshold, unit }) = reading else { return String::new() };
     match unit.as_str() {
@@ -77,7 +79,7 @@ fn seconds(number: f64) -> String {
     Duration::try_from_secs_f64(number).map_or_else(|_| "unknown".to_owned(), duration)
 }
 
-/// A cast saturates: a negative number becomes 0.
+/// Drops the fraction. The cast saturates, so a negative number becomes 0.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
 fn whole(number: f64) -> u64 {
     number as u64
@@ -92,7 +94,8 @@ pub fn status(status: Status) -> (Level, &'static str) {
     }
 }
 
-/// The age of core's newest response, if it is too old for the probes.
+/// Returns a note with the age of core's newest response, if that response is too old for the
+/// probes.
 pub fn stale(report: &Report) -> Option<String> {
     let is_old = report.heard.age_ms.is_some() && !report.heard.is_current;
     is_old.then(|| format!("Core's values below are {} old.", age(&report.heard)))
@@ -120,15 +123,17 @@ fn standby(standby: &Standby) -> Vec<Row> {
         |number: Option<i64>| number.map(|it| format!("at revision {}", count(it.unsigned_abs())));
     let state = match standby {
         Standby { stopped: Some(_), .. } => {
-            row("state", "stopped", "it needs a new copy").at(Level::Bad)
+            row("state", "stopped", "it needs a new copy").with_level(Level::Bad)
         }
         Standby { taking_over: true, .. } => {
-            row("state", "taking over", "writes are paused").at(Level::Warn)
+            row("state", "taking over", "writes are paused").with_level(Level::Warn)
         }
         Standby { failing, forwards, .. } if failing.is_empty() => {
             row("state", "following", if *forwards { "forwards writes" } else { "read-only" })
         }
-        Standby { failing, .. } => row("state", "failing", failing.join(", ")).at(Level::Warn),
+        Standby { failing, .. } => {
+            row("state", "failing", failing.join(", ")).with_level(Level::Warn)
+        }
     };
     let lag = if standby.lag_ms == 0 { "none".to_owned() } else { milliseconds(standby.lag_ms) };
     let missing = format!("{} missing", counted(standby.lag_revisions, "revision", "revisions"));
@@ -139,23 +144,27 @@ fn standby(standby: &Standby) -> Vec<Row> {
     };
     let heard = revision(standby.source_revision).unwrap_or_else(|| "no response yet".to_owned());
     let lag = match standby {
-        // A restored source may be behind the standby.
-        Standby { stopped: Some(_), .. } => row("lag", "unknown", "").at(Level::Unknown),
+        // The lag of a stopped standby means nothing: a restored source may even be behind it.
+        Standby { stopped: Some(_), .. } => row("lag", "unknown", "").with_level(Level::Unknown),
         Standby { lag_ms: ..=LAG_LONG_MS, .. } => row("lag", lag, missing),
-        _ => row("lag", lag, missing).at(Level::Warn),
+        _ => row("lag", lag, missing).with_level(Level::Warn),
     };
     vec![
         state,
         row("source", &standby.source_cluster_id, heard),
         lag,
-        row("hashes", hashes, revision(standby.compared_revision).unwrap_or_default()).at(level),
+        row("hashes", hashes, revision(standby.compared_revision).unwrap_or_default())
+            .with_level(level),
     ]
 }
 
 fn backups(backup: &Backup) -> Vec<Row> {
     let place = row("stored in", &backup.url, if backup.encrypted { "encrypted" } else { "" });
     if !backup.is_listed {
-        return vec![place, row("last backup", "unknown", "not listed yet").at(Level::Unknown)];
+        return vec![
+            place,
+            row("last backup", "unknown", "not listed yet").with_level(Level::Unknown),
+        ];
     }
     let ago = |age_ms: Option<u64>| {
         age_ms.map_or_else(|| "never".to_owned(), |ms| format!("{} ago", milliseconds(ms)))
@@ -167,7 +176,7 @@ fn backups(backup: &Backup) -> Vec<Row> {
     let uploader = backup.uploader.as_deref().unwrap_or("none yet");
     vec![
         place,
-        row("last backup", ago(backup.backup_age_ms), note).at(level),
+        row("last backup", ago(backup.backup_age_ms), note).with_level(level),
         match backup.log_interval_ms {
             0 => row("log", "not stored", ""),
             ms => row("log stored", ago(backup.log_age_ms), every(ms)),
@@ -185,7 +194,7 @@ fn member(member: &Member) -> Vec<Row> {
         ];
     }
     let leader = match &member.leader_id {
-        None => row("leader", "unknown", "").at(Level::Bad),
+        None => row("leader", "unknown", "").with_level(Level::Bad),
         Some(id) if *id == member.member_id => row("leader", "this member", ""),
         Some(id) => match &member.leader_name {
             Some(name) => row("leader", name, id),
@@ -233,15 +242,14 @@ fn revisions(report: &Report) -> Vec<Row> {
         rows.push(row("policy", "that of the source", ""));
         return rows;
     }
-    let has_other_leader =
-        |it: &Member| it.leader_id.as_ref().is_some_and(|id| *id != it.member_id);
-    let follows = report.member.as_ref().is_some_and(has_other_leader);
-    rows.extend(compaction(&report.compaction, follows));
+    let is_follower = |it: &Member| it.leader_id.as_ref().is_some_and(|id| *id != it.member_id);
+    let has_other_leader = report.member.as_ref().is_some_and(is_follower);
+    rows.extend(compaction(&report.compaction, has_other_leader));
     rows
 }
 
-/// `follows`: another member leads.
-fn compaction(compaction: &Compaction, follows: bool) -> Vec<Row> {
+/// `has_other_leader` means that another member leads, whose sidecar normally runs the compaction.
+fn compaction(compaction: &Compaction, has_other_leader: bool) -> Vec<Row> {
     let lag = match compaction.lag {
         Some(0) => "nothing to compact now".to_owned(),
         Some(lag) => format!("{} to compact", counted(lag, "revision", "revisions")),
@@ -256,17 +264,18 @@ fn compaction(compaction: &Compaction, follows: bool) -> Vec<Row> {
         Some(run) => {
             let level = if run.result == "failed" { Level::Warn } else { Level::Plain };
             row("last run", &run.outcome, format!("{} ago", milliseconds(run.ended_ago_ms)))
-                .at(level)
+                .with_level(level)
         }
     });
     if let Some(left) = compaction.next_due_in_ms {
         let note =
             if compaction.stands_in { "here, because the leader has no sidecar" } else { "" };
         rows.push(match u64::try_from(left) {
-            _ if follows && !compaction.stands_in => {
+            _ if has_other_leader && !compaction.stands_in => {
                 row("next run", "at the leader", "its sidecar compacts for all")
             }
             Ok(left) => row("next run", format!("in {}", milliseconds(left)), note),
+            // The remaining time is negative.
             Err(_) => row("next run", "overdue", note),
         });
     }
@@ -275,10 +284,12 @@ fn compaction(compaction: &Compaction, follows: bool) -> Vec<Row> {
 
 fn storage(report: &Report) -> Vec<Row> {
     let directory = row("data directory", &report.disk.directory, "");
-    // `Database::writable` is also false before core has tested the directory.
-    let fails = report.checks.iter().any(|it| it.name == "writable" && it.status == Status::Failed);
-    let mut rows = vec![if fails {
-        Row { note: "not writable".to_owned(), ..directory }.at(Level::Bad)
+    // Use the check instead of `Database::writable`, which is also false before core has tested the
+    // directory.
+    let is_unwritable =
+        report.checks.iter().any(|it| it.name == "writable" && it.status == Status::Failed);
+    let mut rows = vec![if is_unwritable {
+        Row { note: "not writable".to_owned(), ..directory }.with_level(Level::Bad)
     } else {
         directory
     }];
@@ -296,21 +307,21 @@ fn disk(disk: &Disk) -> Vec<Row> {
         _ => Level::Plain,
     };
     let Some(space) = &disk.space else {
-        return vec![row("disk", "the sidecar cannot measure it", "").at(Level::Warn)];
+        return vec![row("disk", "the sidecar cannot measure it", "").with_level(Level::Warn)];
     };
     let word = match disk.level.as_str() {
         "warn" => "nearly full: ",
         "low" => "full: ",
         _ => "",
     };
-    let of = |space: &Space, word: fn(u64) -> String| {
+    let free_and_share = |space: &Space, word: fn(u64) -> String| {
         let percent = u128::from(space.free) * 100 / u128::from(space.total.max(1));
         (word(space.free), format!("{percent} % of {}", word(space.total)))
     };
-    let (free, share) = of(space, bytes);
-    let mut rows = vec![row("disk, free", free, format!("{word}{share}")).at(level)];
+    let (free, share) = free_and_share(space, bytes);
+    let mut rows = vec![row("disk, free", free, format!("{word}{share}")).with_level(level)];
     if let Some(inodes) = &disk.inodes {
-        let (free, share) = of(inodes, count);
+        let (free, share) = free_and_share(inodes, count);
         rows.push(row("inodes, free", free, share));
     }
     if let (Some(warn), Some(kept)) = (space.warn, disk.kept) {
@@ -331,7 +342,7 @@ fn database(database: &Database) -> Vec<Row> {
     let is_over = database.quota_bytes.is_some_and(|quota| database.logical_bytes > quota);
     let level = if is_over { Level::Bad } else { Level::Plain };
     let mut rows = vec![
-        row("database", bytes(database.logical_bytes), quota).at(level),
+        row("database", bytes(database.logical_bytes), quota).with_level(level),
         row("files", bytes(database.physical_bytes), ""),
         row("last log sync", microseconds(database.last_sync_us), ""),
     ];
@@ -345,7 +356,8 @@ fn database(database: &Database) -> Vec<Row> {
     rows
 }
 
-/// Each row has a note at all times, so that the page changes texts only.
+/// Each row always has a note, so that a refresh of the page changes only texts and not its
+/// structure.
 fn requests(requests: &Requests) -> Vec<Row> {
     let failed = requests.failures.iter().map(|it| format!("{} {}", count(it.calls), it.code));
     let failed: Vec<_> = failed.collect();
@@ -370,12 +382,13 @@ fn rate(label: &'static str, rate: RequestRate) -> Row {
     )
 }
 
-/// Every rate is shown per second.
+/// Formats a rate per minute as a rate per second, which is the unit of all rates in the report.
 pub(super) fn per_second(per_minute: u64) -> String {
     format!("{}/s", usage::rate(per_minute as f64 / 60.0))
 }
 
-/// The upper bound of a bucket of core's histogram; `None` is the last bucket.
+/// Formats the upper bound of a bucket of core's latency histogram. `None` is the last bucket,
+/// which has no bound.
 pub(super) fn latency(bound_ms: Option<u64>) -> String {
     bound_ms.map_or_else(|| "over 8 s".to_owned(), milliseconds)
 }
@@ -409,7 +422,7 @@ fn tls(port: &TlsPort) -> Vec<Row> {
     let label = if port.port == "peer" { "peer files" } else { "client files" };
     let mut rows: Vec<_> = port.expiries.iter().map(expiry).collect();
     if let Some(why) = &port.reload_failure {
-        rows.push(row(label, "the old ones are in use", why).at(Level::Warn));
+        rows.push(row(label, "the old ones are in use", why).with_level(Level::Warn));
     }
     rows
 }
@@ -431,7 +444,7 @@ fn expiry(expiry: &Expiry) -> Row {
         0..=EXPIRY_NEAR_SECONDS => (format!("expires in {time}"), Level::Warn),
         _ => (format!("expires in {time}"), Level::Plain),
     };
-    row(label, value, format!("{}, {}", moment(&expiry.at), expiry.file)).at(level)
+    row(label, value, format!("{}, {}", moment(&expiry.at), expiry.file)).with_level(level)
 }
 
 fn processes(report: &Report) -> Vec<Row> {
@@ -445,7 +458,7 @@ fn processes(report: &Report) -> Vec<Row> {
             limit_bytes.map_or_else(|| "no limit".to_owned(), |it| format!("of {}", bytes(it)));
         let is_short = limit_bytes.is_some_and(|limit| is_short(used_bytes, limit));
         let level = if is_short { Level::Warn } else { Level::Plain };
-        rows.push(row("core's memory", bytes(used_bytes), limit).at(level));
+        rows.push(row("core's memory", bytes(used_bytes), limit).with_level(level));
     }
     let answered = match report.heard.age_ms {
         Some(_) => format!("{} ago", age(&report.heard)),
@@ -453,7 +466,8 @@ fn processes(report: &Report) -> Vec<Row> {
     };
     let level = if report.heard.is_current { Level::Plain } else { Level::Warn };
     rows.push(
-        row("last response", answered, report.heard.silence.clone().unwrap_or_default()).at(level),
+        row("last response", answered, report.heard.silence.clone().unwrap_or_default())
+            .with_level(level),
     );
     let up = format!("up {}", milliseconds(report.sidecar.uptime_ms));
     rows.push(row("sidecar", &report.sidecar.version, up));

@@ -1,4 +1,5 @@
-//! Reports for tests, made from facts like real reports.
+//! Sample states of the sidecar for tests. Their reports are built by the same code as real
+//! reports.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -84,7 +85,7 @@ impl Sample {
         sample
     }
 
-    /// Core's response differs from a healthy one by this change.
+    /// A healthy sample, with `change` applied to core's response.
     pub(crate) fn with(change: impl FnOnce(&mut ObserveResponse)) -> Self {
         let mut sample = Self::healthy();
         let mut response = response();
@@ -106,7 +107,7 @@ impl Sample {
         self
     }
 
-    /// What the endpoints know in this sample. Times count from the present moment.
+    /// The state that the HTTP endpoints would serve for this sample.
     pub(crate) fn state(&self) -> AppState {
         AppState {
             observed: watch::channel(self.observation.clone()).1,
@@ -173,8 +174,8 @@ fn response() -> ObserveResponse {
     response
 }
 
-/// Makes the member the first of `voters` members `m0`, `m1`, …. The last `down` of them have just
-/// been killed.
+/// Gives the cluster `voters` members named `m0`, `m1`, …, with the responding member as `m0`. The
+/// last `down` members have just been killed.
 pub(crate) fn members(response: &mut ObserveResponse, voters: u64, down: u64) {
     let consensus = response.consensus.as_mut().unwrap();
     let first = consensus.member_id;
@@ -188,7 +189,7 @@ pub(crate) fn members(response: &mut ObserveResponse, voters: u64, down: u64) {
     consensus.members = (0..voters).map(member).collect();
 }
 
-/// Many reads, few writes, and calls that have failed with a code.
+/// Adds many reads, few writes, and calls that failed with the gRPC status `code`.
 fn requests(response: &mut ObserveResponse, code: &str) {
     let rate = |per_minute, half, most| RequestRate {
         per_minute,
@@ -203,7 +204,8 @@ fn requests(response: &mut ObserveResponse, code: &str) {
     });
 }
 
-/// A limit that is reached and one on trial, a greedy client and a slow call.
+/// Adds a rate limit that is reached, a trial limit, a busy client and a slow call, with the given
+/// names.
 fn traffic(response: &mut ObserveResponse, [rule, client, method, stage]: [&str; 4]) {
     let rule = |is_trial, used| RateRule {
         rule: rule.to_owned(),
@@ -237,10 +239,11 @@ fn traffic(response: &mut ObserveResponse, [rule, client, method, stage]: [&str;
     }];
 }
 
-/// Breaks a page that does not escape it, and steers a terminal.
+/// A text that injects a script into a page, and control sequences into a terminal, unless it is
+/// escaped.
 pub(crate) const TEXT: &str = "<script>alert(1)</script>\"'& \u{1b}[31m\n\u{7f}\u{9b}2J\u{202e}";
 
-/// As many failures as possible, with [`TEXT`] in all texts.
+/// A sample with as many failures as possible, and with [`TEXT`] in its strings.
 pub(crate) fn hostile() -> Sample {
     let mut sample = Sample::with(|response| {
         response.process.as_mut().unwrap().version = TEXT.to_owned();

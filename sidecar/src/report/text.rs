@@ -1,5 +1,5 @@
-//! The report for a terminal: at most 80 columns, readable without colour. No text of a report can
-//! contain control characters.
+//! Renders the status report for a terminal, in at most 80 columns and readable without colour.
+//! Strings from the report pass through `harmless`, which escapes control characters.
 
 use metastore_messages::words::moment;
 use metastore_settings::harmless;
@@ -15,12 +15,13 @@ use super::usage;
 use crate::health::checks::label;
 
 const WIDTH: usize = 80;
+/// The width of a row's label.
 const LABEL: usize = 16;
-/// Columns of a name in a table.
+/// The width of the first column of a table.
 const NAME: usize = 22;
-/// Characters of the member's name in the first line.
+/// The member's name is cut to this many characters in the first line.
 const NAME_MAX: usize = 36;
-/// Columns of a curve.
+/// The width of a chart.
 const COLUMNS: usize = 40;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -87,7 +88,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
     page.text
 }
 
-/// Only the banner, with the findings.
+/// Renders only the headline and the findings.
 pub fn render_findings(report: &Report, colour: Colour) -> String {
     let mut page = Page { text: String::new(), colour };
     page.head(report);
@@ -106,6 +107,7 @@ pub fn render_may_stop(report: &Report, answer: &MayStop, colour: Colour) -> Str
     page.text
 }
 
+/// The output so far. Each method appends the part that it is named after.
 struct Page {
     text: String,
     colour: Colour,
@@ -217,7 +219,7 @@ impl Page {
         self.wrapped(&label, LABEL + 2, row.level, &format!("{}{note}", row.value));
     }
 
-    /// The name of each line has a line of its own if it is long.
+    /// Writes a table. A name that does not fit into the first column gets a line of its own.
     fn table(&mut self, table: &Table) {
         self.title(&table.title.to_uppercase());
         for line in &table.lines {
@@ -234,7 +236,7 @@ impl Page {
         }
     }
 
-    /// A line of words and a line of bars.
+    /// Writes a chart as two lines: a summary, and the bars.
     fn drawing(&mut self, drawing: &Drawing) {
         let range = match drawing.range.as_str() {
             "" => String::new(),
@@ -246,7 +248,8 @@ impl Page {
     }
 }
 
-/// A column shows its greatest point. An empty column is a gap. The newest point is at the right.
+/// Draws the points as a line of bars, with the newest point at the right. Several points share a
+/// column, which shows the greatest of them, or a space if none has a value.
 fn bars(drawing: &Drawing) -> String {
     let slots = drawing.slots.max(1);
     let missing = slots.saturating_sub(drawing.points.len());

@@ -1,6 +1,9 @@
-//! Converts members, request rates, rate limits, the busiest clients and slow calls from core's
-//! response to the report, and the report to tables. Pure. A table is left out if it has no lines,
-//! as with an older core.
+//! The parts of the status report that are shown as tables: members, events, rate limits, the
+//! busiest clients and slow calls. No I/O.
+//!
+//! The first functions copy these parts, and the request rates, from core's response into the
+//! report. The rest turn the report into a [`Table`] for each part. A table without lines is left
+//! out, for example if an older core does not report its data.
 
 use metastore_messages::admin as pb;
 use metastore_messages::words::{self, bytes, count, counted, microseconds, milliseconds};
@@ -37,7 +40,7 @@ pub struct Line {
     pub cells: Vec<String>,
     /// The cells as a phrase, for a terminal.
     pub phrase: String,
-    /// The page draws it in the first cell.
+    /// A bar that the HTML page draws in the first cell.
     pub bar: Option<Bar>,
 }
 
@@ -67,8 +70,8 @@ pub(super) fn cluster(response: &pb::ObserveResponse, findings: &[Finding]) -> V
         role: role(member, consensus.leader_id).to_owned(),
         lag: member.lag,
         contact_age_ms: member.contact_age_ms,
-        version: known(&member.version),
-        waits_for: known(&member.waits_for),
+        version: non_empty(&member.version),
+        waits_for: non_empty(&member.waits_for),
         connection_failure: connection_failure(member).map(str::to_owned),
         sync_us: member.sync_us,
         round_trip_us: member.round_trip_us,
@@ -92,7 +95,7 @@ fn role(member: &pb::ClusterMember, leader_id: u64) -> &'static str {
     }
 }
 
-fn known(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     Some(text.to_owned()).filter(|text| !text.is_empty())
 }
 
@@ -120,7 +123,7 @@ pub(super) fn client(client: &pb::Client) -> Client {
         calls_refused: client.calls_refused,
         watchers: client.watchers,
         has_lagging_watchers: client.has_lagging_watchers,
-        listed_prefix: known(&client.listed_prefix),
+        listed_prefix: non_empty(&client.listed_prefix),
     }
 }
 
@@ -132,7 +135,7 @@ pub(super) fn slow_call(call: &pb::SlowCall) -> SlowCall {
         client: call.client.clone(),
         took_ms: call.took_ms,
         stages: call.stages.iter().map(stage).collect(),
-        trace_id: known(&call.trace_id),
+        trace_id: non_empty(&call.trace_id),
         late_members: call.late_members.clone(),
     }
 }
@@ -172,7 +175,7 @@ fn event_in_words(event: &Event) -> Line {
     }
 }
 
-/// The tables about clients that have lines.
+/// The tables of rate limits, clients and slow calls, except those that are empty.
 pub fn tables(report: &Report) -> Vec<Table> {
     let all = [
         Table {
@@ -227,6 +230,7 @@ fn member_in_words(member: &ClusterMember) -> Line {
     let is_silent = contact.is_some_and(|age| age > SILENT_MS) || member.role == "not started";
     let status = match &member.waits_for {
         Some(missing) => {
+            // Up to 0.3.0, the reason for a failed connection is only part of `waits_for`.
             let by_text = || earlier_releases::connection_failure(missing);
             Some(match member.connection_failure.as_deref().or_else(by_text) {
                 Some(why) => format!("unreachable: {why}"),
@@ -238,7 +242,8 @@ fn member_in_words(member: &ClusterMember) -> Line {
         None => Some(if member.has_problem { "see the findings" } else { "ok" }.to_owned()),
     };
     let role = if member.role == "voter" { "follower" } else { &member.role };
-    // Each fact is a cell, and follows its label in the phrase.
+    // Each fact becomes a cell of the HTML table. For a terminal, the known facts are joined into
+    // one phrase, each after its label.
     let facts = [
         ("", Some(role.to_owned())),
         ("", member.version.clone()),
@@ -248,8 +253,9 @@ fn member_in_words(member: &ClusterMember) -> Line {
         ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),
         ("", status),
     ];
-    let told = facts.iter().filter_map(|(label, fact)| Some(format!("{label}{}", fact.as_ref()?)));
-    let phrase = told.collect::<Vec<_>>().join(", ");
+    let labelled =
+        facts.iter().filter_map(|(label, fact)| Some(format!("{label}{}", fact.as_ref()?)));
+    let phrase = labelled.collect::<Vec<_>>().join(", ");
     Line {
         name: if member.name.is_empty() { member.id.clone() } else { member.name.clone() },
         level: if is_silent || member.has_problem || member.waits_for.is_some() {
@@ -264,7 +270,7 @@ fn member_in_words(member: &ClusterMember) -> Line {
 }
 
 fn limit_in_words(limit: &Limit) -> Line {
-    // A burst lets more than the rate pass for a while.
+    // The use can exceed 100 % for a while, because a limit allows bursts.
     let used = format!("{} %", limit.used_percent.min(100));
     let counts = [limit.admitted, limit.delayed, limit.refused].map(count);
     let [admitted, delayed, refused] = &counts;

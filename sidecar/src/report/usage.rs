@@ -1,5 +1,5 @@
-//! The heaviest prefixes as a table with bars. Core has removed the names that must not be shown.
-//! Pure.
+//! Builds the report's table of the key prefixes that use the most space, with a bar for each. Core
+//! has already removed the names that must not be shown. No I/O.
 
 use metastore_messages::admin::{KeyGroup, UsageReport};
 use metastore_messages::usage::{percent, rate};
@@ -35,6 +35,7 @@ fn line(usage: &UsageReport, group: &KeyGroup) -> Line {
     let keys = counted(group.keys, "key", "keys");
     let writes = group.writes_per_second.map_or("-".to_owned(), rate);
     let watchers = count(group.watchers.unwrap_or(0));
+    // The width of one part of the bar: that part's share of the whole store, in thousandths.
     let permille = |part: u64| (1000.0 * share * part as f64 / group.bytes().max(1) as f64) as u16;
     Line {
         name: if group.name.is_empty() { "all keys".to_owned() } else { group.name.clone() },

@@ -18,15 +18,15 @@ use tower_governor::governor::{GovernorConfig, GovernorConfigBuilder};
 use tower_governor::key_extractor::KeyExtractor;
 use tower_governor::{GovernorError, GovernorLayer};
 
-/// Requests of one client in a second. An open page asks every two seconds, and Prometheus less
-/// often: a hundred pages behind one address are served. The thread can answer thousands.
+/// The sustained rate that one client is allowed. An open page sends a request every two seconds,
+/// so this serves a hundred pages behind one address. The thread can answer thousands.
 const PER_SECOND: u32 = 50;
-/// The burst: all tabs of a browser that starts, or a script.
+/// The requests that one client may send at once, such as when a browser restores all its tabs.
 const BURST: u32 = 4 * PER_SECOND;
-/// How often the guard forgets the clients that may send a full burst again.
+/// How often the guard forgets idle clients, which are those that may send a full burst again.
 const TIDY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The requests of each client in the last seconds. Clones share them.
+/// The rate limiter, with the recent use of each client. Clones share their state.
 #[derive(Clone)]
 pub struct Guard(Arc<GovernorConfig<ByNetwork, NoOpMiddleware>>);
 
@@ -47,12 +47,12 @@ impl Guard {
     where
         S: Clone + Send + Sync + 'static,
     {
-        let guard = GovernorLayer::new(Arc::clone(&self.0)).error_handler(refuse);
-        let with_its_body = |response: Response| response.map(Body::new);
-        routes.layer(ServiceBuilder::new().layer(guard).map_response(with_its_body))
+        let guard = GovernorLayer::new(Arc::clone(&self.0)).error_handler(refusal_response);
+        let with_tonic_body = |response: Response| response.map(Body::new);
+        routes.layer(ServiceBuilder::new().layer(guard).map_response(with_tonic_body))
     }
 
-    /// Bounds the table of clients. Runs until dropped.
+    /// Periodically forgets idle clients, so that their table stays small. Runs until dropped.
     pub async fn tidy(self) {
         loop {
             sleep(TIDY_INTERVAL).await;
@@ -62,7 +62,7 @@ impl Guard {
     }
 }
 
-fn refuse(error: GovernorError) -> Response<Body> {
+fn refusal_response(error: GovernorError) -> Response<Body> {
     let response = match error {
         GovernorError::TooManyRequests { wait_time, .. } => {
             // `wait_time` is rounded down to seconds, so add 1.

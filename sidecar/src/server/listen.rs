@@ -12,7 +12,8 @@ const BACKLOG: i32 = 1024;
 
 /// Listens on an address; a wildcard serves IPv4 and IPv6. Must be called inside a tokio runtime.
 pub fn bind(address: SocketAddr, settings: &ListenSettings) -> io::Result<TcpListener> {
-    let socket = listen::bind(address, settings, false)?;
+    let shares_port = false;
+    let socket = listen::bind(address, settings, shares_port)?;
     socket.set_nonblocking(true)?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())

@@ -1,4 +1,5 @@
-//! The HTTP port: probes, the page and metrics. Every response comes from memory.
+//! The sidecar's HTTP server, which serves the probes, the status page and the metrics. Every
+//! response is built from memory, without a call to core.
 
 pub mod guard;
 pub mod json;

@@ -26,8 +26,9 @@ use crate::server::guard::Guard;
 use crate::server::state::AppState;
 use crate::server::{page, probes};
 
-/// Path and query may have 2 KiB and 64 parameters, about four times what excluding all checks
-/// needs. Thousands of parameters would keep the thread busy.
+/// The path and query may contain at most 2 KiB and 64 parameters, which is about four times what
+/// is needed to exclude all checks. Thousands of parameters would keep the sidecar's only thread
+/// busy.
 pub(crate) const TARGET_MAX: usize = 2 << 10;
 pub(crate) const PARAMETERS_MAX: usize = 64;
 
@@ -35,14 +36,15 @@ pub fn router(state: AppState, guard: &Guard) -> Router {
     let guarded = guard.protect(page::routes().merge(probes::metrics_route()));
     probes::routes()
         .merge(guarded)
-        .fallback(unknown)
-        .layer(from_fn(bound))
+        .fallback(redirect_or_not_found)
+        .layer(from_fn(refuse_long_target))
         .layer(map_response(add_headers))
         .with_state(state)
 }
 
-/// As in etcd, a path with doubled slashes or dots is redirected.
-async fn unknown(uri: Uri) -> Response {
+/// Answers 404, except that a path with `//`, `.` or `..` is redirected to its normal form, as in
+/// etcd.
+async fn redirect_or_not_found(uri: Uri) -> Response {
     let Some(path) = web::clean_path(uri.path()) else {
         return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
     };
@@ -51,7 +53,7 @@ async fn unknown(uri: Uri) -> Response {
 }
 
 /// Answers 414 to a path and query that are too long, before the query is parsed.
-async fn bound(request: Request, next: Next) -> Response {
+async fn refuse_long_target(request: Request, next: Next) -> Response {
     let target = request.uri().path_and_query().map_or("", |target| target.as_str());
     let parameters = target.matches('&').count() + 1;
     if target.len() > TARGET_MAX || parameters > PARAMETERS_MAX {
@@ -60,7 +62,8 @@ async fn bound(request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-/// Keeps proxies from storing a response, and browsers from guessing its type.
+/// Adds headers that keep proxies from storing the response and browsers from guessing its type. A
+/// 405 response also gets the list of allowed methods.
 async fn add_headers(mut response: Response) -> Response {
     let is_refused = response.status() == StatusCode::METHOD_NOT_ALLOWED;
     let headers = response.headers_mut();

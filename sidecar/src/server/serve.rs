@@ -1,12 +1,12 @@
-//! Serves HTTP/1.1 on the sidecar's one thread, so that a probe is answered whatever other clients
-//! do.
+//! Serves HTTP/1.1 on the sidecar's only thread, in such a way that slow or numerous clients cannot
+//! keep a probe from being answered.
 //!
 //! * Each connection carries one request.
-//! * 512 connections are open at most. For one more, the server closes the oldest one without a
-//!   request, if it has been silent for 100 ms, or else the oldest one whose client has not read
-//!   its response for a second.
+//! * At most 512 connections are open. To admit another, the server closes the oldest connection
+//!   that has sent no request within 100 ms. If there is none, it closes the oldest connection
+//!   whose client has not read its response within a second.
 //! * The server yields to other tasks after it has accepted 16 connections or answered 16 requests.
-//!   The observer must be polled several times for each call to core, and would otherwise starve.
+//!   Otherwise the task that calls core, which must be polled several times per call, would starve.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -37,7 +37,7 @@ pub const CONNECTIONS_MAX: usize = 512;
 const YIELD_AFTER: usize = 16;
 /// The time for a whole request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of a request head. The heads of all connections together take 8 MiB.
+/// The maximum size of a request head. The heads of all connections together take at most 8 MiB.
 const HEAD_MAX: usize = 16 << 10;
 /// How long a client may take to send its request while another client needs the connection's
 /// slot.
@@ -52,8 +52,10 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(10);
 /// The pause after an error that would come again at once, such as too many open files.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until dropped.
+/// Accepts and serves connections until the future is dropped.
 pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: usize) {
+    // Each request holds a permit while it yields once, which limits how many requests are answered
+    // before other tasks run.
     let permits = Arc::new(Semaphore::new(YIELD_AFTER));
     let mut connections = Connections { open: Vec::new(), max: connections_max };
     let mut accepted = 0_usize;
@@ -70,7 +72,7 @@ pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: 
                     yield_now().await;
                 }
             }
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if affects_only_one_connection(&error) => {}
             Err(error) => {
                 warn!(%error, "the sidecar cannot accept a connection; check its limit of open files");
                 sleep(ERROR_PAUSE).await;
@@ -79,7 +81,7 @@ pub async fn serve(listener: Arc<TcpListener>, router: Router, connections_max: 
     }
 }
 
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn affects_only_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
@@ -98,11 +100,13 @@ struct Connection {
 /// What a connection's task has seen of its client.
 #[derive(Default)]
 struct Progress {
-    /// Whether the task has read all that the client sent within [`REQUEST_TIME`].
+    /// Set once [`REQUEST_TIME`] has passed and the task has read everything that the client sent
+    /// in that time.
     is_request_due: AtomicBool,
     has_request: AtomicBool,
-    /// When the request's handler began. Until then, the client waits for the sidecar.
-    handled: OnceLock<Instant>,
+    /// When the request's handler began. The client's time to read the response counts from then,
+    /// because any earlier delay is the sidecar's.
+    handler_started_at: OnceLock<Instant>,
 }
 
 impl Progress {
@@ -111,7 +115,7 @@ impl Progress {
     }
 
     fn is_not_reading(&self) -> bool {
-        self.handled.get().is_some_and(|at| at.elapsed() >= RESPONSE_TIME)
+        self.handler_started_at.get().is_some_and(|at| at.elapsed() >= RESPONSE_TIME)
     }
 }
 
@@ -120,7 +124,7 @@ impl Connections {
         self.open.len() >= self.max
     }
 
-    /// Returns when one more connection may be open.
+    /// Closes slow connections, or waits, until there is room for one more connection.
     async fn make_space(&mut self) {
         while self.are_full() {
             self.open.retain(|connection| !connection.task.is_finished());
@@ -134,7 +138,8 @@ impl Connections {
         }
     }
 
-    /// The oldest connection without a request, or else the oldest one whose response is not read.
+    /// The index of the connection to close: the oldest whose request is overdue, or else the
+    /// oldest whose client does not read its response.
     fn slowest(&self) -> Option<usize> {
         let silent = self.open.iter().position(|it| it.progress.is_silent());
         silent.or_else(|| self.open.iter().position(|it| it.progress.is_not_reading()))
@@ -147,7 +152,7 @@ impl Connections {
         let progress = Arc::<Progress>::default();
         let serving =
             connection(stream, client, router.clone(), Arc::clone(permits), Arc::clone(&progress));
-        let timing = time_request(Arc::clone(&progress));
+        let timing = mark_request_due(Arc::clone(&progress));
         let task = tokio::spawn(async {
             tokio::select! {
                 biased;
@@ -159,9 +164,11 @@ impl Connections {
     }
 }
 
-/// Runs in the connection's task, after each attempt to read. The clock alone would blame the
-/// client for a time in which the sidecar got no CPU.
-async fn time_request(progress: Arc<Progress>) -> Infallible {
+/// Sets `is_request_due` after [`REQUEST_TIME`], and never returns.
+///
+/// The connection's task polls this future only after it has tried to read. Comparing timestamps
+/// instead would blame the client for time in which the sidecar got no CPU.
+async fn mark_request_due(progress: Arc<Progress>) -> Infallible {
     sleep(REQUEST_TIME).await;
     // The runtime polls the sockets before it resumes a task that has yielded.
     yield_now().await;
@@ -187,11 +194,11 @@ async fn connection<T>(
         let permits = Arc::clone(&permits);
         let progress = Arc::clone(&progress);
         async move {
-            // The tasks that are ready run before this request.
+            // Let the other ready tasks run before this request is handled.
             let permit = permits.acquire().await;
             yield_now().await;
             drop(permit);
-            progress.handled.get_or_init(Instant::now);
+            progress.handler_started_at.get_or_init(Instant::now);
             router.oneshot(request).await
         }
     });
@@ -203,7 +210,8 @@ async fn connection<T>(
     if let Ok(Err(error)) = served.await {
         debug!(%error, "a connection failed");
     } else if has_body.load(Ordering::Relaxed) {
-        // No handler reads a body.
+        // No handler reads a request body, so discard it here. Closing a socket with unread input
+        // would reset the connection, and the client could lose the response.
         drop(timeout(LINGER, copy(&mut stream, &mut sink())).await);
     }
 }

@@ -1,5 +1,5 @@
-//! Everything that the endpoints serve. It is in memory: each task publishes its newest
-//! result.
+//! The state from which the HTTP endpoints build their responses. Each background task publishes
+//! its newest result in a watch channel, so the endpoints read only memory.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub struct AppState {
 }
 
 impl AppState {
-    /// The checks of core and of the disk.
+    /// Evaluates the health checks of core, the disk and the pod.
     pub fn verdict(&self, now: Instant) -> Verdict {
         let tunable = self.tunable.borrow();
         let verdict = evaluate(&self.observed.borrow(), &tunable.health, now);
@@ -51,6 +51,7 @@ impl AppState {
         }
     }
 
+    /// Derives the findings, which say what is wrong and what to do about it.
     pub fn diagnosis(&self, verdict: &Verdict) -> Diagnosis {
         let kubernetes = [&self.pod.borrow().warnings[..], &self.scaling.borrow()].concat();
         diagnose(&findings::Facts {
@@ -60,14 +61,14 @@ impl AppState {
             disk: &self.disk.borrow(),
             compaction: &self.compaction.borrow(),
             backup: &self.backup.borrow(),
-            settings: &self.of_settings(),
+            settings: &self.settings_warnings(),
             kubernetes: &kubernetes,
             unix_ms: unix_ms((self.clock)()),
         })
     }
 
     /// The warnings about the settings of core and the sidecar.
-    pub fn of_settings(&self) -> Vec<String> {
+    pub fn settings_warnings(&self) -> Vec<String> {
         let mut all = self.warnings.borrow().to_vec();
         for warning in self.core_settings.borrow().iter() {
             // Both programs may warn of the same setting.
@@ -80,7 +81,8 @@ impl AppState {
 
     pub fn report(&self, now: Instant) -> Report {
         let hour = self.hour.borrow();
-        // A second borrow of a channel would wait for a writer on another thread.
+        // These two calls borrow the same channels as `Facts` below, so they must finish first.
+        // Borrowing a channel twice could deadlock with a writer on another thread.
         let verdict = self.verdict(now);
         let diagnosis = self.diagnosis(&verdict);
         compose(&Facts {

@@ -1,4 +1,4 @@
-//! Whether core runs, and its own warnings.
+//! Uses the admin socket to find out whether core is running, and to fetch core's own warnings.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -16,15 +16,15 @@ pub enum CoreState {
     /// This user may not connect to the socket, so it is unknown whether core runs. Holds the
     /// error.
     Unknown(String),
-    /// A process listens and does not answer: core may be stopped, or hang. With the error.
+    /// A process listens but does not answer, so core may be suspended or hung. Holds the error.
     Silent(String),
     /// Core responds. Holds its warnings.
     Responding(Vec<String>),
 }
 
 impl CoreState {
-    /// Whether a core process exists. A hung core counts: it still holds its port and its
-    /// directory.
+    /// Whether a core process is known to exist. A hung core counts, because it still holds its
+    /// port and its directory.
     pub fn runs(&self) -> bool {
         match self {
             Self::Absent | Self::Unknown(_) => false,
@@ -32,7 +32,7 @@ impl CoreState {
         }
     }
 
-    /// The word in JSON.
+    /// The name of the state in the JSON output.
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Absent => "absent",
@@ -55,7 +55,7 @@ impl CoreState {
 /// Asks core once, which takes at most a second.
 pub async fn ask(socket: &Path) -> CoreState {
     if let Err(error) = socket_path::connect(socket).await {
-        return without_connection(&error);
+        return state_after_connect_error(&error);
     }
     match SocketCore::new(socket.to_owned()).look().await {
         Ok(response) => CoreState::Responding(response.warnings),
@@ -64,7 +64,7 @@ pub async fn ask(socket: &Path) -> CoreState {
     }
 }
 
-fn without_connection(error: &io::Error) -> CoreState {
+fn state_after_connect_error(error: &io::Error) -> CoreState {
     match error.kind() {
         ErrorKind::PermissionDenied => CoreState::Unknown(error.to_string()),
         // The queue of the socket is full: a process listens and accepts no connection.
@@ -86,7 +86,7 @@ mod tests {
             (ErrorKind::NotFound, "absent", false),
             (ErrorKind::ConnectionRefused, "absent", false),
         ] {
-            let found = without_connection(&kind.into());
+            let found = state_after_connect_error(&kind.into());
             assert_eq!((found.as_str(), found.runs()), (state, runs), "{kind}");
         }
     }

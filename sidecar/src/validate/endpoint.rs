@@ -1,6 +1,8 @@
-//! Whether the object store responds, and whether its clock agrees with this host's.
+//! Checks whether the object store for backups responds, and whether its clock agrees with this
+//! host's.
 //!
-//! Only the command `validate` asks, and it only warns: a pod starts without its object store.
+//! Only the command `validate` runs this check. It yields warnings and never errors, because a pod
+//! can start without its object store.
 
 use std::time::Duration;
 
@@ -13,7 +15,9 @@ const URL: &str = "METASTORE_BACKUP_URL";
 /// Includes the time to fetch credentials, and the retries of a request.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Lists the prefix. Blocks. `machine.rs` checks a directory, and reports unusable variables.
+/// Lists the backups in the object store, blocking for up to 10 seconds. Returns nothing if the
+/// backup URL is a local directory or the store's variables are unusable, because `machine.rs`
+/// checks those cases.
 pub fn warnings(settings: &Settings) -> Vec<Finding> {
     let remote = settings.backup.url.as_ref().filter(|it| it.directory().is_none());
     let Some(repository) = remote.and_then(|it| Repository::open(it).ok()) else {
@@ -25,7 +29,8 @@ pub fn warnings(settings: &Settings) -> Vec<Finding> {
             "check the endpoint, the bucket and the credentials; no backup is made meanwhile";
         warnings.push(settings.finding(URL, error.message, remedy));
     }
-    // A refusal has the time too, and a wrong clock may be its cause.
+    // Compare the clocks even after a failure: an error response also contains the store's time,
+    // and a wrong clock may have caused the error.
     if let Some((reason, remedy)) = skew_warning(repository.clocks().now().skew_ms) {
         warnings.push(settings.finding(URL, reason, remedy));
     }

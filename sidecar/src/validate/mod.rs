@@ -1,9 +1,9 @@
 //! Checks the settings, and whether core can run on this machine. `metastore-sidecar validate`
-//! prints the result, and the sidecar runs the same checks before it starts, except that of the
-//! object store's endpoint.
+//! prints the result. The sidecar runs the same checks before it starts, except that it does not
+//! contact the object store.
 //!
-//! An invalid setting is always an error. A finding about the machine is an error only
-//! while core does not run: a core that runs has shown that the machine suits it.
+//! An invalid setting is always an error. A problem with the machine is an error only while core is
+//! not running, because a running core has shown that the machine is suitable.
 
 pub mod core;
 pub mod endpoint;

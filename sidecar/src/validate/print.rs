@@ -1,5 +1,7 @@
-//! A report as text and as JSON. The environment's reader has removed passwords already, and
-//! escaped control characters in findings. Texts of core are escaped here.
+//! Formats the result of `metastore-sidecar validate` as text or JSON.
+//!
+//! The settings parser has already removed passwords, and escaped the control characters in its
+//! errors and warnings. Texts that come from core are escaped here, with `harmless`.
 
 use std::fmt::Write;
 
@@ -11,7 +13,8 @@ use super::core::CoreState;
 use super::machine::QUOTA;
 use super::report::Report;
 
-/// `explain` adds all variables.
+/// Formats the report as text. With `explain`, the text begins with every variable and its
+/// effective value.
 pub fn text(report: &Report, explain: bool) -> String {
     let mut text = String::new();
     if explain {
@@ -52,7 +55,8 @@ pub fn text(report: &Report, explain: bool) -> String {
     text
 }
 
-/// What a size or a duration means, and what the quota 0 means on this machine.
+/// Explains a value: what a size or a duration amounts to, or which quota the value 0 gives on this
+/// machine.
 fn meaning(effective: &Effective, report: &Report) -> Option<String> {
     report.settings.meaning(effective).or_else(|| default_quota(effective, report))
 }
@@ -66,7 +70,8 @@ fn default_quota(effective: &Effective, report: &Report) -> Option<String> {
     })
 }
 
-/// `docs/reference/configuration.md` describes the fields. No field is ever removed.
+/// Formats the report as JSON. `docs/reference/configuration.md` describes the fields, none of
+/// which may ever be removed.
 pub fn json(report: &Report, explain: bool) -> String {
     let warnings = match &report.core {
         CoreState::Responding(warnings) => warnings.iter().map(|it| harmless(it)).collect(),

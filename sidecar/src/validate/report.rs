@@ -1,4 +1,5 @@
-//! All findings about settings and machine.
+//! Collects the errors and warnings about the settings and the machine, for the command `validate`
+//! and for the sidecar's startup.
 
 use std::time::Duration;
 
@@ -10,8 +11,9 @@ use tokio::time::{Instant, sleep};
 use super::core::{self, CoreState};
 use super::machine::{self, Machine};
 
-/// How long a starting core may take to answer. It takes its port before it answers.
-const START: Duration = Duration::from_secs(3);
+/// How long the sidecar waits for a starting core to answer. Core binds its ports before it
+/// answers, so until then another program seems to occupy them.
+const CORE_START_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
@@ -20,15 +22,16 @@ pub struct Report {
     pub core: CoreState,
     pub errors: Vec<Finding>,
     pub warnings: Vec<Finding>,
-    /// The quota in bytes if the settings have none; `None`: the volume cannot be measured.
+    /// The quota in bytes that applies if none is set; `None` if the volume cannot be measured.
     pub default_quota: Option<u64>,
 }
 
-/// Looks at settings, machine and core.
+/// Checks the machine and asks core, and combines the results with the `review` of the settings.
 pub async fn report(review: Review) -> Report {
     let settings = &review.settings;
-    // The units do not use the defaults, so findings about those would mislead. For example, their
-    // core has the default port.
+    // If the host has a settings file for the systemd units but this process was given no settings,
+    // a check of the defaults would mislead. For example, it would report the default port as
+    // occupied, although the units' own core holds it.
     let machine = if misses_unit_settings(settings) {
         Machine::default()
     } else {
@@ -40,20 +43,24 @@ pub async fn report(review: Review) -> Report {
 
 pub(super) fn combine(review: Review, machine: Machine, core: CoreState) -> Report {
     let Review { settings, errors, warnings } = review;
-    // An invalid variable fell back to its default. Findings about that default would mislead.
-    let is_right = |it: &Finding| !errors.iter().any(|other| other.variable == it.variable);
-    let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && is_right(it));
+    // An invalid variable has fallen back to its default. Findings about that default would
+    // mislead, so they are dropped.
+    let has_valid_variable =
+        |it: &Finding| !errors.iter().any(|other| other.variable == it.variable);
+    let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && has_valid_variable(it));
     let errors: Vec<_> = errors.iter().cloned().chain(of_machine).collect();
-    // A warning becomes an error where core would create an empty store.
+    // Drop a warning that an error repeats. The check of the machine raises a warning to an error
+    // if core would create an empty store.
     let warnings = warnings
         .into_iter()
         .filter(|it| !it.is_among(&errors))
-        .chain(machine.warnings.into_iter().filter(is_right));
+        .chain(machine.warnings.into_iter().filter(has_valid_variable));
     let warnings = warnings.chain(core.warning(&settings)).collect();
     Report { settings, core, errors, warnings, default_quota: machine.default_quota }
 }
 
-/// What the sidecar finds on the machine before it starts: warnings, or reasons not to start.
+/// Checks the machine before the sidecar starts. Returns the warnings, or the errors if there are
+/// any and core is not running.
 pub async fn at_start(settings: &Settings) -> Result<Vec<Warning>, Vec<Finding>> {
     let Machine { errors, warnings, .. } = machine::check(settings).await;
     if !errors.is_empty()
@@ -64,8 +71,8 @@ pub async fn at_start(settings: &Settings) -> Result<Vec<Warning>, Vec<Finding>>
     Ok(warnings)
 }
 
-/// Core itself warns of the variables that it alone reads. In a pod its container may have other
-/// values.
+/// Whether the sidecar should show the warning. It omits warnings about variables that only core
+/// reads, because core reports those itself, and its container may have other values.
 pub fn concerns_the_sidecar(warning: &Warning) -> bool {
     let variable = Variable::find(&warning.variable);
     variable.is_none_or(|variable| variable.process.concerns(Process::Sidecar))
@@ -73,7 +80,7 @@ pub fn concerns_the_sidecar(warning: &Warning) -> bool {
 
 /// Waits up to 3 s for core to run. If it does not, returns its last state as the error.
 async fn wait_for_core(settings: &Settings) -> Result<(), CoreState> {
-    let end = Instant::now() + START;
+    let end = Instant::now() + CORE_START_TIMEOUT;
     loop {
         let core = core::ask(&settings.admin.socket).await;
         if core.runs() {

@@ -1,27 +1,33 @@
-//! Remedies for a pod that waits for other pods. Pure.
+//! Warnings for a pod whose core cannot reach the other pods, each with a remedy. No I/O.
 
 use metastore_messages::admin::ObserveResponse;
 use metastore_settings::PodSettings;
 
 use crate::health::response::{is_unreachable, waits_for_silent_pod};
 
-/// The pods with lower ordinals for which a core without a leader waits. The StatefulSet controller
-/// replaces them only after this pod is ready.
-pub(super) fn awaited(pod: &PodSettings, response: &ObserveResponse) -> Vec<String> {
+/// If core has no leader, returns the names of the unreachable pods with lower ordinals, the
+/// highest ordinal first.
+///
+/// Such pods can block a rollout: this pod is not ready without them, and the StatefulSet
+/// controller replaces them only after this pod is ready.
+pub(super) fn awaited_pods(pod: &PodSettings, response: &ObserveResponse) -> Vec<String> {
     let Some(consensus) = response.consensus.as_ref().filter(|it| it.leader_id == 0) else {
         return Vec::new();
     };
     let is_awaited = |name: &String| match consensus.members.as_slice() {
-        // Any other wait of a core without data is not the fault of these pods.
+        // A core without data has no member list. It may wait for several reasons, so a pod counts
+        // only if core names it as not responding.
         [] => waits_for_silent_pod(consensus, name),
         members => members.iter().any(|it| it.name == *name && is_unreachable(it)),
     };
-    // In this order, the StatefulSet controller creates each pod from the new template.
+    // If the pods are deleted in this order, the StatefulSet controller recreates each of them from
+    // the new template.
     (0..pod.ordinal).rev().map(|at| pod.name_of(at)).filter(is_awaited).collect()
 }
 
-/// This pod cannot tell whether the others are down or it is cut off from them.
-pub(super) fn delete_pods(names: &[String]) -> String {
+/// Advises the operator to delete the pods that this pod waits for. The advice is conditional,
+/// because this pod cannot tell whether the others are down or the network has cut it off.
+pub(super) fn deletion_advice(names: &[String]) -> String {
     format!(
         "this pod waits for other pods; if they are ready, check the network, and do not delete \
          them; if an earlier pod template keeps them from starting, and no rollout controller \
@@ -30,8 +36,9 @@ pub(super) fn delete_pods(names: &[String]) -> String {
     )
 }
 
-/// A warning if the peer URL has another domain than kubelet has written into `resolv.conf`.
-pub(super) fn wrong_domain(peer_url: &str, resolv_conf: &str) -> Option<String> {
+/// Returns a warning if the cluster domain in the peer URL (the part after `.svc.`) differs from
+/// the domain that kubelet has written into `resolv.conf`.
+pub(super) fn wrong_domain_warning(peer_url: &str, resolv_conf: &str) -> Option<String> {
     let (host, _port) = peer_url.rsplit_once(':')?;
     let (_service, own) = host.rsplit_once(".svc.")?;
     let own = own.trim_end_matches('.');
@@ -68,7 +75,10 @@ mod tests {
             .unwrap();
         let names = |waits_for: &str| {
             let consensus = Consensus { waits_for: waits_for.to_owned(), ..Consensus::default() };
-            awaited(&pod, &ObserveResponse { consensus: Some(consensus), ..Default::default() })
+            awaited_pods(
+                &pod,
+                &ObserveResponse { consensus: Some(consensus), ..Default::default() },
+            )
         };
         assert_eq!(names("these pods may have some: a-1 (connection refused)"), ["a-1"]);
         assert!(names("a-1 (the leader) does not reach the new member").is_empty());
@@ -80,14 +90,14 @@ mod tests {
             ..Consensus::default()
         };
         let response = ObserveResponse { consensus: Some(consensus), ..Default::default() };
-        assert_eq!(awaited(&pod, &response), ["a-0"]);
+        assert_eq!(awaited_pods(&pod, &response), ["a-0"]);
     }
 
     #[test]
     fn a_domain_is_wrong_only_if_kubelet_names_another() {
         let warning = |domain, search| {
             let resolv_conf = format!("nameserver 10.96.0.10\nsearch {search}\n");
-            wrong_domain(&format!("http://a-0.a.ns.svc{domain}:2380"), &resolv_conf)
+            wrong_domain_warning(&format!("http://a-0.a.ns.svc{domain}:2380"), &resolv_conf)
         };
         let search = "ns.svc.k8s.test svc.k8s.test k8s.test corp.test";
         assert!(warning(".cluster.local", search).unwrap().ends_with("clusterDomain=k8s.test"));

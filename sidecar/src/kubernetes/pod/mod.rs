@@ -1,5 +1,6 @@
-//! What only the sidecar of a StatefulSet's pod checks: the client port at the pod's address, the
-//! DNS domain, and other pods that an old template keeps from starting.
+//! Checks that run only in a pod of a StatefulSet: whether the client port accepts connections at
+//! the pod's address, whether the DNS domain is correct, and whether this pod waits for other pods
+//! that cannot start because of an old template.
 
 mod advice;
 mod watch;

@@ -1,4 +1,5 @@
-//! The task that checks the pod after each response of core.
+//! The task that checks the sidecar's pod after each response from core. It tests the client port,
+//! and warns of a wrong DNS domain and of a long wait for other pods.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -15,19 +16,21 @@ use crate::health::response::phase;
 use crate::health::{Check, Observation, Part, Probe, Status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A shorter wait for other pods is normal at a start and during an election.
+/// The sidecar warns once core has waited this long for other pods. A shorter wait is normal at
+/// startup and during an election.
 const WAIT_LONG: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default)]
 pub struct PodState {
-    /// `None`: the pod's address is not known.
+    /// Whether the client port accepts connections; `None` if the pod's address is not known.
     client_port: Option<Status>,
-    /// One sentence each.
+    /// Warnings for the operator, one sentence each.
     pub warnings: Vec<String>,
 }
 
 impl PodState {
-    /// The check `client_port`. The probes go to the sidecar, and so prove nothing about that port.
+    /// Returns the check `test_client_port`. It is needed because kubelet sends its probes to the
+    /// sidecar's port, so the probes alone do not show that clients can reach core.
     pub fn check(&self) -> Option<Check> {
         let status = self.client_port.clone()?;
         Some(Check::new("client_port", Part::Store, &[Probe::Ready, Probe::Health], status))
@@ -44,7 +47,8 @@ pub struct PodWatch {
 }
 
 impl PodWatch {
-    /// `None` outside a StatefulSet.
+    /// Returns `None` outside a StatefulSet. Otherwise, if the pod's address is known, it also
+    /// publishes the client port as failing until the first test succeeds.
     pub fn new(
         settings: &Settings,
         observed: watch::Receiver<Observation>,
@@ -54,20 +58,21 @@ impl PodWatch {
         let ip = std::env::var("POD_IP").ok().and_then(|it| it.parse::<IpAddr>().ok());
         let url = settings.listen.client_urls.iter().find(|it| it.socket_path().is_none());
         let client_address = ip.zip(url).map(|(ip, url)| SocketAddr::new(ip, url.port));
+        // If the file cannot be read, there is no domain to compare with, and so no warning.
         let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let wrong_domain = advice::wrong_domain(&pod.url_of(pod.ordinal), &resolv_conf);
+        let wrong_domain = advice::wrong_domain_warning(&pod.url_of(pod.ordinal), &resolv_conf);
         publish.send_modify(|state| state.client_port = client_address.is_some().then(not_serving));
         Some(Self { pod, client_address, wrong_domain, observed, publish })
     }
 
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let mut answered = None;
+        let mut tested_boot_id = None;
         let mut waits_since = None;
         while self.observed.changed().await.is_ok() {
             let Some(response) = self.observed.borrow().response().cloned() else { continue };
-            let client_port = self.client_port(&response, &mut answered).await;
-            let awaited = advice::awaited(&self.pod, &response);
+            let client_port = self.test_client_port(&response, &mut tested_boot_id).await;
+            let awaited = advice::awaited_pods(&self.pod, &response);
             if awaited.is_empty() {
                 waits_since = None;
             } else if waits_since.is_none() {
@@ -79,7 +84,7 @@ impl PodWatch {
                 warnings.push(warning.clone());
             }
             if waits_since.is_some_and(|since| since.elapsed() >= WAIT_LONG) {
-                warnings.push(advice::delete_pods(&awaited));
+                warnings.push(advice::deletion_advice(&awaited));
             }
             let before =
                 self.publish.send_replace(PodState { client_port, warnings: warnings.clone() });
@@ -89,23 +94,24 @@ impl PodWatch {
         }
     }
 
-    /// Core's sockets do not change while it runs, so one connection for each process is enough.
-    /// `answered` is the boot id of the process that has accepted it.
-    async fn client_port(
+    /// Tests the client port by connecting to it. Core's sockets do not change while it runs, so
+    /// one successful connection for each process is enough. `tested_boot_id` records the process
+    /// that has passed the test.
+    async fn test_client_port(
         &self,
         response: &ObserveResponse,
-        answered: &mut Option<u64>,
+        tested_boot_id: &mut Option<u64>,
     ) -> Option<Status> {
         let address = self.client_address?;
         let boot_id = response.process.as_ref().map(|it| it.boot_id);
-        if answered.is_some() && *answered == boot_id {
+        if tested_boot_id.is_some() && *tested_boot_id == boot_id {
             return Some(Status::Ok);
         }
         if phase(response) != Phase::Serving {
             return Some(not_serving());
         }
         if let Ok(Ok(_stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            *answered = boot_id;
+            *tested_boot_id = boot_id;
             return Some(Status::Ok);
         }
         Some(Status::Failed(format!("the client port refuses connections at {address}")))

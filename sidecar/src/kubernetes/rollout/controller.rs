@@ -1,5 +1,9 @@
-//! The loop of a rollout, which reads the pods, asks the policy, and deletes one pod, and the HTTP
-//! endpoints that report its progress.
+//! The rollout controller's loop and its HTTP endpoints.
+//!
+//! A rollout replaces the *outdated* pods of a StatefulSet, which are those with an earlier pod
+//! template. Each round of the loop reads the StatefulSet, its pods and their sidecars' reports,
+//! asks `policy.rs` for the next step, and deletes at most one pod. The endpoints report the
+//! progress.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,19 +24,21 @@ use super::reports;
 use crate::kubernetes::api::{APPS_GROUP, Api, ApiError, CORE_GROUP};
 use crate::kubernetes::stateful_set::{self, Knowledge};
 
-/// The pause between two readings during a rollout.
+/// The pause between two rounds during a rollout.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A wait that lasts for this time is logged again, as a warning.
 const WAIT_LONG: Duration = Duration::from_secs(120);
 const COMPLETE: &str = "the rollout is complete: every pod has the current template";
-/// No pod with a higher ordinal votes, and the chart's Role names none.
+/// The controller reads only the pods with ordinals below this number. Other pods never vote, and
+/// the chart's Role grants no access to them.
 const PODS_MAX: u32 = 7;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Progress {
-    /// Stays set when a pod fails after the rollout.
+    /// Whether the rollout is complete. It stays set if a pod fails afterwards.
     pub is_complete: bool,
-    /// The last reading has found nothing to do or to wait for, until the StatefulSet changes.
+    /// The last round found nothing to do or to wait for, so the loop sleeps until the StatefulSet
+    /// changes.
     is_idle: bool,
     pub text: String,
 }
@@ -40,21 +46,24 @@ pub(crate) struct Progress {
 pub(crate) struct Controller {
     pub api: Api,
     pub stateful_set: String,
-    /// The template that this process was installed with. It acts only for that template.
+    /// The hash of the pod template that this controller was installed with. If it is set, the
+    /// controller deletes pods only while the StatefulSet has the same hash.
     pub template: Option<String>,
     pub publish: watch::Sender<Progress>,
 }
 
-/// What the loop remembers between two readings.
+/// What the loop remembers from one round to the next.
 #[derive(Default)]
 struct Memory {
     /// By the pod's uid.
     pods: HashMap<String, Times>,
-    /// The revision that every pod has had while all were ready.
+    /// The StatefulSet revision whose rollout was last seen complete, with all pods updated and
+    /// ready.
     completed: Option<String>,
     has_leader: Option<Since<bool>>,
 }
 
+/// The states of a pod whose duration the policy needs.
 #[derive(Clone, Copy)]
 struct Times {
     is_terminating: Since<bool>,
@@ -70,7 +79,8 @@ struct Since<T> {
 }
 
 impl<T: PartialEq> Since<T> {
-    fn after(before: Option<Self>, value: T) -> Self {
+    /// Keeps the time of `before` if the value is unchanged, and otherwise starts counting now.
+    fn update(before: Option<Self>, value: T) -> Self {
         match before {
             Some(unchanged) if unchanged.value == value => unchanged,
             _ => Self { value, first_seen: Instant::now() },
@@ -86,6 +96,7 @@ impl Controller {
     /// Runs until dropped.
     pub(crate) async fn run(self) {
         let known = watch::Sender::<Knowledge>::default();
+        // The controller never forces a new watch.
         let never = Notify::new();
         let following = stateful_set::follow(&self.api, &self.stateful_set, &never, &known);
         tokio::join!(following, self.reconcile(known.subscribe()));
@@ -95,8 +106,8 @@ impl Controller {
         let mut memory = Memory::default();
         let mut warn_at = None;
         loop {
-            let stepped = self.step(&mut memory).await;
-            let progress = stepped.unwrap_or_else(|error| Progress {
+            let result = self.run_round(&mut memory).await;
+            let progress = result.unwrap_or_else(|error| Progress {
                 is_complete: self.publish.borrow().is_complete,
                 is_idle: false,
                 text: error.to_string(),
@@ -110,16 +121,17 @@ impl Controller {
             }
             sleep(INTERVAL).await;
             if progress.is_idle {
-                // Times are valid only while the loop reads without a pause.
+                // A state may change unseen while the loop sleeps, so its duration is forgotten.
                 memory.pods = HashMap::new();
                 memory.has_leader = None;
-                // Each change of the StatefulSet is an event, and so is each new watch.
+                // This wakes when the StatefulSet changes, and whenever its watch is renewed.
                 drop(known.changed().await);
             }
         }
     }
 
-    async fn step(&self, memory: &mut Memory) -> Result<Progress, ApiError> {
+    /// Runs one round, which may delete a pod.
+    async fn run_round(&self, memory: &mut Memory) -> Result<Progress, ApiError> {
         let waits = |text: String| Ok(Progress { is_complete: false, is_idle: false, text });
         let resource = format!("statefulsets/{}", self.stateful_set);
         let set: StatefulSet = self.api.get(APPS_GROUP, &resource).await?;
@@ -134,14 +146,15 @@ impl Controller {
         let is_complete = memory.completed.as_deref() == Some(revision)
             && pods.pods.iter().all(|pod| pod.is_updated);
         if self.template.is_some() && self.template.as_ref() != set.template() {
-            // Another controller is about to replace this one, or this one has started early.
+            // An upgrade changes the StatefulSet and this controller's Deployment in either order,
+            // and only one of them has changed so far.
             let text =
                 "the rollout waits until the StatefulSet and the controller have the same template";
             return waits(text.to_owned());
         }
 
         match step {
-            RolloutStep::Wait(wait) if !is_complete => waits(described(&wait)),
+            RolloutStep::Wait(wait) if !is_complete => waits(describe_wait(&wait)),
             RolloutStep::Wait(_) | RolloutStep::Complete => {
                 Ok(Progress { is_complete, is_idle: true, text: COMPLETE.to_owned() })
             }
@@ -153,22 +166,25 @@ impl Controller {
         }
     }
 
-    /// Also returns the options with which each pod is deleted, by its name.
+    /// Reads the pods and their sidecars' reports, and updates `memory`. Returns the input of the
+    /// policy, and a map from each pod's name to the options for deleting that pod.
     async fn read_pods(
         &self,
         set: &StatefulSet,
         revision: &str,
         memory: &mut Memory,
     ) -> Result<(Set, HashMap<String, Value>), ApiError> {
-        // The pods that are scaled away are read too, because they vote until they have left.
+        // Pods beyond the number of replicas are read too, because they vote until they have left
+        // the cluster.
         let names = (0..PODS_MAX).map(|at| format!("{}-{at}", self.stateful_set));
         let found = try_join_all(names.clone().map(|name| self.get_pod(name))).await?;
         let found: Vec<_> = found.into_iter().flatten().filter(|pod| set.owns(pod)).collect();
-        let ask =
-            async |pod: &objects::Pod| reports::fetch(&pod.metadata.name, pod.sidecar()?).await;
+        let ask = async |pod: &objects::Pod| {
+            reports::fetch(&pod.metadata.name, pod.sidecar_address()?).await
+        };
         let reports = join_all(found.iter().map(ask)).await;
-        let is_any_leading = reports.iter().flatten().any(|it| it.leads.is_some());
-        let has_leader = Since::after(memory.has_leader, is_any_leading);
+        let is_any_leading = reports.iter().flatten().any(|it| it.leader_term.is_some());
+        let has_leader = Since::update(memory.has_leader, is_any_leading);
         memory.has_leader = Some(has_leader);
         memory.pods.retain(|uid, _| found.iter().any(|pod| pod.metadata.uid == *uid));
 
@@ -178,7 +194,7 @@ impl Controller {
         };
         let pods = found.iter().zip(reports).map(observe).collect();
         let deletions: HashMap<_, _> =
-            found.iter().map(|it| (it.metadata.name.clone(), deletion(it))).collect();
+            found.iter().map(|it| (it.metadata.name.clone(), delete_options(it))).collect();
         let set = Set {
             pods,
             missing: wanted.into_iter().filter(|name| !deletions.contains_key(name)).collect(),
@@ -198,21 +214,23 @@ impl Controller {
 }
 
 impl Memory {
+    /// Records the pod's state, and returns the policy's view of the pod. `is_within_replicas` is
+    /// false for a pod that a scale-down removes.
     fn observe(
         &mut self,
         pod: &objects::Pod,
-        is_wanted: bool,
+        is_within_replicas: bool,
         revision: &str,
         report: Option<Report>,
     ) -> Pod {
         let before = self.pods.get(&pod.metadata.uid).copied();
         // Kubelet needs several failed probes to notice what the sidecar knows at once.
         let is_ready = pod.is_ready() && report.as_ref().is_none_or(|it| it.is_ready);
-        let is_terminating = pod.metadata.deletion_timestamp.is_some() || !is_wanted;
+        let is_terminating = pod.metadata.deletion_timestamp.is_some() || !is_within_replicas;
         let times = Times {
-            is_terminating: Since::after(before.map(|it| it.is_terminating), is_terminating),
-            restarts: Since::after(before.map(|it| it.restarts), pod.restarts()),
-            is_ready: Since::after(before.map(|it| it.is_ready), is_ready),
+            is_terminating: Since::update(before.map(|it| it.is_terminating), is_terminating),
+            restarts: Since::update(before.map(|it| it.restarts), pod.restarts()),
+            is_ready: Since::update(before.map(|it| it.is_ready), is_ready),
         };
         self.pods.insert(pod.metadata.uid.clone(), times);
         Pod {
@@ -223,20 +241,23 @@ impl Memory {
             terminating_for: is_terminating.then(|| times.is_terminating.elapsed()),
             running_for: pod.restarts().is_some().then(|| times.restarts.elapsed()),
             is_ready,
-            unchanged_for: times.is_ready.elapsed(),
+            readiness_unchanged_for: times.is_ready.elapsed(),
             report,
         }
     }
 }
 
-/// The options for deleting a pod. They name its uid, because it may have been replaced since it
-/// was read. A pod that is not ready may hang, and does not get the time to wait for the quorum.
-fn deletion(pod: &objects::Pod) -> Value {
-    let seconds = if pod.is_ready() { None } else { pod.stop_seconds() };
+/// The options for deleting a pod. The uid is a precondition, because the pod may have been
+/// replaced since it was read.
+///
+/// A pod that is not ready may hang, so it gets a shorter grace period, which omits the time in
+/// which its preStop hook could wait for the quorum.
+fn delete_options(pod: &objects::Pod) -> Value {
+    let seconds = if pod.is_ready() { None } else { pod.probe_grace_seconds() };
     json!({"preconditions": {"uid": pod.metadata.uid}, "gracePeriodSeconds": seconds})
 }
 
-fn described(wait: &Wait) -> String {
+fn describe_wait(wait: &Wait) -> String {
     let until = match wait {
         Wait::Created(pod) => {
             format!("the pod {pod} is created; if this lasts, read the events of the StatefulSet")
@@ -269,7 +290,7 @@ fn described(wait: &Wait) -> String {
 }
 
 /// `/readyz` passes when the rollout is complete, so tools that wait for the controller's
-/// Deployment wait for the rollout. `/` says what it waits for.
+/// Deployment also wait for the rollout. `/` describes what the rollout is waiting for.
 pub(crate) fn router(progress: watch::Receiver<Progress>) -> Router {
     Router::new()
         .route("/", get(async |state| description(state)))

@@ -6,7 +6,8 @@
 //!  sidecars ────► reports ─┘                  └────────► HTTP (/readyz)
 //! ```
 //!
-//! It keeps no state that a restart would miss. `docs/design/pods.md#rollouts` has the reasons.
+//! The controller keeps no persistent state, and can be restarted at any time.
+//! `docs/design/pods.md#rollouts` explains the design.
 
 mod controller;
 mod objects;

@@ -8,8 +8,9 @@ use serde::de::IgnoredAny;
 
 use crate::kubernetes::stateful_set::SetStatus;
 
-/// The chart's hash of the pod template.
+/// The annotation in which the Helm chart stores a hash of the pod template.
 const TEMPLATE: &str = "metastore/template";
+/// The label in which Kubernetes records the StatefulSet revision that a pod was created from.
 const REVISION: &str = "controller-revision-hash";
 
 #[derive(Debug, Default, Deserialize)]
@@ -46,7 +47,8 @@ pub(super) struct SetSpec {
     update_strategy: Typed,
 }
 
-/// An update strategy, or a condition.
+/// A Kubernetes object with a `type` field: an update strategy or a pod condition. Only a condition
+/// has a `status`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Typed {
@@ -63,7 +65,8 @@ impl StatefulSet {
         self.metadata.annotations.get(TEMPLATE)
     }
 
-    /// Otherwise the StatefulSet controller deletes pods, too.
+    /// Whether the update strategy is `OnDelete`, with which Kubernetes does not delete outdated
+    /// pods itself.
     pub(super) fn is_on_delete(&self) -> bool {
         self.spec.update_strategy.r#type == "OnDelete"
     }
@@ -147,6 +150,7 @@ impl Pod {
         self.metadata.labels.get(REVISION).is_some_and(|it| it == revision)
     }
 
+    /// Whether the pod's data is on a persistent volume, and so survives the pod's deletion.
     pub(super) fn has_claim(&self) -> bool {
         self.spec.volumes.iter().any(|it| it.name == "data" && it.persistent_volume_claim.is_some())
     }
@@ -155,6 +159,7 @@ impl Pod {
         self.status.conditions.iter().any(|it| it.r#type == "Ready" && it.status == "True")
     }
 
+    /// Whether core's container runs, or has run at any time in this pod.
     pub(super) fn has_started(&self) -> bool {
         self.status.container_statuses.iter().filter(|it| it.name == "core").any(|core| {
             let states = [&core.state, &core.last_state];
@@ -163,21 +168,23 @@ impl Pod {
         })
     }
 
-    /// The time that core has to stop after a failed probe.
-    pub(super) fn stop_seconds(&self) -> Option<u64> {
+    /// The grace period that core gets after a failed probe. The chart sets it in the startup
+    /// probe.
+    pub(super) fn probe_grace_seconds(&self) -> Option<u64> {
         let core = self.spec.containers.iter().find(|it| it.name == "core")?;
         core.startup_probe.termination_grace_period_seconds
     }
 
-    /// The number of restarts, if all containers run.
+    /// The total number of restarts of the pod's containers; `None` unless all of them are running.
     pub(super) fn restarts(&self) -> Option<u64> {
         let all = &self.status.container_statuses;
         let runs = !all.is_empty() && all.iter().all(|it| it.state.running.is_some());
         runs.then(|| all.iter().map(|it| it.restart_count).sum())
     }
 
-    /// The sidecar's address, by this pod's own template.
-    pub(super) fn sidecar(&self) -> Option<SocketAddr> {
+    /// The address of the pod's sidecar. The port comes from the pod's own spec, because an
+    /// outdated pod may use another port than the current template.
+    pub(super) fn sidecar_address(&self) -> Option<SocketAddr> {
         let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
         let port = containers.flat_map(|it| &it.ports).find(|it| it.name == "sidecar")?;
         Some(SocketAddr::new(self.status.pod_ip.parse::<IpAddr>().ok()?, port.container_port))

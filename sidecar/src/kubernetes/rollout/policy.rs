@@ -1,4 +1,8 @@
-//! Which pod is replaced next. Pure; `policy_tests.rs` is the specification.
+//! Decides which pod a rollout replaces next. No I/O; `policy_tests.rs` is the specification.
+//!
+//! A pod is *updated* if it has the StatefulSet's current template, and *outdated* otherwise. An
+//! updated pod is *available* once it has been ready for `minReadySeconds`. A voter is *impaired*
+//! if it stores no new entries or lacks a connection to another voter.
 //!
 //! | an outdated pod | is replaced when |
 //! |---|---|
@@ -9,42 +13,51 @@
 //! With the strategy `RollingUpdate`, the StatefulSet controller replaces the ready pods, and each
 //! waits in its preStop hook until the quorum can spare it.
 //!
-//! A pod without a claim loses its data, so it goes only if it has none or a quorum has a copy.
+//! Deleting a pod without a persistent volume claim destroys its data. Such a pod is therefore
+//! replaced only if it has no data, or if a quorum has a copy.
 
 use std::time::Duration;
 
-/// A template starts if the containers of a pod have run for this time without a restart.
+/// A pod is stable once its containers have run this long without a restart. A stable, updated pod
+/// shows that the new template can start.
 const STABLE: Duration = Duration::from_secs(10);
-/// The members need up to 5 s to notice a fault, and their reports are up to a second old.
+/// A ready pod is observed this long before it is replaced, so that the reports show any fault that
+/// began just before. Members need up to 5 s to notice a fault, and reports are up to 1 s old.
 const OBSERVED_MIN: Duration = Duration::from_secs(6);
-/// Without a quorum, pods that are not ready for less than this may be in an election.
+/// While there is no quorum, a running pod that is not ready gets this long to recover by itself,
+/// because an election may be in progress.
 const UNREADY_LONG: Duration = Duration::from_secs(15);
 /// After this time a pod that keeps exiting is replaced, even if the new template does not start.
 const DOWN_LONG: Duration = Duration::from_secs(60);
-/// After this time without the leader's report, kubelet's readiness decides. By then Kubernetes
-/// has noticed a node that has died.
+/// If no pod has reported as the leader for this long, the policy relies on the pods' readiness
+/// instead. By then Kubernetes has noticed a node that has died.
 const LEADER_LONG: Duration = Duration::from_secs(60);
-/// A pod that still votes this long after its deletion waits for the quorum.
+/// If a pod still votes this long after its deletion, its preStop hook is assumed to be waiting for
+/// the quorum.
 const STOP_LONG: Duration = Duration::from_secs(15);
-/// A pod that terminates for longer is on a lost node, and counts as a member that is down.
+/// A pod that has been terminating this long is assumed to be on a lost node. It counts as a member
+/// that is down, and no longer as a replacement in progress.
 const TERMINATING_LONG: Duration = Duration::from_secs(120);
 
-/// Durations are measured by the controller, because the clocks of the nodes may differ.
+/// The state of one pod. The controller measures all durations itself, because the clocks of the
+/// nodes may differ.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pod {
     pub name: String,
     pub is_updated: bool,
+    /// The pod's data is on a persistent volume.
     pub has_claim: bool,
     /// Core has run in this pod at some time.
     pub has_started: bool,
-    /// Also set for a pod that is scaled away.
+    /// How long the pod has been terminating. A pod beyond the number of replicas also counts as
+    /// terminating.
     pub terminating_for: Option<Duration>,
     /// How long all containers have run without a restart.
     pub running_for: Option<Duration>,
     pub is_ready: bool,
     /// How long `is_ready` has had its value.
-    pub unchanged_for: Duration,
-    /// `None`: its sidecar does not answer, or has no current response from core.
+    pub readiness_unchanged_for: Duration,
+    /// `None` if the pod's sidecar does not answer, or has no current response from core.
     pub report: Option<Report>,
 }
 
@@ -55,12 +68,12 @@ pub(super) struct Report {
     /// Core has no data, and waits for other pods.
     pub is_empty: bool,
     /// The term, if this member leads.
-    pub leads: Option<u64>,
-    /// Including learners.
+    pub leader_term: Option<u64>,
+    /// The number of members, including learners.
     pub members: usize,
     pub voters: Vec<Voter>,
-    /// The other voters that do not advance, or that lack a link to the rest. `None` from a member
-    /// of an older release.
+    /// The names of the other voters that are impaired. `None` if the reporting member runs an
+    /// older release.
     pub impaired: Option<Vec<String>>,
 }
 
@@ -70,16 +83,17 @@ pub(super) struct Voter {
     pub is_reachable: bool,
 }
 
+/// The state of the StatefulSet and its pods.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Set {
     /// The pods that exist, by ordinal.
     pub pods: Vec<Pod>,
-    /// The names of wanted pods that do not exist.
+    /// The names of the pods that should exist but do not.
     pub missing: Vec<String>,
     pub min_ready: Duration,
     /// The strategy is `RollingUpdate`.
     pub is_rolling: bool,
-    /// How long no report has been that of a leader.
+    /// How long no pod has reported that it is the leader.
     pub leaderless_for: Duration,
 }
 
@@ -94,51 +108,61 @@ pub(super) enum RolloutStep {
     Wait(Wait),
 }
 
-/// Each names a pod.
+/// What the rollout is waiting for. Each variant contains the name of a pod. The methods named
+/// `*_blocker` return a `Wait` if their condition holds up the rollout, and otherwise `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Wait {
+    /// For the missing pod to be created.
     Created(String),
+    /// For the pod to finish terminating.
     Terminated(String),
-    /// It is deleted, and keeps voting until the quorum can spare it.
+    /// For the quorum to be able to spare the pod, which is already deleted but keeps voting.
     Spared(String),
-    /// The StatefulSet controller deletes it.
+    /// For the StatefulSet controller to delete the pod.
     Deleted(String),
-    /// It has the new template, and is not available.
+    /// For the updated pod to become available.
     Available(String),
-    /// It is outdated and not ready, and may recover by itself.
+    /// For the outdated pod, which is not ready, to recover by itself.
     Recovers(String),
-    /// Pods are ready, so there may be a leader that uses this pod's vote.
+    /// For a leader's report. Some pods are ready, so there may be a leader that needs this pod's
+    /// vote.
     Leader(String),
+    /// For the quorum to be able to spare the pod, which is not deleted yet.
     Quorum(String),
-    /// The reports may not show a fault yet that began just before the rollout.
+    /// For the pod to have been ready for [`OBSERVED_MIN`].
     Observed(String),
+    /// For a quorum to have a copy of the data that deleting the pod would destroy.
     OnlyCopy(String),
 }
 
+/// Returns the next step. Outdated pods that are not ready are replaced first, and ready pods only
+/// when no other replacement is in progress.
 pub(super) fn next(set: &Set) -> RolloutStep {
     let mut broken: Vec<_> = set.outdated().filter(|pod| !pod.is_ready).collect();
     // The pods that contribute the least to the cluster come first.
-    broken.sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.uses(pod)));
-    if let Some(pod) = broken.iter().find(|pod| set.delays_repair(pod).is_none()) {
+    broken
+        .sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.is_active_voter(pod)));
+    if let Some(pod) = broken.iter().find(|pod| set.repair_blocker(pod).is_none()) {
         return RolloutStep::Replace { pod: pod.name.clone(), why: "it is not ready" };
     }
-    if let Some(wait) = broken.first().and_then(|pod| set.delays_repair(pod)) {
+    if let Some(wait) = broken.first().and_then(|pod| set.repair_blocker(pod)) {
         return RolloutStep::Wait(wait);
     }
 
-    if let Some(wait) = set.in_flight() {
+    if let Some(wait) = set.replacement_blocker() {
         return RolloutStep::Wait(wait);
     }
     if set.is_rolling
-        && let Some(pod) = set.pods.iter().find(|pod| set.is_waiting(pod))
+        && let Some(pod) = set.pods.iter().find(|pod| set.is_held_by_hook(pod))
     {
-        let unavailable = set.unavailable(Duration::ZERO);
+        let unavailable = set.availability_blocker(Duration::ZERO);
         return RolloutStep::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
 
-    // The quorum may need every pod except the impaired one, whose restart may also be the repair.
+    // An impaired follower goes first: the quorum may need every other pod, and a restart may
+    // repair the follower. The leader goes last.
     let is_sound = |pod: &Pod| !set.leader().is_some_and(|leader| leader.finds_impaired(pod));
-    match set.outdated().min_by_key(|pod| (pod.leads().is_some(), is_sound(pod))) {
+    match set.outdated().min_by_key(|pod| (pod.leader_term().is_some(), is_sound(pod))) {
         Some(pod) => replace_ready(set, pod),
         None => finish(set),
     }
@@ -148,7 +172,7 @@ pub(super) fn next(set: &Set) -> RolloutStep {
 fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
     let blocks_others = set.blocks_others(pod);
     if !blocks_others {
-        if let Some(wait) = set.unavailable(set.min_ready) {
+        if let Some(wait) = set.availability_blocker(set.min_ready) {
             return RolloutStep::Wait(wait);
         }
         if set.is_rolling {
@@ -158,10 +182,10 @@ fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
     }
 
     let is_impaired = |other: &Pod| set.report_for(pod).is_some_and(|it| it.finds_impaired(other));
-    if let Some(wait) = set.needs(pod, |other| other.is_ready && !is_impaired(other)) {
+    if let Some(wait) = set.quorum_blocker(pod, |other| other.is_ready && !is_impaired(other)) {
         return RolloutStep::Wait(wait);
     }
-    if pod.unchanged_for < OBSERVED_MIN {
+    if pod.readiness_unchanged_for < OBSERVED_MIN {
         return RolloutStep::Wait(Wait::Observed(pod.name.clone()));
     }
     let why =
@@ -174,7 +198,7 @@ fn finish(set: &Set) -> RolloutStep {
     if let Some(pod) = set.pods.iter().find(|pod| pod.is_terminating()) {
         return RolloutStep::Wait(Wait::Terminated(pod.name.clone()));
     }
-    match set.unavailable(Duration::ZERO) {
+    match set.availability_blocker(Duration::ZERO) {
         Some(wait) => RolloutStep::Wait(wait),
         None => RolloutStep::Complete,
     }
@@ -195,28 +219,33 @@ impl Pod {
         self.running_for.is_some_and(|time| time >= STABLE)
     }
 
-    fn leads(&self) -> Option<u64> {
-        self.report.as_ref()?.leads
+    fn leader_term(&self) -> Option<u64> {
+        self.report.as_ref()?.leader_term
     }
 
     fn is_running_with_data(&self) -> bool {
         self.running_for.is_some() && !self.is_empty()
     }
 
+    /// Whether the pod has no data to lose, because core has never started in it or reports that it
+    /// has none.
     fn is_empty(&self) -> bool {
         !self.has_started || self.report.as_ref().is_some_and(|it| it.is_empty)
     }
 }
 
 impl Set {
+    /// The leader's report. If several pods claim to lead, the highest term wins.
     fn leader(&self) -> Option<&Report> {
         let reports = self.pods.iter().filter_map(|pod| pod.report.as_ref());
-        reports.filter(|it| it.leads.is_some()).max_by_key(|it| it.leads)
+        reports.filter(|it| it.leader_term.is_some()).max_by_key(|it| it.leader_term)
     }
 
-    /// The report that says which voters are impaired if `pod` stops. The pod's own broken links
-    /// make the others look impaired, and a leader of an older release cannot confirm that they
-    /// are not.
+    /// Chooses the report that says which other voters are impaired when `pod` is to be stopped.
+    ///
+    /// This is normally the pod's own report, but the leader's report is used in two cases. If the
+    /// leader finds the pod impaired, the pod's own broken connections may make the others look
+    /// impaired. If the leader runs an older release, it cannot rule that case out.
     fn report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
         match self.leader() {
             Some(leader) if leader.impaired.is_none() || leader.finds_impaired(pod) => Some(leader),
@@ -233,92 +262,109 @@ impl Set {
         self.pods.iter().filter(|pod| pod.is_updated && !pod.is_terminating())
     }
 
-    /// Without the leader's report, every wanted pod counts as a voter.
-    fn voters(&self) -> usize {
+    /// The number of voters. Without a leader's report, every pod counts, including missing pods.
+    fn voter_count(&self) -> usize {
         self.leader().map_or(self.pods.len() + self.missing.len(), |it| it.voters.len())
     }
 
-    /// Whether the pod's vote is part of a quorum that works.
-    fn uses(&self, pod: &Pod) -> bool {
+    /// Whether the pod votes and is not terminating.
+    fn is_active_voter(&self, pod: &Pod) -> bool {
         self.votes(pod) && !pod.is_terminating()
     }
 
+    /// Whether the leader lists the pod as a reachable voter. Without a leader's report, every
+    /// ready pod is assumed to vote.
     fn votes(&self, pod: &Pod) -> bool {
         let is_voter = |it: &Voter| it.name == pod.name && it.is_reachable;
         self.leader().map_or(pod.is_ready, |it| it.voters.iter().any(is_voter))
     }
 
     /// Whether the pod is deleted, and its preStop hook waits for the repair of another pod.
-    fn is_waiting(&self, pod: &Pod) -> bool {
+    fn is_held_by_hook(&self, pod: &Pod) -> bool {
         let is_slow = pod.terminating_for.is_some_and(|time| time >= STOP_LONG);
         is_slow && pod.report.is_some() && self.leader().is_some() && self.votes(pod)
     }
 
-    /// A pod that is being replaced. One goes at a time.
-    fn in_flight(&self) -> Option<Wait> {
+    /// Returns a wait if a pod is still terminating or has not been recreated, because only one pod
+    /// is replaced at a time. A pod whose preStop hook waits for the quorum does not count.
+    fn replacement_blocker(&self) -> Option<Wait> {
         let stops = |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < TERMINATING_LONG);
-        if let Some(pod) = self.pods.iter().filter(stops).find(|pod| !self.is_waiting(pod)) {
+        if let Some(pod) = self.pods.iter().filter(stops).find(|pod| !self.is_held_by_hook(pod)) {
             return Some(Wait::Terminated(pod.name.clone()));
         }
         self.missing.first().cloned().map(Wait::Created)
     }
 
-    fn unavailable(&self, min_ready: Duration) -> Option<Wait> {
-        let pod = self.updated().find(|pod| !pod.is_ready || pod.unchanged_for < min_ready)?;
+    /// Returns a wait for an updated pod that has not been ready for `min_ready`, if there is one.
+    fn availability_blocker(&self, min_ready: Duration) -> Option<Wait> {
+        let pod =
+            self.updated().find(|pod| !pod.is_ready || pod.readiness_unchanged_for < min_ready)?;
         Some(Wait::Available(pod.name.clone()))
     }
 
-    /// Why the cluster cannot spare the pod. Of the other voters, those count for which `counts`
-    /// holds. One or two voters can never spare one, so it is enough that all are there.
-    fn needs(&self, pod: &Pod, counts: impl Fn(&Pod) -> bool) -> Option<Wait> {
-        // A node that has just died still has ready pods, which the leader has lately heard.
+    /// Returns a wait if the cluster cannot spare `pod`. Another voter counts towards the remaining
+    /// quorum only if `is_reliable` accepts it.
+    fn quorum_blocker(&self, pod: &Pod, is_reliable: impl Fn(&Pod) -> bool) -> Option<Wait> {
+        // Just after a node has died, its pods still look ready and reachable. If there is a
+        // leader, a pod therefore counts only if its sidecar answers.
         let answers = |other: &Pod| other.report.is_some() || self.leader().is_none();
         let others = self.pods.iter().filter(|other| other.name != pod.name);
-        let left = others.filter(|it| self.uses(it) && answers(it) && counts(it)).count();
-        let voters = self.voters();
+        let remaining_voters =
+            others.filter(|it| self.is_active_voter(it) && answers(it) && is_reliable(it)).count();
+        let voters = self.voter_count();
         let name = pod.name.clone();
         let may_have_leader = self.leader().is_none() && self.pods.iter().any(|it| it.is_ready);
+        let others_are_quorum = 2 * remaining_voters > voters;
+        // A cluster of one or two voters can never spare a voter. Its pod may be replaced anyway,
+        // provided that no other voter is missing.
+        let is_small_and_complete = voters <= 2 && remaining_voters + 1 >= voters;
         if may_have_leader && self.leaderless_for < LEADER_LONG {
             Some(Wait::Leader(name))
-        } else if 2 * left > voters {
+        } else if others_are_quorum {
             None
-        } else if self.uses(pod) && (voters > 2 || left + 1 < voters) {
+        } else if self.is_active_voter(pod) && !is_small_and_complete {
             Some(Wait::Quorum(name))
         } else {
-            (!pod.has_claim && !pod.is_empty()).then_some(Wait::OnlyCopy(name))
+            let would_lose_data = !pod.has_claim && !pod.is_empty();
+            would_lose_data.then_some(Wait::OnlyCopy(name))
         }
     }
 
-    /// Why a pod that is not ready is not replaced now.
-    fn delays_repair(&self, pod: &Pod) -> Option<Wait> {
+    /// Returns a wait if `pod`, which is outdated and not ready, must not be replaced yet.
+    fn repair_blocker(&self, pod: &Pod) -> Option<Wait> {
         if !pod.has_started {
             return None;
         }
-        if let Some(wait) = self.needs(pod, |other| !other.is_updated || other.is_stable()) {
+        if let Some(wait) = self.quorum_blocker(pod, |other| !other.is_updated || other.is_stable())
+        {
             return Some(wait);
         }
-        if pod.running_for.is_none() && pod.unchanged_for >= DOWN_LONG {
+        let keeps_exiting = pod.running_for.is_none() && pod.readiness_unchanged_for >= DOWN_LONG;
+        if keeps_exiting {
             return None;
         }
-        if let Some(wait) = self.in_flight() {
+        if let Some(wait) = self.replacement_blocker() {
             return Some(wait);
         }
-        // The new template has not shown yet that it starts.
+        // Wait until an updated pod is stable, so that a faulty template does not spread.
         if !self.updated().any(Pod::is_stable)
             && let Some(unproven) = self.updated().next()
         {
             return Some(Wait::Available(unproven.name.clone()));
         }
-        let has_quorum = 2 * self.pods.iter().filter(|it| self.uses(it)).count() > self.voters();
+        let has_quorum =
+            2 * self.pods.iter().filter(|it| self.is_active_voter(it)).count() > self.voter_count();
         let may_recover =
-            !has_quorum && pod.is_running_with_data() && pod.unchanged_for < UNREADY_LONG;
+            !has_quorum && pod.is_running_with_data() && pod.readiness_unchanged_for < UNREADY_LONG;
         may_recover.then(|| Wait::Recovers(pod.name.clone()))
     }
 
-    /// Whether this is the only member, and the updated pods run but cannot join it until it is
-    /// replaced, for example because it has no peer port or a wrong peer URL.
+    /// Whether `pod` is the only member, and all updated pods run but remain without data. They may
+    /// be unable to join until `pod` is replaced, for example because it has no peer port or a
+    /// wrong peer URL.
     fn blocks_others(&self, pod: &Pod) -> bool {
-        let is_alone = pod.leads().is_some() && self.leader().is_some_and(|it| it.members == 1);
+        let is_alone =
+            pod.leader_term().is_some() && self.leader().is_some_and(|it| it.members == 1);
         is_alone && self.updated().all(|other| other.is_stable() && other.is_empty())
     }
 }

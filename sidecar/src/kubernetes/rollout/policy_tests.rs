@@ -34,7 +34,7 @@ fn set(words: &str) -> Set {
         let report = Report {
             is_ready,
             is_empty: kind == 'e',
-            leads: (kind == 'l').then_some(2),
+            leader_term: (kind == 'l').then_some(2),
             members: voters.len(),
             voters: voters.clone(),
             impaired: Some(Vec::new()),
@@ -47,7 +47,7 @@ fn set(words: &str) -> Set {
             terminating_for: (kind == 't').then_some(time),
             running_for: runs.then_some(time),
             is_ready,
-            unchanged_for: time,
+            readiness_unchanged_for: time,
             report: runs.then_some(report),
         };
         if kind == '-' { set.missing.push(name) } else { set.pods.push(pod) }

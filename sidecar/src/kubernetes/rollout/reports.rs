@@ -12,10 +12,11 @@ use super::policy::{Report, Voter};
 use crate::earlier_releases;
 use crate::report::may_stop::MayStop;
 
-/// The sidecar answers from memory.
+/// The timeout is short, because the sidecar answers from memory.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_MAX: usize = 4 << 20;
 
+/// The part of `/report.json` that a rollout reads.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Json {
@@ -34,6 +35,7 @@ struct Probe {
     passes: bool,
 }
 
+/// Whether the sidecar has a recent response from core.
 #[derive(Default, Deserialize)]
 struct Heard {
     is_current: bool,
@@ -42,7 +44,8 @@ struct Heard {
 #[derive(Deserialize)]
 struct Core {
     phase: String,
-    /// Sidecars up to 0.3.0 do not report it.
+    /// Sidecars up to 0.3.0 do not report this field. For them it is derived from the text of
+    /// `phase`.
     has_no_data: Option<bool>,
 }
 
@@ -66,13 +69,15 @@ struct Quorum {
     unreachable: Vec<String>,
 }
 
+/// Returns `None` if the sidecar does not answer, or if its report cannot be used.
 pub(super) async fn fetch(pod: &str, address: SocketAddr) -> Option<Report> {
     let get = move || http::get(address, "/report.json", TIMEOUT, RESPONSE_MAX);
     let Ok(Ok(response)) = spawn_blocking(get).await else { return None };
     parse(pod, &response.body)
 }
 
-/// `None` also for the report of another pod, which may have the address by now.
+/// Returns `None` if the report is malformed or stale, or if it comes from another pod, which may
+/// have taken over the address.
 fn parse(pod: &str, text: &str) -> Option<Report> {
     let Json { probes, heard, core, member, cluster, quorum, may_stop } =
         serde_json::from_str(text).ok()?;
@@ -87,12 +92,13 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
         name: member.name.clone(),
         is_reachable: !unreachable.contains(&member.name),
     };
-    // With the readiness mode `local`, the probe passes without a leader.
+    // With the readiness mode `local`, the probe passes without a leader, so `is_ready` tests for a
+    // leader separately.
     let passes = probes.iter().any(|it| it.name == "readiness" && it.passes);
     Some(Report {
         is_ready: passes && member.leader_id.is_some(),
         is_empty: cluster.is_empty() && core.is_some_and(|core| core.has_no_data()),
-        leads: (member.role == "leader").then_some(member.term),
+        leader_term: (member.role == "leader").then_some(member.term),
         members: cluster.len(),
         voters: voters.map(voter).collect(),
         impaired: may_stop.map(|it| it.impaired),
@@ -142,7 +148,7 @@ mod tests {
         .to_string();
         let parsed = parse("a-0", &report).unwrap();
         assert!(parsed.is_ready && !parsed.is_empty);
-        assert_eq!((parsed.leads, parsed.members), (Some(4), 3));
+        assert_eq!((parsed.leader_term, parsed.members), (Some(4), 3));
         let voters: Vec<_> = parsed.voters.iter().map(|it| (&*it.name, it.is_reachable)).collect();
         assert_eq!(voters, [("a-0", true), ("a-1", false)]);
         assert!(parse("a-1", &report).is_none(), "another pod has the address");

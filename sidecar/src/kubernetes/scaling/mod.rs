@@ -1,12 +1,13 @@
-//! Keeps the members of the cluster equal to the pods of the StatefulSet.
+//! Changes the cluster's membership when the StatefulSet is scaled.
 //!
 //! ```text
 //!  API server ──► kubernetes::stateful_set ──► reconciler ──► core (Scale, RemoveMember)
 //!                                                  └── policy
 //! ```
 //!
-//! New pods add themselves, once their sidecar has told core that they are wanted. Removals are
-//! decided here. `docs/design/pods.md#scaling` has the reasons.
+//! The sidecar tells core the number of replicas. The core of a new pod then joins the cluster by
+//! itself, whereas this module decides which members are removed.
+//! `docs/design/pods.md#scaling` explains the design.
 
 mod policy;
 mod reconciler;

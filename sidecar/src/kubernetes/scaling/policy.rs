@@ -1,20 +1,22 @@
-//! Which member is removed next, and whether a stopping pod may go. Pure.
+//! Decides which member is removed after a scale-down, and whether a stopping pod may exit. No I/O.
 //!
-//! | a member whose pod is scaled away | is removed by |
-//! |---|---|
-//! | is not connected | the leader's sidecar, or that of a pod that leaves. It goes first: it only raises the quorum |
-//! | is connected | its own sidecar, once its clients are gone |
+//! A pod is *scaled away* if its ordinal is not below the StatefulSet's number of replicas. If its
+//! member is still connected, the pod's own sidecar removes the member once its clients are gone.
+//! Otherwise the leader's sidecar removes the member, or the sidecar of another leaving pod does.
+//! Disconnected members are removed first, because they raise the quorum without voting.
 //!
-//! With no replicas at all nothing is removed: the same members come back.
+//! If the StatefulSet is scaled to zero, no member is removed, because the same members come back.
 
 use metastore_messages::admin::{PodMember, ScaleResponse};
 use tokio::time::Instant;
 
 use crate::kubernetes::stateful_set::Knowledge;
 
-/// The member to remove now. The leader refuses if that would cost the quorum.
+/// Returns the member that this sidecar should remove now. The leader refuses the removal if it
+/// would cost the quorum.
 pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMember> {
-    // A pod that was last known to be scaled away, and stops, needs no second opinion.
+    // A pod that is already stopping (`may_leave`) acts on the last known number of replicas, even
+    // if the Kubernetes API no longer answers. Any other pod requires a current number.
     let reading = if core.may_leave { known.last } else { known.current() };
     let replicas = reading.map(|it| it.replicas).filter(|replicas| *replicas > 0)?;
     let unwanted = || core.members.iter().filter(|member| member.ordinal >= replicas);
@@ -27,9 +29,11 @@ pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMemb
     absent.or(own).copied()
 }
 
-/// Whether the pod, which stops since `stopping_since`, may go now and stay a member. Only a state
-/// from after that moment can say so: the stop may be the result of a change that has not arrived
-/// yet. It also waits for pods that are leaving, whose removal may need its vote.
+/// Whether the stopping pod may exit now and remain a member.
+///
+/// This requires a state of the StatefulSet that was read after `stopping_since`, because the stop
+/// may be the result of a scale-down that the sidecar has not seen yet. The pod also waits for
+/// connected pods that are scaled away, because their removal may need its vote.
 pub(super) fn may_stop(
     known: &Knowledge,
     ordinal: u32,
@@ -39,12 +43,16 @@ pub(super) fn may_stop(
     let (Some(reading), Some(stopping_since)) = (known.last, stopping_since) else { return false };
     let is_needed = members.iter().any(|it| it.ordinal >= reading.replicas && it.is_connected);
     let stays = ordinal < reading.replicas && reading.since >= stopping_since;
-    // An uninstall deletes the Role, too, so no later state can be read.
+    // With no replicas, an older state is enough: an uninstall also deletes the Role, so no later
+    // state could be read.
     reading.replicas == 0 || (stays && !is_needed)
 }
 
-/// Whether the stopping pod has another revision than the StatefulSet; `None`: not known yet. The
-/// StatefulSet controller deletes a pod before it records the new revision.
+/// Whether the stopping pod's revision, `own`, differs from the StatefulSet's revision. Returns
+/// `None` if the pod is not stopping, or if the answer is not known yet.
+///
+/// Equal revisions count only if they were read after `stopping_since`, because the StatefulSet
+/// controller deletes a pod before it records the new revision.
 pub(super) fn is_outdated(
     known: &Knowledge,
     own: Option<&String>,

@@ -1,4 +1,6 @@
-//! The task that connects the StatefulSet with core, and its metrics.
+//! The task that applies changes of the StatefulSet's size to the cluster, and its metrics. It runs
+//! three loops: one watches the StatefulSet, one exchanges state with core, and one removes the
+//! members whose pods a scale-down has removed ("scaled away").
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,8 @@ use crate::kubernetes::api::{Api, ApiError};
 use crate::kubernetes::stateful_set::{self, Knowledge, Reading};
 use crate::metrics::families::gauge;
 
-/// A stopping core waits for the next exchange.
+/// The longest pause between two calls to core. It is short, because a stopping core waits for the
+/// next call to learn whether it may exit.
 const EXCHANGE_INTERVAL: Duration = Duration::from_millis(250);
 const REMOVAL_RETRY: Duration = Duration::from_millis(250);
 
@@ -25,14 +28,16 @@ pub struct Reconciler {
     pub core: SocketCore,
     pub pod: PodSettings,
     pub metrics: ScalingMetrics,
-    /// What an operator should know, one sentence each.
+    /// Publishes warnings for the operator, one sentence each.
     pub publish: watch::Sender<Arc<[String]>>,
 }
 
-/// What the loops of the task share. Each may wait for seconds, so they run side by side.
+/// The state that the three loops share. They run concurrently, because each may wait for seconds.
 #[derive(Default)]
 struct Shared {
+    /// What is known of the StatefulSet.
     known: watch::Sender<Knowledge>,
+    /// Requests a fresh read of the StatefulSet.
     refresh: Notify,
     /// Core's newest response; `None` while it does not answer.
     core: watch::Sender<Option<ScaleResponse>>,
@@ -48,10 +53,11 @@ impl Reconciler {
             let name = &self.pod.stateful_set;
             stateful_set::follow(api, name, &shared.refresh, &shared.known).await;
         };
-        tokio::join!(watching, self.exchange(&shared), self.remove(&shared));
+        tokio::join!(watching, self.exchange_with_core(&shared), self.remove_members(&shared));
     }
 
-    /// Outside Kubernetes nothing scales the pods, so the settings are right at any moment.
+    /// Replaces the watch outside Kubernetes, by publishing the configured number of replicas.
+    /// Nothing scales the pods there, so that number is always current.
     async fn assume_replicas(&self, shared: &Shared) {
         let replicas = self.pod.replicas;
         warn!(
@@ -65,8 +71,8 @@ impl Reconciler {
         }
     }
 
-    /// Tells core what is known, and learns its state.
-    async fn exchange(&self, shared: &Shared) {
+    /// Repeatedly sends core what is known of the StatefulSet, and publishes core's response.
+    async fn exchange_with_core(&self, shared: &Shared) {
         let mut changes = shared.known.subscribe();
         let mut stopping_since = None;
         let mut logged = Knowledge::default();
@@ -91,16 +97,18 @@ impl Reconciler {
                 stopping_since = None;
             } else if stopping_since.is_none() {
                 stopping_since = Some(Instant::now());
+                // Read the StatefulSet again, because the policy needs a state from after the stop
+                // began.
                 shared.refresh.notify_one();
             }
 
-            self.report(&known, core.as_ref());
+            self.publish_status(&known, core.as_ref());
             shared.core.send_replace(core);
             drop(timeout(EXCHANGE_INTERVAL, changes.changed()).await);
         }
     }
 
-    fn report(&self, known: &Knowledge, core: Option<&ScaleResponse>) {
+    fn publish_status(&self, known: &Knowledge, core: Option<&ScaleResponse>) {
         self.metrics.set(known);
         let api = known
             .error
@@ -110,9 +118,10 @@ impl Reconciler {
         self.publish.send_replace([lost, api].into_iter().flatten().collect());
     }
 
-    async fn remove(&self, shared: &Shared) {
+    /// After each response from core, removes the member that the policy selects, if any.
+    async fn remove_members(&self, shared: &Shared) {
         let mut responses = shared.core.subscribe();
-        let mut logged = None;
+        let mut last_failed_id = None;
         while responses.changed().await.is_ok() {
             let core = responses.borrow_and_update().clone();
             let next = core.and_then(|core| policy::removal(&shared.known.borrow(), &core));
@@ -128,12 +137,14 @@ impl Reconciler {
                     );
                 }
                 Err(error) => {
-                    if logged.replace(member.id) != Some(member.id) && error != CoreError::Absent {
+                    let is_first_failure = last_failed_id != Some(member.id);
+                    last_failed_id = Some(member.id);
+                    if is_first_failure && error != CoreError::Absent {
                         info!(pod, %error, "a pod that is scaled away cannot be removed yet");
                     }
                 }
             }
-            // Core's next response must show the result.
+            // Skip the responses that arrive meanwhile, because they may predate the removal.
             sleep(REMOVAL_RETRY).await;
             responses.mark_unchanged();
         }

@@ -1,5 +1,5 @@
-//! Renders each form of the report at most once a second: many readers must not keep the sidecar's
-//! one thread from answering probes.
+//! Caches the rendered status report for a second, in each form (HTML, text and JSON). Otherwise
+//! many readers could keep the sidecar's only thread from answering probes.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -19,10 +19,11 @@ pub const AGE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Cache(Mutex<BTreeMap<Form, (Instant, Bytes)>>);
 
 impl Cache {
-    /// Calls `render` if the newest document is older than a second.
+    /// Returns the cached document. If there is none or it has expired, calls `render` and caches
+    /// the result.
     pub(super) fn get(&self, form: Form, render: impl FnOnce() -> Bytes) -> Bytes {
         let now = Instant::now();
-        // A panic of `render` leaves the map as it was.
+        // A poisoned lock is safe to use, because a panic in `render` leaves the map unchanged.
         let mut documents = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, document)) = documents.get(&form)
             && now - *at < AGE_MAX

@@ -1,4 +1,4 @@
-//! A curve of the last hour as SVG. The style sheet has the colours.
+//! Renders a chart of the last hour as SVG. The style sheet defines the colours.
 
 use std::fmt::Write;
 
@@ -26,6 +26,7 @@ pub(super) fn chart(markup: &mut Markup, drawing: &Drawing) {
     markup.element("<span>", &drawing.range, "</span><span>now</span></p></figure>");
 }
 
+/// Describes the chart for screen readers.
 fn in_words(drawing: &Drawing) -> String {
     let range = match drawing.range.as_str() {
         "" => "fewer than two values",
@@ -35,14 +36,15 @@ fn in_words(drawing: &Drawing) -> String {
     format!("{} over the last hour: {range}; now {}{marks}", drawing.title, drawing.now)
 }
 
-/// Both paths end at gaps.
+/// The SVG path data of a chart. Both paths are interrupted where values are missing.
 struct Paths {
     /// The area below the curve.
     area: String,
     line: String,
 }
 
-/// A point between two gaps is a line without length, whose round ends show as a dot.
+/// Builds the paths, with the newest point at the right edge. SVG's y axis points down, so each
+/// value is subtracted from the height.
 fn paths(drawing: &Drawing) -> Paths {
     let mut area = String::new();
     let mut line = String::new();
@@ -61,6 +63,7 @@ fn paths(drawing: &Drawing) -> Paths {
         }
         add(&mut area, format_args!("L{last_x} {HEIGHT}Z"));
         if first_x == last_x {
+            // A single point becomes a line of length 0, whose round ends show as a dot.
             line.push_str("h0");
         }
     }

@@ -8,8 +8,9 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// From the parameter `format`, or else from the header `Accept`. Browsers accept HTML; curl
-    /// accepts anything and gets text. `None` for an unknown format.
+    /// Chooses the form by the query parameter `format`, or without it by the header `Accept`.
+    /// Browsers thus get HTML, and curl, which accepts anything, gets text. Returns `None` for an
+    /// unknown `format`.
     pub(super) fn of(format: Option<&str>, accept: &str) -> Option<Self> {
         match format {
             Some("html") => Some(Self::Html),

@@ -1,4 +1,5 @@
-//! The handlers of the page.
+//! The HTTP handlers of the status page, of the same report as text and JSON, and of the reference
+//! of all settings.
 
 use std::sync::{Arc, LazyLock};
 

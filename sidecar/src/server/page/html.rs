@@ -1,4 +1,6 @@
-//! The report as an HTML document.
+//! Renders the status report as an HTML document. Each function that takes `page` appends one part
+//! of the document. The page's script refreshes it by fetching the document again and patching the
+//! differences.
 
 use metastore_messages::words::moment;
 
@@ -17,7 +19,8 @@ use crate::report::usage;
 pub(super) const STYLE: &str = include_str!("page.css");
 pub(super) const SCRIPT: &str = include_str!("page.js");
 
-/// A shape for each level, for readers who do not see its colour. Fonts may lack such characters.
+/// An icon for each severity level, for readers who cannot distinguish the colours. The icons are
+/// SVG, because fonts may lack suitable characters.
 const SHAPES: &str = "<svg class=\"shapes\" aria-hidden=\"true\">\
     <symbol id=\"good\" viewBox=\"0 0 16 16\"><circle cx=\"8\" cy=\"8\" r=\"7\"/><path d=\"M4.6 8.3l2.3 2.3 4.5-4.9\"/></symbol>\
     <symbol id=\"warn\" viewBox=\"0 0 16 16\"><path d=\"M8 1.2L15.4 14.6H.6Z\"/><path d=\"M8 6v4M8 12.2v.2\"/></symbol>\
@@ -35,7 +38,7 @@ pub(super) fn render(report: &Report) -> String {
     banner(&mut page, report);
     page.raw("<main>");
     verdict(&mut page, report, &headline);
-    place(&mut page, "members", members(report));
+    write_tables(&mut page, "members", members(report));
     page.raw("<div class=\"pair\">");
     alarms(&mut page, &report.alarms);
     advice(&mut page, &report.advice);
@@ -43,12 +46,12 @@ pub(super) fn render(report: &Report) -> String {
     // The quotas come near the top if one is full or almost full.
     let mut quotas = quotas::table(report);
     let urgent_quotas = if quotas::has_trouble(report) { quotas.take() } else { None };
-    place(&mut page, "trouble", urgent_quotas);
+    write_tables(&mut page, "trouble", urgent_quotas);
     hour(&mut page, report);
-    place(&mut page, "recent", events(report));
-    place(&mut page, "prefixes", report.usage.as_ref().map(usage::table));
+    write_tables(&mut page, "recent", events(report));
+    write_tables(&mut page, "prefixes", report.usage.as_ref().map(usage::table));
     columns(&mut page, report);
-    place(&mut page, "traffic", quotas.into_iter().chain(tables(report)));
+    write_tables(&mut page, "traffic", quotas.into_iter().chain(tables(report)));
     checks(&mut page, &report.checks);
     page.raw("</main>").raw(FOOTER).raw("</div><script>").raw(SCRIPT);
     page.raw("</script></body></html>\n");
@@ -130,7 +133,8 @@ fn banner(page: &mut Markup, report: &Report) {
         .raw("</time></p></header>");
 }
 
-/// Screen readers announce the word only: it changes with the verdict, and not with each number.
+/// Writes the headline, the findings and the probes. Only the headline is a live region, so that
+/// screen readers announce a new verdict but not every changed number.
 fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw("<section").attribute("class", &format!("verdict {}", class(headline.level)));
     page.raw("><h1 aria-live=\"polite\">");
@@ -227,6 +231,7 @@ fn hour(page: &mut Markup, report: &Report) {
     page.element("</div><p class=\"note\">", WINDOW_NOTE, "</p></section>");
 }
 
+/// Writes the report's sections in three columns. Each list of ids is one column.
 fn columns(page: &mut Markup, report: &Report) {
     let sections = sections(report);
     page.raw("<div class=\"columns\">");
@@ -237,14 +242,15 @@ fn columns(page: &mut Markup, report: &Report) {
     ] {
         page.raw("<div>");
         for section in sections.iter().filter(|section| ids.contains(&section.id)) {
-            rows(page, section);
+            write_section(page, section);
         }
         page.raw("</div>");
     }
     page.raw("</div>");
 }
 
-/// On a phone the style sheet shows a row as a block. The roles keep it a table for screen readers.
+/// Writes the table of checks. On a phone, the style sheet shows each row as a block, so explicit
+/// roles are needed for screen readers to still treat it as a table.
 fn checks(page: &mut Markup, checks: &[Check]) {
     page.raw(
         "<section aria-labelledby=\"checks\"><h2 id=\"checks\">Checks</h2>\
@@ -269,18 +275,18 @@ fn checks(page: &mut Markup, checks: &[Check]) {
     page.raw("</tbody></table></section>");
 }
 
-/// Writes tables into an element of their own, so that the script changes nothing else when a table
-/// appears or disappears.
-fn place(page: &mut Markup, id: &str, tables: impl IntoIterator<Item = Table>) {
+/// Writes tables into a container that is present even if it is empty, so that the script changes
+/// nothing else when a table appears or disappears.
+fn write_tables(page: &mut Markup, id: &str, tables: impl IntoIterator<Item = Table>) {
     page.raw("<div class=\"place\"").attribute("id", id).raw(">");
     for table in tables {
-        lines(page, &table);
+        write_table(page, &table);
     }
     page.raw("</div>");
 }
 
 /// Writes a table. On a phone, each cell is followed by its column heading (`data-head`).
-fn lines(page: &mut Markup, table: &Table) {
+fn write_table(page: &mut Markup, table: &Table) {
     page.raw("<section").attribute("aria-labelledby", table.id).raw("><h2");
     page.attribute("id", table.id).raw(">").text(table.title).raw("</h2>");
     page.raw("<table role=\"table\"").attribute("class", &format!("counts {}", table.id));
@@ -295,6 +301,7 @@ fn lines(page: &mut Markup, table: &Table) {
         page.attribute("class", class(line.level)).raw(">");
         shape(page, line.level);
         page.text(&line.name).raw("</span></th>");
+        // Only the first cell gets the bar.
         let mut parts = line.bar;
         for (cell, head) in line.cells.iter().zip(table.heads.iter().skip(1)) {
             page.raw("<td role=\"cell\"").attribute("data-head", head).raw(">");
@@ -319,14 +326,14 @@ fn lines(page: &mut Markup, table: &Table) {
     page.raw("</section>");
 }
 
-/// Screen readers skip the bar, because its line has the same numbers.
+/// Writes a bar. It is hidden from screen readers, because the same row contains its numbers.
 fn bar(page: &mut Markup, Bar { solid, light }: Bar) {
     page.raw("<svg class=\"bar\" aria-hidden=\"true\" viewBox=\"0 0 1000 1\" preserveAspectRatio=\"none\">");
     page.raw("<rect class=\"light\" height=\"1\"").attribute("width", &(solid + light).to_string());
     page.raw("/><rect height=\"1\"").attribute("width", &solid.to_string()).raw("/></svg>");
 }
 
-fn rows(page: &mut Markup, section: &Section) {
+fn write_section(page: &mut Markup, section: &Section) {
     page.raw("<section").attribute("aria-labelledby", section.id).raw("><h2");
     page.attribute("id", section.id).raw(">").text(section.title).raw("</h2><dl>");
     for Row { label, value, note, level } in &section.rows {

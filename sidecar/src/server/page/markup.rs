@@ -1,4 +1,5 @@
-//! Writes HTML: markup is constant text, and everything else is escaped.
+//! Builds HTML safely. Only `&'static str` values are written as markup, and all other text is
+//! escaped.
 
 use metastore_settings::harmless;
 
@@ -6,14 +7,14 @@ use metastore_settings::harmless;
 pub(super) struct Markup(String);
 
 impl Markup {
-    /// Constant markup.
+    /// Appends constant markup without escaping it.
     pub(super) fn raw(&mut self, markup: &'static str) -> &mut Self {
         self.0.push_str(markup);
         self
     }
 
-    /// Escaped text. Invisible characters, such as those that change the direction of writing, are
-    /// shown as in a terminal.
+    /// Appends escaped text. Invisible characters, such as those that change the direction of
+    /// writing, become escape sequences like `\u{202e}`.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
         for letter in harmless(text).chars() {
             match letter {
@@ -28,12 +29,12 @@ impl Markup {
         self
     }
 
-    /// An attribute, behind the name of its element.
+    /// Appends an attribute with an escaped value to the start tag that is being written.
     pub(super) fn attribute(&mut self, name: &'static str, value: &str) -> &mut Self {
         self.raw(" ").raw(name).raw("=\"").text(value).raw("\"")
     }
 
-    /// An element around a text.
+    /// Appends the escaped `text` between two pieces of constant markup.
     pub(super) fn element(
         &mut self,
         begin: &'static str,

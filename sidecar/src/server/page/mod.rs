@@ -1,4 +1,4 @@
-//! The page for people.
+//! The status page, which shows operators the sidecar's report.
 //!
 //! | path | response |
 //! |---|---|

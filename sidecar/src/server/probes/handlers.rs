@@ -16,32 +16,34 @@ use crate::health::response::{memory, role_and_leader};
 use crate::health::verdict::{Check, Probe};
 use crate::server::state::AppState;
 
+/// The names and values of the query parameters, in which a name may be repeated.
 type Pairs = Query<Vec<(String, String)>>;
 
 pub fn routes() -> Router<AppState> {
     Router::new()
         .route("/health", get(health))
-        .route("/readiness", all(Probe::Ready))
-        .route("/readiness/{check}", one(Probe::Ready))
-        .route("/readyz", all(Probe::Ready))
-        .route("/readyz/{check}", one(Probe::Ready))
-        .route("/liveness", all(Probe::Live))
-        .route("/liveness/{check}", one(Probe::Live))
-        .route("/livez", all(Probe::Live))
-        .route("/livez/{check}", one(Probe::Live))
-        .route("/startup", all(Probe::Startup))
-        .route("/startup/{check}", one(Probe::Startup))
-        .route("/sidecar/livez", get(itself))
+        .route("/readiness", all_checks(Probe::Ready))
+        .route("/readiness/{check}", one_check(Probe::Ready))
+        .route("/readyz", all_checks(Probe::Ready))
+        .route("/readyz/{check}", one_check(Probe::Ready))
+        .route("/liveness", all_checks(Probe::Live))
+        .route("/liveness/{check}", one_check(Probe::Live))
+        .route("/livez", all_checks(Probe::Live))
+        .route("/livez/{check}", one_check(Probe::Live))
+        .route("/startup", all_checks(Probe::Startup))
+        .route("/startup/{check}", one_check(Probe::Startup))
+        .route("/sidecar/livez", get(sidecar_liveness))
         .route("/version", get(version))
 }
 
-/// The route of the metrics is separate, because the guard may refuse a scrape, but never a probe.
+/// The route of the metrics. It is separate from [`routes`], because scrapes are rate-limited and
+/// probes must never be.
 pub fn metrics_route() -> Router<AppState> {
     Router::new().route("/metrics", any(metrics))
 }
 
-/// All checks of a probe that the query does not exclude.
-fn all(probe: Probe) -> MethodRouter<AppState> {
+/// A handler that reports all checks of the probe, except those that the query excludes.
+fn all_checks(probe: Probe) -> MethodRouter<AppState> {
     get(move |State(state): State<AppState>, pairs: Pairs| async move {
         let verdict = state.verdict(Instant::now());
         let parameters = Parameters::of(&pairs);
@@ -51,12 +53,12 @@ fn all(probe: Probe) -> MethodRouter<AppState> {
             debug!(?probe, names = ?unmatched, "a probe excludes checks that do not exist");
         }
         let checks: Vec<_> = all.into_iter().filter(|check| parameters.include(check)).collect();
-        respond_with(&state, probe, &checks, &parameters, unmatched)
+        count_and_respond(&state, probe, &checks, &parameters, unmatched)
     })
 }
 
-/// The check of a probe that the path names.
-fn one(probe: Probe) -> MethodRouter<AppState> {
+/// A handler that reports the one check that the path names, or 404 if the probe has no such check.
+fn one_check(probe: Probe) -> MethodRouter<AppState> {
     get(move |State(state): State<AppState>, Path(name): Path<String>, pairs: Pairs| async move {
         let verdict = state.verdict(Instant::now());
         let parameters = Parameters::of(&pairs);
@@ -64,18 +66,20 @@ fn one(probe: Probe) -> MethodRouter<AppState> {
         if check.is_empty() {
             return respond::not_found();
         }
-        respond_with(&state, probe, &check, &parameters, Vec::new())
+        count_and_respond(&state, probe, &check, &parameters, Vec::new())
     })
 }
 
-fn respond_with(
+/// Counts the checks in the metrics, and builds the response. `unmatched` contains the excluded
+/// names that match no check.
+fn count_and_respond(
     state: &AppState,
     probe: Probe,
     checks: &[&Check],
     parameters: &Parameters,
     unmatched: Vec<&str>,
 ) -> Response {
-    state.metrics.probe_counts.probe(probe, checks);
+    state.metrics.probe_counts.count_checks(probe, checks);
     respond::probe(probe, checks, parameters, unmatched, (state.clock)())
 }
 
@@ -85,7 +89,7 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     let parameters = Parameters::of(&pairs);
     let all = verdict.checks_of(Probe::Health);
     let checks: Vec<_> = all.filter(|check| parameters.include_in_health(check)).collect();
-    state.metrics.probe_counts.health(checks.iter().all(|check| check.failure().is_none()));
+    state.metrics.probe_counts.count_health(checks.iter().all(|check| check.failure().is_none()));
     let diagnosis = state.diagnosis(&verdict);
     let observation = state.observed.borrow();
     let current = if verdict.is_observed() { observation.response() } else { None };
@@ -97,8 +101,8 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     respond::health(&checks, remarks, diagnosis, (state.clock)())
 }
 
-async fn itself(pairs: Pairs) -> Response {
-    respond::itself(&Parameters::of(&pairs))
+async fn sidecar_liveness(pairs: Pairs) -> Response {
+    respond::sidecar_liveness(&Parameters::of(&pairs))
 }
 
 async fn version(State(state): State<AppState>) -> Response {
@@ -108,7 +112,7 @@ async fn version(State(state): State<AppState>) -> Response {
 }
 
 async fn metrics(State(state): State<AppState>, headers: HeaderMap) -> Response {
-    let warnings = state.of_settings().len();
+    let warnings = state.settings_warnings().len();
     let verdict = state.verdict(Instant::now());
     let own = state.metrics.text(&verdict, &state.diagnosis(&verdict).problems(), warnings);
     let mut accepted = headers.get_all(ACCEPT_ENCODING).iter();

@@ -1,4 +1,4 @@
-//! The responses to probes, in the form that clients of etcd know.
+//! The probe endpoints, whose responses have the same format as etcd's.
 //!
 //! Each check of a probe has its own path, such as `/readyz/data_corruption`. The parameters
 //! `verbose`, `exclude` and `serializable` work as in etcd; `format=json` is an addition.

@@ -1,9 +1,10 @@
-//! The parameters of a query. Unknown names of checks are ignored, as in etcd: a probe must not
-//! fail because it was written for another version.
+//! The query parameters of a probe. As in etcd, `exclude` ignores the name of an unknown check,
+//! because a probe must not fail only because it was written for another version.
 
 use crate::health::verdict::Check;
 
-/// etcd's `exclude` takes names of alarms on `/health`. Each name excludes these checks.
+/// On `/health`, etcd's `exclude` takes the names of alarms. This maps each alarm to the checks
+/// that its name excludes.
 const ALARMS: [(&str, &[&str]); 2] =
     [("NOSPACE", &["space", "disk"]), ("CORRUPT", &["data_corruption"])];
 
@@ -13,9 +14,9 @@ const NOT_SERIALIZABLE: [&str; 2] = ["linearizable_read", "disk_responds"];
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Parameters {
     excluded: Vec<String>,
-    /// `/health` leaves out the check for a leader.
+    /// Whether `/health` leaves out the checks in [`NOT_SERIALIZABLE`].
     pub serializable: bool,
-    /// A successful response has the list of checks, too.
+    /// Whether a successful response also lists the checks.
     pub verbose: bool,
     pub json: bool,
 }
@@ -33,24 +34,24 @@ impl Parameters {
         }
     }
 
-    /// Whether a response of `/health` has the check.
+    /// Whether a response of `/health` includes the check.
     pub(super) fn include_in_health(&self, check: &Check) -> bool {
-        let is_alarm = |name: &str| {
+        let alarm_covers_check = |name: &str| {
             let meant = ALARMS.iter().find(|(alarm, _)| *alarm == name);
             meant.is_some_and(|(_, checks)| checks.contains(&check.name))
         };
-        let excluded = self.excluded.iter().any(|name| is_alarm(name));
-        self.include(check)
-            && !excluded
-            && !(self.serializable && NOT_SERIALIZABLE.contains(&check.name))
+        let is_excluded_by_alarm = self.excluded.iter().any(|name| alarm_covers_check(name));
+        let is_excluded_by_serializable =
+            self.serializable && NOT_SERIALIZABLE.contains(&check.name);
+        self.include(check) && !is_excluded_by_alarm && !is_excluded_by_serializable
     }
 
-    /// Whether a response has the check.
+    /// Whether the check is not excluded by its own name.
     pub(super) fn include(&self, check: &Check) -> bool {
         self.excluded.iter().all(|name| name != check.name)
     }
 
-    /// Excluded names that none of these checks has.
+    /// Returns the excluded names that match none of the `checks`.
     pub(super) fn unmatched<'a>(&'a self, checks: &[&Check]) -> Vec<&'a str> {
         let names = self.excluded.iter().map(String::as_str);
         names.filter(|name| checks.iter().all(|check| check.name != *name)).collect()

@@ -1,4 +1,5 @@
-//! From checks to status codes and bodies, in the form that clients of etcd know.
+//! Builds the HTTP responses of the probes, in the same format as etcd's, and those of `/version`
+//! and `/metrics`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -32,7 +33,8 @@ fn as_json(code: StatusCode, body: &impl Serialize) -> Response {
     (code, [(CONTENT_TYPE, "application/json")], json::text(body)).into_response()
 }
 
-/// `ok`, or 503 with the list of checks. JSON where the query asks for it.
+/// Responds with `ok` if no check fails, and otherwise with 503 and the list of checks. The query
+/// can ask for the list in both cases, or for JSON.
 pub(super) fn probe(
     probe: Probe,
     checks: &[&Check],
@@ -125,7 +127,8 @@ fn rounded(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-/// The first two fields are etcd's. `health` is a string there.
+/// The body of `/health`. The first two fields are etcd's, in which `health` is a string and not a
+/// boolean.
 #[derive(Serialize)]
 struct Health<'a> {
     health: &'static str,
@@ -149,7 +152,7 @@ struct Parts {
     memory: Option<String>,
 }
 
-/// What `/health` says of the parts besides their checks.
+/// Details that `/health` adds to the status of each part, such as `40% used` for the disk.
 pub(super) struct Remarks {
     pub role: Option<String>,
     pub disk: Option<Space>,
@@ -189,7 +192,8 @@ pub(super) fn health(
     as_json(code(healthy), &body)
 }
 
-/// The first failure of a part, or `ok`, with a remark.
+/// Summarizes the checks of one part: the first failure, or `ok`, followed by the remark. If no
+/// check has a result, the summary is only `unknown`.
 fn part(checks: &[&Check], part: Part, remark: Option<&str>) -> String {
     let of_part = || checks.iter().filter(|check| check.part == part);
     let failure = of_part().find_map(|check| check.failure());
@@ -204,17 +208,18 @@ fn part(checks: &[&Check], part: Part, remark: Option<&str>) -> String {
     }
 }
 
-/// The sidecar answers, which is all that `/sidecar/livez` asks.
-pub(super) fn itself(parameters: &Parameters) -> Response {
+/// The response of `/sidecar/livez`. It always succeeds, because that probe only tests whether the
+/// sidecar answers.
+pub(super) fn sidecar_liveness(parameters: &Parameters) -> Response {
     if parameters.json {
-        as_json(StatusCode::OK, &Itself { status: "ok" })
+        as_json(StatusCode::OK, &SidecarLiveness { status: "ok" })
     } else {
         "ok\n".into_response()
     }
 }
 
 #[derive(Serialize)]
-struct Itself {
+struct SidecarLiveness {
     status: &'static str,
 }
 
@@ -243,8 +248,8 @@ pub(super) fn metrics(own: String, core: Bytes, accepts_gzip: bool) -> Response 
     (kind, Body::new(Pieces([own.into(), core].into()))).into_response()
 }
 
-/// A body of several pieces of bytes, which other responses may share. It holds the pieces that are
-/// not sent yet.
+/// A response body that consists of several buffers, so that core's metrics are sent without being
+/// copied. It holds the buffers that have not been sent yet.
 pub(super) struct Pieces(pub(super) VecDeque<Bytes>);
 
 impl HttpBody for Pieces {

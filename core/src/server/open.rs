@@ -1,4 +1,8 @@
 //! Opens the data of a member, or bootstraps a new cluster in an empty directory.
+//!
+//! The data has two *parts*: the store (RocksDB) and the raft log. The *ballast* is a reserve of
+//! disk space that is released when the disk is full. An *incarnation* is a random number that
+//! identifies a data directory.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -36,7 +40,8 @@ use crate::store::{Applied, Store};
 const LEASE_CHECKPOINT_MS: i64 = 300_000;
 /// The number of log entries between two consistency checks. All members must use the same number.
 const COMPARED_ENTRIES: u64 = 1024;
-/// Two groups of large entries, so that the next job is ready when one ends.
+/// The limit of the backlog of entries that wait to be applied. It fits two groups of large
+/// entries, so that the next group is ready when one has been applied.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of the log that the start reads at a time.
 const READ_BYTES: u64 = 4 << 20;
@@ -53,7 +58,7 @@ pub(crate) struct Opened {
     pub quota: Arc<Quota>,
 }
 
-/// What a start has before the data is open.
+/// The state that the steps of a start share before the data is open.
 #[derive(Clone)]
 pub(crate) struct Opening {
     pub settings: Arc<Settings>,
@@ -79,7 +84,8 @@ impl Opening {
         }
     }
 
-    /// The disk may be slow or hang. So `work` runs on a pool thread, and a signal can end core.
+    /// Runs `work` on a pool thread, so that a signal can still end core if the disk is slow or
+    /// hangs.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, Fault> + Send + 'static,
@@ -90,7 +96,7 @@ impl Opening {
         })
     }
 
-    /// For the steps that need data.
+    /// Reads the member's identity. Fails if the directory contains no data.
     pub(crate) fn identity(&self) -> Result<Identity, Fault> {
         let missing = || damaged(format!("{}: it has no data", self.directory.path().display()));
         self.directory.identity()?.ok_or_else(missing)
@@ -117,7 +123,9 @@ impl FirstMembers {
         Self { token, members: member.cluster.clone(), name }
     }
 
-    /// The list that this data directory has agreed to, if it has. This one may have changed since.
+    /// Returns the list on which the first members agreed, if the data directory has recorded one.
+    /// It takes precedence, because the configured list may have changed since. Otherwise returns a
+    /// copy of `self`.
     pub(crate) fn as_agreed(&self, incarnation: &Incarnation) -> Self {
         let Some(Environment { token, members }) = incarnation.environment.clone() else {
             return self.clone();
@@ -132,13 +140,13 @@ impl FirstMembers {
     }
 }
 
-/// Opens the data that is there.
+/// Opens the existing data of a member.
 pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     Failpoint::BeforeOpen.reach();
     let settings = &opening.settings;
     let identity = opening.identity()?;
-    // RocksDB needs some space to open: on a full disk the ballast is freed, and then the store's
-    // unfinished files are removed.
+    // RocksDB needs some space to open. If the disk is full, free the ballast and try again. If it
+    // is still full, remove the store's unfinished files and try once more.
     let attempt = || set_log_compression(opening, open_parts(opening)?);
     let mut parts = attempt();
     for free in [free_ballast, free_leftovers] {
@@ -147,15 +155,17 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
         }
     }
     let parts = parts?;
-    // A member that DNS has listed is known to its data by its host and port.
+    // With DNS discovery, the stored name is the member's host and port, so a difference does not
+    // mean that it was renamed.
     if identity.name != settings.member.name && settings.member.discovery.is_none() {
         tracing::info!(was = identity.name, is = settings.member.name, "the member has a new name");
     }
     assemble(opening, &identity, parts)
 }
 
-/// Starts or ends the compression of the log. Earlier releases would take a compressed segment for
-/// damage, so `IDENTITY` has a format that they refuse for as long as there may be one.
+/// Turns the compression of the log on or off. Earlier releases would mistake a compressed segment
+/// for damage. So while the log may contain one, the file `IDENTITY` declares a storage format that
+/// those releases refuse.
 fn set_log_compression(
     opening: &Opening,
     (store, mut log): (Store, FileLog),
@@ -185,6 +195,7 @@ fn set_log_compression(
     Ok((store, log))
 }
 
+/// Builds the replica, and the handles that other threads use, from an open store and log.
 fn assemble(
     opening: &Opening,
     identity: &Identity,
@@ -195,7 +206,7 @@ fn assemble(
     status.update(|state| state.origin = origin);
     directory.mark_used()?;
     private::tighten(directory.path());
-    // A log that cannot be read may have them.
+    // If the log cannot be read, assume that it contains a change of users.
     let has_users_in_log = may_commit_users(&mut log).unwrap_or(true);
     status.update(|state| state.has_users_in_log = has_users_in_log);
 
@@ -249,18 +260,20 @@ fn assemble(
 /// committed it, although this member has applied no user yet.
 fn may_commit_users(log: &mut dyn LogStore) -> Result<bool, Fault> {
     let commit = log.load()?.hard_state.commit;
-    let of_users = |command| matches!(command, Command::Auth(_)).then_some(());
-    Ok(!commands_after(log, commit, Entries::Others, of_users)?.is_empty())
+    let keep_auth_change = |command| matches!(command, Command::Auth(_)).then_some(());
+    Ok(!commands_after(log, commit, Entries::Others, keep_auth_change)?.is_empty())
 }
 
-/// The entries of the log that are read. Changes of members have an encoding of their own.
+/// Selects either the membership changes in the log, which have their own encoding, or all other
+/// entries.
 #[derive(Clone, Copy)]
 pub(super) enum Entries {
     OfMembers,
     Others,
 }
 
-/// What `keep` makes of the commands in the `wanted` entries after `index`.
+/// Decodes the `wanted` entries after `index`, calls `keep` with each command, and collects the
+/// results that are `Some`.
 pub(super) fn commands_after<T>(
     log: &mut dyn LogStore,
     index: u64,
@@ -291,7 +304,7 @@ pub(super) fn commands_after<T>(
     Ok(kept)
 }
 
-/// What the settings say of the volume.
+/// The settings that determine how much disk space this member may use.
 pub(super) fn disk_share(settings: &Settings) -> DiskShare {
     DiskShare {
         directory: settings.member.data_dir.clone(),
@@ -300,7 +313,8 @@ pub(super) fn disk_share(settings: &Settings) -> DiskShare {
     }
 }
 
-/// For members that are down or slow, the log is kept up to 1 GiB, or a twentieth of the volume.
+/// How much of the log is kept for members that are down or slow: a twentieth of the volume, but at
+/// most 1 GiB.
 fn log_bytes_max(settings: &Settings) -> u64 {
     let volume = match settings.store.disk_capacity_bytes {
         0 => volume_bytes(&settings.member.data_dir),
@@ -309,18 +323,19 @@ fn log_bytes_max(settings: &Settings) -> u64 {
     (volume / 20).min(Limit::KeptLogBytes.or(1 << 30) as u64)
 }
 
-/// For a full disk. The next attempt to open the store needs space, and so do the deletes that free
-/// more space. Returns whether there was a ballast.
+/// Deletes the ballast, and returns whether there was one. On a full disk, this makes room to open
+/// the store, and for the deletes that free more space.
 pub(super) fn free_ballast(opening: &Opening) -> bool {
-    has_freed("the ballast", opening.ballast.release())
+    log_deletion("the ballast", opening.ballast.release())
 }
 
 fn free_leftovers(opening: &Opening) -> bool {
     let removed = leftovers::remove(&opening.directory.state());
-    has_freed("unfinished files of the store", removed.map(|bytes| bytes > 0))
+    log_deletion("unfinished files of the store", removed.map(|bytes| bytes > 0))
 }
 
-fn has_freed(what: &str, removed: Result<bool, impl Display>) -> bool {
+/// Logs the result of deleting `what`, and returns whether anything was deleted.
+fn log_deletion(what: &str, removed: Result<bool, impl Display>) -> bool {
     match &removed {
         Ok(true) => tracing::warn!("the disk is full, so core has deleted {what}"),
         Ok(false) => {}
@@ -329,8 +344,11 @@ fn has_freed(what: &str, removed: Result<bool, impl Display>) -> bool {
     removed.unwrap_or(false)
 }
 
-/// Creates the data of a first member. All first members create the same state. After a crash in
-/// between, the next start begins again. Without `incarnations` this member is the only one.
+/// Creates the data of one of a new cluster's first members. All of them create the same state. If
+/// core crashes before this has finished, the next start begins again.
+///
+/// `incarnations` contains one number for each first member. It is empty if this member is the only
+/// one.
 pub(super) fn create(
     opening: &Opening,
     first_members: &FirstMembers,
@@ -342,7 +360,7 @@ pub(super) fn create(
     let alone = [incarnation.number];
     let incarnations = if incarnations.is_empty() { &alone[..] } else { incarnations };
     let first = members.iter().zip(incarnations).map(|(listed, incarnation)| Member {
-        id: id(&["member", token, &listed.peer_urls.join(","), &incarnation.to_string()]),
+        id: derive_id(&["member", token, &listed.peer_urls.join(","), &incarnation.to_string()]),
         name: listed.name.clone(),
         peer_urls: listed.peer_urls.clone(),
         ..Member::default()
@@ -353,7 +371,7 @@ pub(super) fn create(
     let own = first.iter().find(|member| member.name == *name).map(|member| member.id);
     let identity = Identity {
         format: FORMAT,
-        cluster_id: id(&["cluster", token, &ids.join(",")]),
+        cluster_id: derive_id(&["cluster", token, &ids.join(",")]),
         member_id: own.unwrap_or_default(),
         name: name.clone(),
     };
@@ -388,7 +406,7 @@ pub(super) fn move_log(opening: &Opening) -> Result<bool, Fault> {
     let (Applied { index, term }, _) = peek(settings, &incoming.state())?;
     let mut log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
     let snapshot = LogPosition { index, term };
-    match log.load()?.terms.behind(snapshot, has_diverged) {
+    match log.load()?.terms.continuation_after(snapshot, has_diverged) {
         Continuation::TooOld => return Ok(false),
         // The process before this one may not have synced these entries, and the rows are durable.
         Continuation::Keep => log.sync()?,
@@ -440,8 +458,8 @@ fn create_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
     Ok((Store::new(Arc::new(engine)), log))
 }
 
-/// An id that every member computes alike. It is never 0.
-fn id(parts: &[&str]) -> u64 {
+/// Derives an id from `parts`, so that every member computes the same id. It is never 0.
+fn derive_id(parts: &[&str]) -> u64 {
     let digest = Sha256::digest(parts.join("\0"));
     let first = digest.first_chunk::<8>().copied().unwrap_or_default();
     // With the highest bit set it cannot be mistaken for a small number.

@@ -28,9 +28,11 @@ use crate::tls::{self, Connection, Side, Socket};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after the port could not be bound.
 const RETRY: Duration = Duration::from_secs(1);
-/// There is one thread for this many serving threads, so two from eight processors on.
+/// There is one peer thread for this many serving threads. By default, a machine with eight
+/// processors is the smallest that gets two.
 const SERVING_THREADS_EACH: usize = 2;
-/// A connection uses one thread at a time, and the leader of five members sends on four.
+/// More threads would be idle: a connection uses one thread at a time, and the leader of five
+/// members sends on four connections.
 const THREADS_MAX: usize = 4;
 /// Threads for work that blocks, such as a hash of all keys.
 const POOL: usize = 4;
@@ -38,9 +40,9 @@ const POOL: usize = 4;
 const QUEUE: usize = 64;
 /// Connections in each stage of a TLS handshake.
 const HANDSHAKES_MAX: usize = 64;
-/// How often an idle caller is pinged, and for how long it may not answer: it may be waiting for
-/// its disk.
-const PING: Duration = Duration::from_secs(10);
+/// How often an idle member is pinged.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a member may take to answer a ping. It may be waiting for its disk.
 const PONG_WITHIN: Duration = Duration::from_secs(60);
 
 /// The service, and the channel through which its thread gets its worker.
@@ -50,7 +52,8 @@ pub(crate) struct PeerThread {
 }
 
 impl PeerThread {
-    /// The data is open.
+    /// Gives the thread its worker once the data is open. The thread then starts to connect to the
+    /// other members.
     pub(super) fn connect(self, introduction: Introduction, worker: Arc<Worker>) {
         let peers = &worker.context.peers;
         let settings = worker.context.settings();
@@ -59,7 +62,7 @@ impl PeerThread {
         let first_urls = introduction.agreed_members.iter().flat_map(|it| it.peer_urls.clone());
         peers.first_urls.get_or_init(|| first_urls.collect());
         self.service.connect(introduction, Arc::clone(&worker));
-        // The thread lives as long as the process.
+        // Sending cannot fail, because the thread lives as long as the process.
         drop(self.worker.send(worker));
     }
 }
@@ -90,15 +93,15 @@ pub(super) fn start(
                 tokio::spawn(hash_check::run(Arc::clone(&worker), every));
                 tokio::spawn(block_check::run(Arc::clone(&worker.context), every));
                 tokio::spawn(resync::remove_origin_when_confirmed(Arc::clone(&worker.context)));
-                follow(worker, served, settings, is_serving).await;
+                maintain_links(worker, served, settings, is_serving).await;
             }
         });
     })?;
     Ok(PeerThread { service, worker })
 }
 
-/// Keeps a link to each other member. Never returns.
-async fn follow(
+/// Keeps a link to each other member as the member list changes. Never returns.
+async fn maintain_links(
     worker: Arc<Worker>,
     service: PeerService,
     settings: Settings,
@@ -106,8 +109,13 @@ async fn follow(
 ) {
     let context = &worker.context;
     let mut known = Arc::default();
-    let mut is_to_confirm = context.peers.is_unconfirmed();
-    // Until then the list may be old, and a link may lead to a directory that a member has left.
+    // If the peer URL is only stored and not configured, this directory may be a copy on another
+    // host. The member then opens no link until an incoming call shows that it is in the right
+    // place.
+    let mut needs_confirmation = context.peers.is_unconfirmed();
+    // Once this member has caught up, a working link survives a change of its URLs. Before that,
+    // the member list may be outdated, and the link may lead to a member's abandoned data
+    // directory.
     let mut was_caught_up = false;
     loop {
         let has_caught_up = context.replica.status.state().has_caught_up;
@@ -123,9 +131,10 @@ async fn follow(
                 bind_late(&service, &settings).await;
                 is_serving = true;
             }
-            // After the port is open: the members that this one calls will call back at once.
-            if members.len() > 1 && is_to_confirm {
-                is_to_confirm = false;
+            // This must follow the binding of the port, because the members that this member calls
+            // will call back at once.
+            if members.len() > 1 && needs_confirmation {
+                needs_confirmation = false;
                 tokio::spawn(relocation::confirm_place(Arc::clone(context), service.calls.clone()));
             }
             known = members;
@@ -168,7 +177,8 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let pending = Arc::<PendingConnections>::default();
     let port = tls::port(Side::Peer).filter(|port| port.can_serve());
     let handshakes = port.map(|port| Arc::new(Handshakes::new(Arc::clone(port), HANDSHAKES_MAX)));
-    // The file of a Unix socket stays as long as this task, which the process does not wait for.
+    // These guards keep the files of Unix sockets for as long as this task runs. The process exits
+    // without waiting for the task.
     let mut files = Vec::new();
     for mut socket in sockets {
         if let Some(file) = socket.take_file() {
@@ -197,10 +207,11 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let server = Server::builder()
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
-        // One connection has the calls of all clients of a member, who may cancel them.
+        // One connection carries the forwarded calls of all of a member's clients, so many
+        // cancellations are normal.
         .http2_max_local_error_reset_streams(None)
         .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
-        .http2_keepalive_interval(Some(PING))
+        .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PONG_WITHIN))
         .add_service(LimitedService(service))
         .serve_with_incoming(ReceiverStream::new(accepted));
@@ -209,7 +220,7 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
     }
 }
 
-/// The way from the sockets to the service.
+/// Passes accepted connections to the gRPC server.
 #[derive(Clone)]
 struct Intake {
     pending: Arc<PendingConnections>,
@@ -222,7 +233,9 @@ impl Intake {
         drop(self.sender.send(Ok(self.pending.accept(connection))).await);
     }
 
-    /// With a full queue the connection is closed, because this task has left every other bound.
+    /// Performs the handshake, and queues the connection. If the queue is full, the connection is
+    /// closed instead of waiting, because nothing limits the number of these tasks after their
+    /// handshakes.
     async fn take_with_tls(self, handshakes: Arc<Handshakes>, socket: Socket, has_plain: bool) {
         if let Some((connection, _is_http2)) = handshakes.take(socket, has_plain).await
             && let Ok(place) = self.sender.try_reserve()
@@ -232,7 +245,8 @@ impl Intake {
     }
 }
 
-/// `handshakes` is `None` for a socket that serves only plain text.
+/// Accepts the connections of one socket. `handshakes` is `None` if the socket serves only plain
+/// text.
 async fn accept(
     listener: Listener,
     intake: Intake,
@@ -244,7 +258,7 @@ async fn accept(
             Ok(socket) => {
                 if let Some(handshakes) = handshakes.clone() {
                     tokio::spawn(intake.clone().take_with_tls(handshakes, socket, has_plain));
-                    // Handshakes under way come first.
+                    // Let the handshakes under way proceed before another connection is accepted.
                     tokio::task::yield_now().await;
                 } else {
                     intake.take(Connection::plain(socket)).await;

@@ -1,5 +1,6 @@
-//! The life of the process: takes the port and the directory, opens the store, replays the log,
-//! serves, and stops.
+//! The life cycle of the process: it binds the ports, locks the data directory, opens the store,
+//! replays the log, serves, and stops. A *fault* is an error that stops the member. After some
+//! faults and some changes of the cluster, the process restarts by replacing itself.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -34,7 +35,7 @@ use crate::disk::private;
 use crate::replica::{MemberStatus, Phase, Withheld};
 use crate::store::directory::{Aside, Directory, Name};
 
-/// Faults that threads may report at once. The first one ends the process.
+/// The capacity of the channel in which threads report faults. The first fault ends the process.
 const FAULTS: usize = 4;
 
 /// Runs the member until a signal or a fault stops it. `warnings` are those about the settings.
@@ -48,10 +49,11 @@ pub fn run(
     let outcome = runtime.block_on(async {
         let mut stop = Signals::new()?;
         let end = serve(settings, secrets, warnings, hooks, &mut stop).await?;
-        let is_stopped = end == End::Stopped || stop.came_before_restart().await;
+        // A stop signal that arrived in the meantime cancels a restart.
+        let is_stopped = end == End::Stopped || stop.prepare_for_restart().await;
         Ok::<_, Fault>(if is_stopped { End::Stopped } else { end })
     });
-    // A thread may be inside a call of the disk that does not return. It is not waited for.
+    // Do not wait for the pool's threads: one may be stuck in disk I/O.
     runtime.shutdown_background();
     match outcome.map_err(|fault| with_scarce_resource(fault, &settings.member.data_dir))? {
         End::Stopped => Ok(()),
@@ -71,7 +73,7 @@ async fn serve(
 ) -> Result<End, Fault> {
     let hangups = Hangups::new()?;
     let status = Arc::new(MemberStatus::new());
-    let limits = limits::Limits::take(settings)?;
+    let limits = limits::Limits::raise_and_read(settings)?;
     let files_max = limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     warnings.iter().chain(&limits.warnings(settings)).for_each(|it| limits::warn(&status, it));
     status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
@@ -92,10 +94,10 @@ async fn serve(
         started = start.run() => started,
         () = stopped_while_starting(settings, &directory, stop) => return Ok(End::Stopped),
     };
-    let failed = |fault| start.after_fault(fault).map(|()| End::Restart);
+    let restart_or_fail = |fault| start.after_fault(fault).map(|()| End::Restart);
     let (opened, peers) = match started {
         Ok(started) => started,
-        Err(fault) => return failed(fault),
+        Err(fault) => return restart_or_fail(fault),
     };
     // Reading the MANIFEST of an earlier release may have taken hundreds of megabytes.
     super::freed_memory::trim();
@@ -106,7 +108,7 @@ async fn serve(
     status.update(|state| state.phase = Phase::Replaying);
     let running = match Running::start(settings, secrets, hooks, opened, &status, faults) {
         Ok(running) => running,
-        Err(fault) => return failed(fault),
+        Err(fault) => return restart_or_fail(fault),
     };
     let admin_worker = running.workers.admin.clone();
     tokio::spawn(compact_without_sidecar(admin_worker.clone()));
@@ -120,29 +122,30 @@ async fn serve(
     let threads = &running.workers.threads;
     let listen = |urls| listener::listen(urls, threads, context, files_max, limits.memory_bytes);
     let metrics = listen(for_metrics)?;
-    let listen = || listen(for_clients);
+    let listen_for_clients = || listen(for_clients);
     let ended = tokio::select! {
         fault = leaving::when_duplicate(context, &directory) => Err(fault),
-        ended = prepare_and_serve(&running, &directory, listen, stop, &mut faulted) => ended,
+        ended = prepare_and_serve(&running, &directory, listen_for_clients, stop, &mut faulted) => ended,
     };
     drop(metrics);
     match ended {
         Ok(end) => match finish(running, end, &mut faulted).await {
-            // A requested stop does not become a restart.
-            Some(fault) => failed(fault).map(|_again| end),
+            // Keep `end` even if the fault asks for a restart, so that a requested stop stays one.
+            Some(fault) => restart_or_fail(fault).map(|_again| end),
             None => {
-                // A copy of `member` that a script has made while core ran is now outdated.
+                // Renew the stamp in the file `member`, so that older copies of it can be detected.
                 directory.guard();
                 Ok(end)
             }
         },
-        Err(fault) => failed(fault),
+        Err(fault) => restart_or_fail(fault),
     }
 }
 
 /// Returns when a signal ends the start, which may be interrupted at any moment.
 async fn stopped_while_starting(settings: &Settings, directory: &Directory, stop: &mut Signals) {
-    // A pod that is scaled away while it starts needs its data to leave the cluster.
+    // A pod that is scaled away during its start must open its data to leave the cluster. So a pod
+    // with data postpones the signal for a while, in which the start can finish.
     let has = |name| directory.record(name).exists();
     let delay = match &settings.pod {
         Some(pod) if pod.manage_members && has(Name::Identity) && !has(Name::Rejoin) => {
@@ -197,12 +200,12 @@ async fn prepare_and_serve(
         Some(fault) = faulted.recv() => Err(fault),
         _ = stop.recv() => Ok(End::Stopped),
         fault = leaving::when_removed(&worker.context) => Err(fault),
-        acceptor = prepared => until_end(&worker.context, acceptor?, stop, faulted).await,
+        acceptor = prepared => serve_until_end(&worker.context, acceptor?, stop, faulted).await,
     }
 }
 
 /// Serves clients until the process is to end, and then transfers the leadership to another member.
-async fn until_end(
+async fn serve_until_end(
     context: &Arc<Context>,
     acceptor: Acceptor,
     stop: &mut Signals,
@@ -230,7 +233,7 @@ async fn until_end(
     Ok(end)
 }
 
-/// A member that needs longer to catch up says so in its log.
+/// If catching up takes longer than this, the member logs that it is catching up.
 const CATCH_UP_UNLOGGED: Duration = Duration::from_secs(1);
 
 /// Tells systemd and the log when this member has caught up, or has found no leader.
@@ -247,11 +250,12 @@ async fn announce_readiness(context: &Context) -> Infallible {
     std::future::pending().await
 }
 
-/// A member that needs its snapshot applies no entries, so writes and linearizable reads cannot
-/// finish. Waiting for their timeouts would only delay the restart.
+/// The grace period of a member that restarts to install a snapshot. It applies no entries, so
+/// writes and linearizable reads cannot finish, and waiting for them would only delay the restart.
 const GRACE_WHEN_BEHIND: Duration = Duration::from_millis(500);
 
-/// Stops the threads. After a fault they are not waited for: one of them may never end.
+/// Stops the threads. If a fault occurs meanwhile, returns it at once, because the failed thread
+/// may never end.
 async fn finish(running: Running, end: End, faulted: &mut mpsc::Receiver<Fault>) -> Option<Fault> {
     let context = Arc::clone(&running.workers.admin.context);
     let mut grace = context.settings().listen.shutdown_grace;
@@ -264,7 +268,7 @@ async fn finish(running: Running, end: End, faulted: &mut mpsc::Receiver<Fault>)
         }
     };
     tokio::select! {
-        // A thread reports its fault before it ends. So when both are ready, the fault counts.
+        // A thread reports its fault before it ends. So if both branches are ready, the fault wins.
         biased;
         Some(fault) = faulted.recv() => Some(fault),
         () = running.stop(grace, leave) => {

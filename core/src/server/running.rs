@@ -24,6 +24,7 @@ use crate::api::{Context, Freed, Parts, ReadRounds, Reclaim, ReplicaHandles};
 use crate::replica::{Inbox, MemberStatus, Reader};
 use crate::store::Store;
 
+/// The handles of the threads of a member whose data is open.
 pub(super) struct Running {
     pub workers: serving::Workers,
     /// Becomes true when the log is replayed.
@@ -94,7 +95,8 @@ impl Running {
             recovered,
             faults,
         })?;
-        // The page cache has what clients do not use of their budget.
+        // Read as many bytes into the page cache as the clients' memory budget allows. The page
+        // cache can use whatever the clients leave free.
         warm::start(&store, client_memory(settings) as u64);
 
         let root_password = secrets.root_password.clone();
@@ -111,23 +113,24 @@ impl Running {
         })
     }
 
-    /// Waits for the requests under way, at most for `grace`, and for `without_clients`. Then
-    /// refuses new proposals, ends the threads, and flushes the store and the traces.
-    pub(super) async fn stop(self, grace: Duration, without_clients: impl Future<Output = ()>) {
+    /// Stops the member. First waits up to `grace` for the requests under way, and then runs
+    /// `after_clients`, during which raft still works. Finally refuses new proposals, ends the
+    /// threads, and flushes the store and the traces.
+    pub(super) async fn stop(self, grace: Duration, after_clients: impl Future<Output = ()>) {
         let context = Arc::clone(&self.workers.admin.context);
         context.usage.stop();
         self.workers.stop(grace).await;
         wait_for_stored_log(&context.replica.status).await;
-        without_clients.await;
+        after_clients.await;
         self.standby.abort();
         self.inbox.close();
         self.upkeep.stop();
         let ended = tokio::task::spawn_blocking(move || {
-            let joined = self.consensus.join();
+            let consensus_joined = self.consensus.join();
             // A panic of that thread is in the log already.
             drop(self.usage.join());
             let flushed = self.store.engine().flush();
-            (joined, flushed)
+            (consensus_joined, flushed)
         });
         match ended.await {
             Ok((Ok(()), Ok(()))) => {}
@@ -142,7 +145,8 @@ impl Running {
     }
 }
 
-/// Lets the sidecar store the last writes. A sidecar that is absent delays nothing.
+/// Waits until the sidecar has uploaded the last log entries to the backups. There is no wait if no
+/// sidecar is uploading.
 async fn wait_for_stored_log(status: &MemberStatus) {
     const TIMEOUT: Duration = Duration::from_secs(3);
     let stored = async {

@@ -8,16 +8,17 @@ use tokio::time::timeout;
 
 use super::threads;
 
-const STOPS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
+const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
 /// Time for the runtime to deliver a signal that its handler has received.
-const DELIVERY: Duration = Duration::from_millis(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-/// For a command that blocks: calls `then` on another thread, with the number of the signal.
+/// Starts a thread that waits for SIGTERM or SIGINT, and then calls `then` with the signal's
+/// number. This is for commands whose main thread blocks.
 pub fn on_stop_signal(then: impl FnOnce(libc::c_int) + Send + 'static) -> Result<(), Fault> {
     let runtime = threads::runtime(1)?;
     let mut stop = runtime.block_on(async { Signals::new() })?;
@@ -33,7 +34,7 @@ impl Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
         };
-        // The process before a restart may have blocked them.
+        // If core has restarted itself, `prepare_for_restart` left these signals blocked.
         mask_stops(libc::SIG_UNBLOCK);
         Ok(signals)
     }
@@ -46,14 +47,17 @@ impl Signals {
         }
     }
 
-    /// The last step before the process replaces itself. Returns whether a stop was requested
-    /// meanwhile, which the new process would not know. A later signal ends the process at once.
-    pub(super) async fn came_before_restart(&mut self) -> bool {
+    /// Prepares the signals for the `exec` with which core restarts itself. Returns `true` if a
+    /// stop signal has already arrived. The caller must then stop instead, because the new program
+    /// would not know of that signal. If another thread receives a later signal, the process exits
+    /// at once.
+    pub(super) async fn prepare_for_restart(&mut self) -> bool {
         exit_on_stops();
-        // A blocked signal waits until the new process has its handlers. Otherwise it would kill
-        // that process, or be lost if that is the first one of a container.
+        // A blocked signal stays pending across `exec` until the new program has installed its
+        // handlers. Otherwise the signal would kill the process, or be lost if the process is PID 1
+        // of a container.
         mask_stops(libc::SIG_BLOCK);
-        timeout(DELIVERY, self.recv()).await.is_ok()
+        timeout(DELIVERY_TIMEOUT, self.recv()).await.is_ok()
     }
 }
 
@@ -63,7 +67,7 @@ fn exit_on_stops() {
         // SAFETY: a signal handler may call _exit.
         unsafe { libc::_exit(0) }
     }
-    for stop in STOPS {
+    for stop in STOP_SIGNALS {
         // SAFETY: the handler has the type that signal(2) expects, and touches no memory.
         unsafe { libc::signal(stop, exit as *const () as libc::sighandler_t) };
     }
@@ -76,7 +80,7 @@ fn mask_stops(how: libc::c_int) {
     // SAFETY: sigemptyset initialises the set before the other calls read it.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
-        for stop in STOPS {
+        for stop in STOP_SIGNALS {
             libc::sigaddset(set.as_mut_ptr(), stop);
         }
         libc::pthread_sigmask(how, set.as_ptr(), std::ptr::null_mut());

@@ -1,5 +1,8 @@
-//! Keeps a response from running ahead of its socket while memory is scarce. The HTTP libraries
-//! would take up to 400 KiB of each response in advance.
+//! Applies backpressure to the body of a response. The HTTP libraries would buffer up to 400 KiB of
+//! each response. While memory is scarce, the body therefore yields no further frame until the
+//! earlier frames have been written.
+//!
+//! To detect that, a frame gets a guard, which is dropped when the library drops the frame's bytes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,19 +18,20 @@ use tonic::Status;
 use crate::api::limits::{Held, Share, Supply, guarded};
 use crate::api::router::CountedBody;
 
-/// A shorter frame may be a copy that nothing else has charged. Such frames are charged together
-/// each time that they add up to this length, because a charge for each would slow down watches.
+/// Frames shorter than this may be copies that nothing else has charged to the memory budget. They
+/// are charged together each time that they add up to this length, because a charge for each frame
+/// would slow down watches.
 const SHORT_BYTES: usize = 9 << 10;
-/// The libraries' state for a frame.
+/// The memory that the libraries need for a frame, besides its data.
 const FRAME_BYTES: usize = 400;
 
 pub(super) struct Backpressure {
     body: CountedBody,
-    /// An empty share of the kind `Buffers`.
+    /// An empty share of the memory budget for buffers, from which the charges are created.
     memory: Arc<Share>,
     /// The memory of the short frames since the last charge.
     uncharged: usize,
-    /// Most responses have only one frame, and do not need this.
+    /// Allocated with the first guard. Most responses consist of one short frame, and need none.
     unsent: Option<Arc<Unsent>>,
 }
 
@@ -38,6 +42,7 @@ struct Unsent {
     task: AtomicWaker,
 }
 
+/// The guard of a frame. Dropping the last guard wakes the task that polls the body.
 struct UnsentFrame {
     unsent: Arc<Unsent>,
     _memory: Option<Share>,
@@ -61,7 +66,8 @@ impl Backpressure {
         self.memory.is_ample() && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
     }
 
-    /// Frames are written in order, so the guard of one also covers the frames before it.
+    /// Attaches a guard to a long frame, or to the short frame with which a charge becomes due.
+    /// Frames are written in order, so a guard also covers the unguarded frames before it.
     fn track(&mut self, frame: Bytes) -> Bytes {
         let mut memory = None;
         if frame.len() < SHORT_BYTES {

@@ -1,8 +1,9 @@
-//! Joins the writes to a connection.
+//! Coalesces the writes to a connection.
 //!
-//! The HTTP/2 library writes and flushes each long frame by itself, and most clients allow frames
-//! of only 16 KiB. A system call for each is expensive in a list or a watch. So its flushes do
-//! nothing here, and the task of the connection flushes when the library has no more work.
+//! The HTTP/2 library writes and flushes each long frame separately, and most clients allow frames
+//! of only 16 KiB. A system call for each frame is expensive in a large Range or a watch. This
+//! wrapper therefore buffers the writes and ignores the library's flushes. The connection's task
+//! calls `poll_send` when the library has no more work.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -13,15 +14,16 @@ use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The most bytes that wait. This is also the most that the kernel sends as one segment.
+/// The maximum size of the buffer. This is also the most that the kernel sends as one segment.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
 
-/// A handle of the stream. One task has all clones, so the lock is never contended.
+/// A handle to the buffered stream. One task owns all clones, so the lock is never contended.
 pub(super) struct Coalescing<S>(Arc<Mutex<Buffered<S>>>);
 
 struct Buffered<S> {
     stream: S,
-    /// An idle connection has no buffer.
+    /// The bytes that are not written yet. `poll_send` frees the allocation, so that an idle
+    /// connection has none.
     waiting: BytesMut,
     limit: usize,
 }
@@ -41,12 +43,12 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
         })))
     }
 
-    /// Sets the most bytes that wait, up to [`BUFFER_BYTES`].
+    /// Sets the maximum size of the buffer, which must not exceed [`BUFFER_BYTES`].
     pub(super) fn set_limit(&self, bytes: usize) {
         self.0.lock().limit = bytes;
     }
 
-    /// Writes what waits, and flushes the stream.
+    /// Writes the buffered bytes, and flushes the stream.
     pub(super) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut buffered = self.0.lock();
         ready!(buffered.poll_drain(cx))?;
@@ -66,13 +68,16 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
         Poll::Ready(Ok(()))
     }
 
+    /// Buffers up to `limit` bytes of `parts`, and returns their number. If they do not fit, the
+    /// buffer is written first.
     fn poll_add(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let len = parts.iter().map(|part| part.len()).sum::<usize>().min(self.limit);
         if self.waiting.len() + len > self.limit {
             ready!(self.poll_drain(cx))?;
         }
         if !self.waiting.is_empty() {
-            // Growing step by step would copy the bytes again and again.
+            // From the second write on, reserve the full size: growing in steps would copy the
+            // bytes repeatedly.
             self.waiting.reserve(self.limit - self.waiting.len());
         }
         self.waiting.reserve(len);
@@ -113,8 +118,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         self.0.lock().poll_add(cx, parts)
     }
 
-    /// The library then copies frames of less than 1 KiB into a buffer of its own, and not only
-    /// those of less than 256 bytes.
+    /// Without vectored writes, the library copies frames of less than 1 KiB into its own buffer.
+    /// With them, it would copy only frames of less than 256 bytes.
     fn is_write_vectored(&self) -> bool {
         false
     }

@@ -1,5 +1,11 @@
-//! Admits as many connections as there are memory and file descriptors for. The member stays ready
-//! at that limit, or a crowd would take one pod after another out of the Service.
+//! Limits client connections to the number for which there are memory and file descriptors.
+//!
+//! The member stays ready at that limit. Otherwise a flood of clients would take one pod after
+//! another out of the Kubernetes Service. So that health checks still get an answer, a few
+//! short-lived connections are accepted beyond the limit. They are called *probes*.
+//!
+//! Connections are *overcommitted* if they are admitted after connections have taken a quarter of
+//! the memory budget. They are the ones that are closed if the process nears its memory limit.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -17,11 +23,11 @@ use crate::api::Context;
 use crate::api::facts::resident_bytes;
 use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};
 
-/// The least and the most connections beyond the limit, so that clients keep no probe out. The
-/// client URLs and the metrics URLs each have that many before their request, and as many after it.
+/// The bounds of the number of probes. That many connections may wait for their request, and as
+/// many may be served. The client URLs and the metrics URLs are counted separately.
 const PROBES_MIN: usize = 4;
 const PROBES_MAX: usize = 32;
-/// Such a connection is closed unless it begins a request within this time.
+/// A connection beyond the limit is closed unless it begins a request within this time.
 const PROBE_BEGINS_WITHIN: Duration = Duration::from_secs(1);
 /// How often a probe that waits for admission checks whether evicted connections have closed.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -46,8 +52,9 @@ pub(super) struct ConnectionLimit {
     memory_limit: Option<u64>,
     overcommitted: Connections,
     has_overcommitted: Notify,
-    /// The connections beyond the limit, before and after their admission as probes.
+    /// The connections beyond the limit that are not admitted as probes yet.
     before_request: Stage,
+    /// The admitted probes, including evicted ones that have not closed yet.
     probes: Connections,
     probes_max: usize,
 }
@@ -56,7 +63,8 @@ impl ConnectionLimit {
     /// `files_max` is the number of connections that the limit of open files allows.
     pub(super) fn new(context: &Arc<Context>, files_max: usize, memory_limit: Option<u64>) -> Self {
         let connections_max = files_max.min(context.admission.memory.connections_max());
-        // Both kinds of URLs have probes before their request, after it, and after their eviction.
+        // Probes need six sets of file descriptors: the client URLs and the metrics URLs each have
+        // probes that wait for a request, that are served, and that were evicted.
         let spare_files = (files_max - connections_max) / 6;
         let probes_max = spare_files.clamp(PROBES_MIN, PROBES_MAX);
         Self {
@@ -72,7 +80,9 @@ impl ConnectionLimit {
         }
     }
 
-    /// A connection without memory serves only a probe.
+    /// Counts a new connection, and charges its memory. If the connection is beyond the limit, the
+    /// refusal is recorded and the result has no `memory`. The connection may then serve only as a
+    /// probe.
     pub(super) fn admit(
         &self,
         client: SocketAddr,
@@ -80,26 +90,28 @@ impl ConnectionLimit {
         connection: &Arc<ConnectionMemory>,
     ) -> Open {
         let connections = &self.context.replica.status.connections;
-        let others = connections.load(Ordering::Relaxed);
+        let already_open = connections.load(Ordering::Relaxed);
         let mut open = Open::count(connections);
-        if others < self.connections_max {
+        if already_open < self.connections_max {
             open.memory = self.charge(has_tls, connection);
         }
         if open.memory.is_none() {
-            let reason = if others >= self.files_max { NO_FILES } else { NO_MEMORY };
+            let reason = if already_open >= self.files_max { NO_FILES } else { NO_MEMORY };
             self.note_refusal(reason);
             self.context.telemetry.abuse.log(client, reason);
         }
         open
     }
 
-    /// Bounds the wait of a connection beyond the limit, for its first bytes and for its admission.
+    /// Runs `opening`, in which a connection beyond the limit waits for its first bytes and for its
+    /// admission. Returns `None` after the timeout, or if newer connections displace this one.
     pub(super) async fn open_probe<T>(&self, opening: impl Future<Output = T>) -> Option<T> {
         timeout(PROBE_BEGINS_WITHIN, self.before_request.hold(opening)).await.ok()?
     }
 
-    /// Makes room for its request: a probe is short, so the oldest connection is hardly one.
-    /// Waits while too many evicted connections still have their file descriptors.
+    /// Admits a probe, and evicts the oldest ones if there are too many. A real health check is
+    /// short, so the oldest connection is unlikely to be one. Waits while too many evicted
+    /// connections still hold their file descriptors.
     pub(super) async fn admit_probe(&self, connection: &Arc<ConnectionMemory>) {
         while !self.try_admit_probe(connection) {
             sleep(PROBE_POLL_INTERVAL).await;
@@ -138,6 +150,7 @@ impl ConnectionLimit {
         }
     }
 
+    /// Charges a new connection to the memory budget. Returns `None` if there is no memory for it.
     fn charge(&self, has_tls: bool, connection: &Arc<ConnectionMemory>) -> Option<Share> {
         let share = self.context.admission.memory.common_share(Held::Connections);
         let share = share.take(connection_bytes(has_tls))?;
@@ -145,6 +158,7 @@ impl ConnectionLimit {
             Overcommit::None => {}
             Overcommit::Fits => {
                 let mut overcommitted = self.overcommitted.lock();
+                // Remove the ended connections before the queue would have to grow.
                 if overcommitted.len() == overcommitted.capacity() {
                     overcommitted.retain(|weak| weak.strong_count() > 0);
                 }

@@ -1,9 +1,10 @@
-//! Takes the connections of a socket with TLS from their first byte to their first request.
+//! Handles a connection to a TLS port from its first byte to its first request.
 //!
-//! A connection passes three stages: until its whole hello has come, until its handshake is
-//! finished, and until its first request. Each stage has a bound, and one more connection closes
-//! the oldest. An honest caller passes the first two within a few round trips, so those that stall
-//! cannot keep it out. The third has no time limit, because pools connect before they have work.
+//! A connection passes three stages: it waits for the complete ClientHello, for the end of the
+//! handshake, and for the first request. Each stage holds a limited number of connections, and if
+//! it is full, a new connection closes the oldest one. A normal client passes the first two stages
+//! within a few round trips, so stalled connections cannot keep it out. The third stage has no
+//! timeout, because connection pools connect before they have work.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -24,7 +25,8 @@ use crate::tls::{self, Connection, Port, Socket};
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
-/// Read as a frame of HTTP/2 this is no SETTINGS, so a client of gRPC sends no request.
+/// The response to plain text. A gRPC client expects a SETTINGS frame instead, so it fails without
+/// sending a request.
 const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Connection: close\r\nContent-Length: 45\r\n\r\nThis port serves only TLS: use https:// URLs\n";
 /// What a refused caller may still send, and for how long, before the socket is closed.
@@ -39,13 +41,14 @@ pub(crate) struct Handshakes {
     log: LogThrottle,
 }
 
+/// How a client has begun its connection: in plain text, or with a ClientHello.
 enum Opening {
     Plain(Socket),
     Tls(Box<StartHandshake<Socket>>),
 }
 
 impl Handshakes {
-    /// `stage_max`: connections in each stage.
+    /// `stage_max` is the maximum number of connections in each stage.
     pub(crate) fn new(port: Arc<Port>, stage_max: usize) -> Self {
         let stage = || Stage::new(stage_max);
         let before_hello = stage();
@@ -54,8 +57,8 @@ impl Handshakes {
         Self { port, before_hello, after_hello, before_request, log: LogThrottle::default() }
     }
 
-    /// The connection, ready to move to another thread, and whether it speaks HTTP/2. `None`: it
-    /// has ended.
+    /// Takes a connection through the three stages. Returns the connection, which can then move to
+    /// another thread, and whether it uses HTTP/2. Returns `None` if it has failed or was closed.
     pub(crate) async fn take(
         &self,
         socket: Socket,
@@ -63,8 +66,9 @@ impl Handshakes {
     ) -> Option<(Connection, bool)> {
         let address = socket.address();
         let until = Instant::now() + Port::HANDSHAKE_TIMEOUT;
-        let fail = |error: &io::Error| self.fail(address, error);
-        let opening = self.before_hello.pass(until, open(socket, allows_plain, &fail)).await;
+        let fail = |error: &io::Error| self.record_failure(address, error);
+        let opening =
+            self.before_hello.pass(until, read_opening(socket, allows_plain, &fail)).await;
         let opening = match opening {
             Ok(opening) => opening?,
             Err(error) => {
@@ -91,7 +95,7 @@ impl Handshakes {
         let secured = self.after_hello.pass(until, handshake).await;
         let mut connection = match secured {
             Ok(connection) => connection?,
-            // The time may end while a connection lingers whose failure is already counted.
+            // The timeout can expire during `linger`, when the failure is already recorded.
             Err(_) if has_failed => return None,
             Err(error) => {
                 fail(&error);
@@ -99,13 +103,14 @@ impl Handshakes {
             }
         };
 
-        // A caller that has finished its handshake and sends no request has not failed in it.
+        // A client that finishes its handshake and then sends no request does not count as a failed
+        // handshake.
         let is_http2 = self.before_request.hold(connection.is_http2()).await?.ok()?;
         connection.detach().ok()?;
         Some((connection, is_http2))
     }
 
-    fn fail(&self, address: std::net::SocketAddr, error: &io::Error) {
+    fn record_failure(&self, address: std::net::SocketAddr, error: &io::Error) {
         self.port.handshake_failures.fetch_add(1, Ordering::Relaxed);
         if let Some(unlogged) = self.log.allow(clock::monotonic_ms()) {
             let port = self.port.side.name();
@@ -115,9 +120,10 @@ impl Handshakes {
     }
 }
 
-/// Reads the caller's hello. A caller that leaves without a byte has not failed: kube-apiserver and
-/// load balancers test the port that way.
-async fn open(
+/// Reads the ClientHello, or recognises plain text. A client that disconnects without sending a
+/// byte does not count as a failure, because kube-apiserver and load balancers test the port that
+/// way.
+async fn read_opening(
     mut socket: Socket,
     allows_plain: bool,
     fail: &impl Fn(&io::Error),
@@ -143,7 +149,8 @@ async fn open(
     None
 }
 
-/// Closing a socket with unread bytes resets it, and the caller may lose the reason that was sent.
+/// Discards the client's input for a short time, and then closes the socket. Closing a socket with
+/// unread bytes resets it, and the client could lose the error that was sent.
 async fn linger(mut socket: Socket) {
     let drain = async {
         socket.shutdown().await?;
@@ -152,7 +159,7 @@ async fn linger(mut socket: Socket) {
     drop(timeout(LINGER, drain).await);
 }
 
-/// A bounded set of connections, in which one more closes the oldest.
+/// A bounded set of connections. If it is full, a new connection displaces the oldest one.
 pub(super) struct Stage {
     max: usize,
     waiting: Mutex<Waiting>,
@@ -160,6 +167,7 @@ pub(super) struct Stage {
 
 #[derive(Default)]
 struct Waiting {
+    /// The number of connections that have ever entered, which numbers their places.
     entered: u64,
     /// The oldest first. Dropping a sender closes its connection.
     places: BTreeMap<u64, oneshot::Sender<()>>,
@@ -193,7 +201,8 @@ impl Stage {
         Place { stage: self, number }
     }
 
-    /// Does the work. `None`: newer connections need the place.
+    /// Runs `work` while it occupies a place in this stage. Returns `None` if a newer connection
+    /// takes the place first.
     pub(super) async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (sender, displaced) = oneshot::channel();
         let _place = self.enter(sender);
@@ -204,7 +213,8 @@ impl Stage {
         }
     }
 
-    /// Does the work, unless the time is over or newer connections need the place.
+    /// Like [`Self::hold`], but returns an error if the place is lost or the deadline `until`
+    /// passes.
     async fn pass<T>(&self, until: Instant, work: impl Future<Output = T>) -> io::Result<T> {
         let done = self.hold(timeout_at(until, work)).await;
         let done =

@@ -1,8 +1,9 @@
 //! A connection of HTTP/1, which can move to another thread in the middle of a request.
 //!
-//! It begins on the thread `http`, where probes do not wait behind load. With its first request for
-//! the JSON gateway it moves to a serving thread, and stays there: only those get watch events, and
-//! their number grows with the processors.
+//! A connection begins on the thread `http`, where health probes do not wait behind other load.
+//! With its first request for the JSON gateway, it moves to one of the serving threads and stays
+//! there. Only the serving threads receive watch events, and their number grows with the number of
+//! processors.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -39,32 +40,36 @@ use crate::tls::Connection;
 
 /// The longest head of a request, and the most that a connection buffers in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
-/// The library doubles its read buffer whenever a read fills it, and keeps it while it is idle.
+/// The longest read. The library doubles its read buffer whenever a read fills it, and keeps the
+/// buffer while the connection is idle. So reads stay one byte below the buffer's size.
 const READ_BYTES: u64 = (8 << 10) - 1;
-/// The same for a connection that has got memory for long requests.
+/// The longest read once the connection's receive buffer has grown for long requests.
 const LONG_READ_BYTES: u64 = (32 << 10) - 1;
-/// A connection of the gateway may be idle for this time, besides the HTTP library's 30 s. Clients
-/// should close it first: they cannot repeat a write that has crossed the server's close.
+/// How long a gateway connection may be idle, in addition to the HTTP library's 30 s. It is long so
+/// that the client closes first: a client cannot safely retry a write that it sent just as the
+/// server closed the connection.
 const IDLE_BETWEEN_CALLS: Duration = Duration::from_secs(600);
 
 pub(super) struct Http1 {
     connection: Pin<Box<UpgradeableConnection<TokioIo<Socket>, Requests>>>,
-    place: Arc<Place>,
+    shared: Arc<Shared>,
     /// Ends when the socket is dropped. A websocket keeps it after the end of `connection`.
     closed: oneshot::Receiver<Infallible>,
 }
 
-/// Where a connection is served.
-struct Place {
+/// The state that the socket, the request handlers and the connection's task share.
+struct Shared {
     remote: Arc<Remote>,
-    first: Arc<Worker>,
-    /// An empty share of the kind `Buffers`.
+    /// The worker of the thread `http`.
+    http_worker: Arc<Worker>,
+    /// An empty share of the memory budget for buffers, from which responses are charged.
     buffers: Arc<Share>,
     /// The worker of the serving thread, once the connection is there.
     serving: OnceLock<Arc<Worker>>,
+    /// A request for the gateway waits until the connection has moved to a serving thread.
     wants_to_move: AtomicBool,
-    /// The newest request is not for the gateway. It is answered even if the client has closed its
-    /// sending half, as `nc -N` does. For a call of the gateway that close is a cancellation.
+    /// The newest request is answered even if the client has closed its sending half, as `nc -N`
+    /// does. This is false for the gateway, where that close cancels the call.
     outlives_close: AtomicBool,
     /// The handler of the newest request has not returned.
     is_handling: AtomicBool,
@@ -75,17 +80,20 @@ struct Place {
 }
 
 impl Http1 {
-    pub(super) fn new(stream: Connection, first: Arc<Worker>, remote: Arc<Remote>) -> Self {
-        let memory = first.context.admission.memory.common_share(Held::Sockets);
+    pub(super) fn new(stream: Connection, http_worker: Arc<Worker>, remote: Arc<Remote>) -> Self {
+        let memory = http_worker.context.admission.memory.common_share(Held::Sockets);
         let receive_buffer =
             stream.tcp_socket().and_then(|socket| ReceiveBuffer::limit(&socket, memory).ok());
-        let stream = BoundedWrites::new(stream, &first.context, &remote);
-        let buffers =
-            first.context.admission.memory.share(Held::Buffers, &remote.connection.client.memory);
-        let place = Arc::new(Place {
+        let stream = BoundedWrites::new(stream, &http_worker.context, &remote);
+        let buffers = http_worker
+            .context
+            .admission
+            .memory
+            .share(Held::Buffers, &remote.connection.client.memory);
+        let shared = Arc::new(Shared {
             buffers: Arc::new(buffers),
             remote,
-            first,
+            http_worker,
             serving: OnceLock::new(),
             wants_to_move: AtomicBool::new(false),
             outlives_close: AtomicBool::new(false),
@@ -97,7 +105,7 @@ impl Http1 {
         let socket = Socket {
             stream,
             receive_buffer,
-            place: Arc::clone(&place),
+            shared: Arc::clone(&shared),
             has_moved: false,
             unanswered: 0,
             is_writing: false,
@@ -106,24 +114,24 @@ impl Http1 {
             _open: open,
         };
         let connection = Builder::new()
-            .timer(HeadTimer(Arc::clone(&place)))
-            .keep_alive(!place.remote.is_beyond_limit)
+            .timer(HeadTimer(Arc::clone(&shared)))
+            .keep_alive(!shared.remote.is_beyond_limit)
             .max_buf_size(BUFFER_BYTES)
-            .serve_connection(TokioIo::new(socket), Requests(Arc::clone(&place)));
-        Self { connection: Box::pin(connection.with_upgrades()), place, closed }
+            .serve_connection(TokioIo::new(socket), Requests(Arc::clone(&shared)));
+        Self { connection: Box::pin(connection.with_upgrades()), shared, closed }
     }
 
     pub(super) fn remote(&self) -> Arc<Remote> {
-        Arc::clone(&self.place.remote)
+        Arc::clone(&self.shared.remote)
     }
 
     /// Must be called on the thread of `worker`, before the connection is served there.
     pub(super) fn arrive(&self, worker: &Arc<Worker>) {
-        self.place.serving.get_or_init(|| Arc::clone(worker));
+        self.shared.serving.get_or_init(|| Arc::clone(worker));
     }
 
-    /// Serves requests until the socket is closed, or returns the connection because it has to
-    /// move. After `goes_away`, the request under way is the last.
+    /// Serves requests. Returns the connection if it has to move to a serving thread, or `None`
+    /// when the socket is closed. Once `goes_away` completes, the current request is the last.
     pub(super) async fn serve(mut self, goes_away: impl Future<Output = ()>) -> Option<Self> {
         let mut goes_away = std::pin::pin!(Some(goes_away));
         let has_to_move = poll_fn(|cx| {
@@ -133,7 +141,7 @@ impl Http1 {
             }
             match self.connection.as_mut().poll(cx) {
                 Poll::Ready(_ended) => Poll::Ready(false),
-                Poll::Pending if self.place.wants_to_move.swap(false, Ordering::Relaxed) => {
+                Poll::Pending if self.shared.wants_to_move.swap(false, Ordering::Relaxed) => {
                     Poll::Ready(true)
                 }
                 Poll::Pending => Poll::Pending,
@@ -149,7 +157,7 @@ impl Http1 {
 }
 
 /// The timer for the head of the next request.
-struct HeadTimer(Arc<Place>);
+struct HeadTimer(Arc<Shared>);
 
 impl Timer for HeadTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
@@ -162,7 +170,7 @@ impl Timer for HeadTimer {
     }
 }
 
-struct Requests(Arc<Place>);
+struct Requests(Arc<Shared>);
 
 impl Service<Request<Incoming>> for Requests {
     type Response = Response<Backpressure>;
@@ -170,48 +178,52 @@ impl Service<Request<Incoming>> for Requests {
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let place = Arc::clone(&self.0);
-        let is_json = is_gateway_path(request.uri().path());
-        place.outlives_close.store(!is_json, Ordering::Relaxed);
-        place.is_handling.store(true, Ordering::Relaxed);
+        let shared = Arc::clone(&self.0);
+        let is_for_gateway = is_gateway_path(request.uri().path());
+        shared.outlives_close.store(!is_for_gateway, Ordering::Relaxed);
+        shared.is_handling.store(true, Ordering::Relaxed);
         Box::pin(async move {
-            // Needs no waker: the task on the next thread polls the connection when it starts.
-            let worker = poll_fn(|_| match place.serving.get() {
+            // A request for the gateway waits here until the connection has moved. No waker is
+            // needed, because the task on the next thread polls the connection when it starts.
+            let worker = poll_fn(|_| match shared.serving.get() {
                 Some(worker) => Poll::Ready(Arc::clone(worker)),
-                None if is_json => {
-                    place.wants_to_move.store(true, Ordering::Relaxed);
+                None if is_for_gateway => {
+                    shared.wants_to_move.store(true, Ordering::Relaxed);
                     Poll::Pending
                 }
-                None => Poll::Ready(Arc::clone(&place.first)),
+                None => Poll::Ready(Arc::clone(&shared.http_worker)),
             });
             let worker = worker.await;
-            let remote = Arc::clone(&place.remote);
+            let remote = Arc::clone(&shared.remote);
             let has_body = !request.body().is_end_stream();
             let mut response =
                 router::serve(worker, remote, request.map(BodySource::Http1)).await?;
-            if place.has_to_close.load(Ordering::Relaxed) {
+            if shared.has_to_close.load(Ordering::Relaxed) {
                 // The upgrade to a websocket keeps its own value.
                 let connection = response.headers_mut().entry(header::CONNECTION);
                 connection.or_insert(HeaderValue::from_static("close"));
             }
-            let is_read = is_json && response.status().is_success();
+            // Only a successful call of the gateway is known to have read its whole body.
+            let is_read = is_for_gateway && response.status().is_success();
             let has_unread_body = has_body && !is_read;
-            place.has_unread_body.store(has_unread_body, Ordering::Relaxed);
+            shared.has_unread_body.store(has_unread_body, Ordering::Relaxed);
             if has_unread_body {
-                // The library then notices a dropped body, and announces its close in the response.
+                // Yielding lets the library notice the dropped body, so that it announces in the
+                // response that it will close the connection.
                 tokio::task::yield_now().await;
             }
-            place.is_handling.store(false, Ordering::Relaxed);
-            Ok(response.map(|body| Backpressure::new(body, Arc::clone(&place.buffers))))
+            shared.is_handling.store(false, Ordering::Relaxed);
+            Ok(response.map(|body| Backpressure::new(body, Arc::clone(&shared.buffers))))
         })
     }
 }
 
-/// Joins the runtime of the serving thread when it is first used there.
+/// The stream that the HTTP library uses. It accounts for the buffers' memory, hides a half-close
+/// until the response is sent, and closes with a lingering close.
 struct Socket {
     stream: BoundedWrites,
     receive_buffer: Option<ReceiveBuffer>,
-    place: Arc<Place>,
+    shared: Arc<Shared>,
     has_moved: bool,
     /// Bytes that were read since the last write. The HTTP library may have them in its buffer.
     unanswered: usize,
@@ -220,12 +232,15 @@ struct Socket {
     /// The client has closed its sending half, and the HTTP library has not been told.
     hides_close: bool,
     linger: Option<Linger>,
+    /// Dropping this completes `Http1::closed`.
     _open: oneshot::Sender<Infallible>,
 }
 
 impl Socket {
+    /// Returns the stream. On the first use after a move, the stream is detached from the old
+    /// thread's runtime, so that it registers with the current one.
     fn stream(&mut self) -> io::Result<Pin<&mut BoundedWrites>> {
-        if !self.has_moved && self.place.serving.get().is_some() {
+        if !self.has_moved && self.shared.serving.get().is_some() {
             self.has_moved = true;
             self.stream.stream.detach()?;
         }
@@ -233,8 +248,8 @@ impl Socket {
     }
 
     fn owes_response(&self) -> bool {
-        self.place.outlives_close.load(Ordering::Relaxed)
-            && (self.is_writing || self.place.is_handling.load(Ordering::Relaxed))
+        self.shared.outlives_close.load(Ordering::Relaxed)
+            && (self.is_writing || self.shared.is_handling.load(Ordering::Relaxed))
     }
 
     fn receive_buffer(&mut self) -> Option<(&mut ReceiveBuffer, SockRef<'_>)> {
@@ -248,27 +263,32 @@ impl Socket {
         bytes: &mut ReadBuf<'_>,
         limit: u64,
     ) -> Poll<io::Result<()>> {
-        let is_wanted = self.linger.is_none() && !self.place.remote.memory.is_limited();
+        // The buffer does not grow for input that is discarded, or for a client that is confined to
+        // the small memory budget of unauthenticated callers.
+        let allows_growth = self.linger.is_none() && !self.shared.remote.memory.is_limited();
+        // Discarded input counts as a long request, so that the buffer's size is controlled.
         let request_bytes = if self.linger.is_some() { usize::MAX } else { self.unanswered };
         if let Some((buffer, socket)) = self.receive_buffer() {
-            buffer.before_read(&socket, request_bytes, is_wanted)?;
+            buffer.before_read(&socket, request_bytes, allows_growth)?;
         }
         let polled = Pin::new(&mut self.stream()?.take(limit)).poll_read(cx, bytes);
         if let Some((buffer, socket)) = self.receive_buffer() {
             buffer.after_read(&socket)?;
-            if buffer.is_needed() {
-                self.place.has_to_close.store(true, Ordering::Relaxed);
+            if buffer.should_close_connection() {
+                self.shared.has_to_close.store(true, Ordering::Relaxed);
             }
         }
         polled
     }
 
-    /// `None`: the client sends no more.
+    /// Begins a lingering close, which discards input so that the client can finish sending and
+    /// then read its response. Returns `None` if no more input is expected.
     fn begin_linger(&self) -> Option<Linger> {
-        let Place { first, remote, has_unread_body, has_to_close, .. } = &*self.place;
+        let Shared { http_worker, remote, has_unread_body, has_to_close, .. } = &*self.shared;
         let has_unread_body = has_unread_body.load(Ordering::Relaxed);
-        let mut memory = first.context.admission.memory.common_share(Held::Calls);
-        // The socket of a slow client is nearly empty, so its charge must not keep new clients out.
+        let mut memory = http_worker.context.admission.memory.common_share(Held::Calls);
+        // The receive buffer is charged only while memory is ample. The socket of a slow client is
+        // nearly empty, so its charge must not keep new clients out.
         if has_unread_body && !remote.memory.is_limited() && memory.is_ample() {
             memory.grow(RECEIVE_BUFFER_BYTES);
         }
@@ -276,11 +296,12 @@ impl Socket {
         may_send_more.then(|| Linger::begin(memory))
     }
 
-    fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
+    /// Records an attempt to write, and returns its outcome unchanged.
+    fn note_write<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
         self.unanswered = 0;
         self.is_writing = true;
         if outcome.is_pending() {
-            self.place.remote.memory.note_buffers(2 * BUFFER_BYTES + BLOCKED_BYTES);
+            self.shared.remote.memory.note_buffers(2 * BUFFER_BYTES + BLOCKED_BYTES);
         }
         outcome
     }
@@ -298,12 +319,13 @@ impl AsyncRead for Socket {
         ready!(self.poll_receive(cx, buffer, limit))?;
         let len = buffer.filled().len() - before;
         if len == 0 && self.owes_response() {
-            // `poll_flush` wakes the task.
+            // The library would drop the response if it saw the end of the input now. `poll_flush`
+            // wakes the task after the response is sent.
             self.hides_close = true;
             return Poll::Pending;
         }
         self.unanswered = self.unanswered.saturating_add(len);
-        self.place.remote.memory.note_buffers(2 * self.unanswered.min(BUFFER_BYTES));
+        self.shared.remote.memory.note_buffers(2 * self.unanswered.min(BUFFER_BYTES));
         Poll::Ready(Ok(()))
     }
 }
@@ -315,7 +337,7 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let outcome = self.stream()?.poll_write(cx, bytes);
-        self.wrote(outcome)
+        self.note_write(outcome)
     }
 
     fn poll_write_vectored(
@@ -324,7 +346,7 @@ impl AsyncWrite for Socket {
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let outcome = self.stream()?.poll_write_vectored(cx, buffers);
-        self.wrote(outcome)
+        self.note_write(outcome)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -1,7 +1,7 @@
 //! A connection of HTTP/2: accepts its streams, sends their responses, and pings its client.
 //!
-//! It uses h2 without hyper, which opens the window of a stream for each frame that is read.
-//! `api/grpc/read_ahead.rs` has to read frames without that.
+//! This uses h2 directly, because hyper releases a stream's flow-control window for each frame that
+//! is read. `api/grpc/read_ahead.rs` has to read frames without releasing the window.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -25,7 +25,7 @@ use super::authority::reader::AnyAuthority;
 use super::backpressure::Backpressure;
 use super::coalescing::Coalescing;
 use super::traffic::{Metered, Traffic};
-use super::unsent::write_bytes;
+use super::unsent::write_bytes_max;
 use crate::api::grpc::window::{CONNECTION_WINDOW, Http2Body, Windows};
 use crate::api::limits::{Budget, Held, STALL_TIMEOUT, Share, StallTimer};
 use crate::api::router::CountedBody;
@@ -39,37 +39,42 @@ const HEADER_BYTES_MAX: u32 = 256 << 10;
 /// the client's kernel answers it even when the client's process hangs.
 const PING_AFTER: Duration = Duration::from_secs(60);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
-/// A connection that takes longer than this to shut down had responses to send.
+/// If a graceful shutdown takes longer than this, the connection is assumed to have sent responses.
 const IDLE_SHUTDOWN: Duration = Duration::from_millis(10);
-/// Such a connection stays open for this time after the last of them.
+/// How long a connection stays open after a shutdown in which it sent responses.
 const LINGER: Duration = Duration::from_secs(1);
-/// The stall timeout of a stream whose client reads other streams of the connection.
+/// How long a stream may be unable to send while the client reads other streams of the connection.
 const BUSY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the memory of a connection is charged.
 pub(super) struct Accounting {
     pub budget: Arc<Budget>,
-    /// An empty share of the kind `Buffers`.
+    /// An empty share of the memory budget for buffers, from which the charges are created.
     pub buffers: Arc<Share>,
-    /// Gets the bytes that the library may hold for the connection.
+    /// Is called with the number of bytes that h2 may be holding for the connection.
     pub note_buffers: Box<dyn Fn(usize) + Send + Sync>,
-    /// Decides whether a stream is reset that has stalled for this time, and records that.
+    /// Is called with the time for which a stream has stalled. Returns whether to reset the stream,
+    /// and if so, records the reset.
     pub resets_stalled: Box<dyn Fn(Duration) -> bool + Send + Sync>,
     /// When a stream of the connection last got the capacity for which it had waited.
     pub last_unblocked: Mutex<Option<Instant>>,
 }
 
 impl Accounting {
-    /// The library does not tell whether a stream waits for its own window, or for its turn on the
-    /// connection. The latter is likely while other streams get their turns.
-    fn resets(&self, stalled: Duration) -> bool {
+    /// Decides whether to reset a stream that has been unable to send for the time `stalled`.
+    ///
+    /// h2 does not report whether a stream waits for its own window or for its turn on the
+    /// connection. If another stream was unblocked recently, the latter is likely, and the longer
+    /// timeout applies.
+    fn decide_reset(&self, stalled: Duration) -> bool {
         let is_busy = self.last_unblocked.lock().is_some_and(|at| at.elapsed() < STALL_TIMEOUT);
         let timeout = if is_busy { BUSY_STALL_TIMEOUT } else { STALL_TIMEOUT };
         stalled >= timeout && (self.resets_stalled)(stalled)
     }
 }
 
-/// Serves a connection until it ends. After `goes_away`, the calls under way are the last.
+/// Serves a connection until it ends. Once `goes_away` completes, the connection finishes its
+/// current calls and accepts no others.
 pub(super) async fn serve<F>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     streams_max: u32,
@@ -87,10 +92,10 @@ where
     let mut window = windows.size();
     let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
     let output = stream.clone();
-    let handshake = Box::pin(protocol(streams_max, window).handshake::<_, Bytes>(stream));
+    let handshake = Box::pin(h2_builder(streams_max, window).handshake::<_, Bytes>(stream));
     let Ok(connection) = timeout(PING_AFTER + PONG_WITHIN, handshake).await else { return Ok(()) };
     let mut connection = connection?;
-    let is_gone = client_is_gone(connection.ping_pong(), &traffic);
+    let is_gone = until_client_is_gone(connection.ping_pong(), &traffic);
     let mut goes_away = pin!(Some(goes_away));
     let mut shutdown_began = None;
     let accepting = poll_fn(|cx| {
@@ -99,7 +104,7 @@ where
             shutdown_began = Some(Instant::now());
             connection.graceful_shutdown();
         }
-        output.set_limit(write_bytes(&buffers));
+        output.set_limit(write_bytes_max(&buffers));
         while let Poll::Ready(accepted) = connection.poll_accept(cx) {
             let Some(accepted) = accepted else { return Poll::Ready(Ok(())) };
             let (request, reply) = match accepted {
@@ -108,15 +113,17 @@ where
             };
             let wants_body = request.method() != Method::HEAD;
             let response = route(request.map(|body| Http2Body::new(body, &windows)));
-            // This applies to the short calls of the burst too, so that all start in their order.
+            // Long data that is not charged yet makes every call that was read with it start at
+            // once, even a short one, so that the calls start in order.
             let is_uncharged =
                 traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_covered();
-            start(respond(response, reply, wants_body, Arc::clone(&accounting)), is_uncharged);
+            start_call(respond(response, reply, wants_body, Arc::clone(&accounting)), is_uncharged);
         }
         if traffic.take_settings_ack() {
             windows.send_due_updates();
         }
-        // This fails until the client has acknowledged the last size, which wakes the task.
+        // Setting the size fails until the client acknowledges the previous one. The
+        // acknowledgement wakes this task, which then tries again.
         let wanted = windows.poll_size(cx);
         if wanted != window && connection.set_initial_window_size(wanted).is_ok() {
             window = wanted;
@@ -126,8 +133,8 @@ where
             tracing::debug!(%error, "a write to a client has failed");
             return Poll::Ready(Ok(()));
         }
-        // After the requests: one of them may have named a user.
-        (accounting.note_buffers)(traffic.settle());
+        // This follows the requests, which may authenticate a user and so change the budget.
+        (accounting.note_buffers)(traffic.take_estimate());
         traffic.charge(cx, &mut buffers);
         Poll::Pending
     });
@@ -144,9 +151,10 @@ where
     ended
 }
 
-/// A call that `is_uncharged` runs at once, until it has charged or dropped its bytes. A new task
-/// would run only after thousands of other connections had read as many.
-fn start(call: impl Future<Output = Option<()>> + Send + 'static, is_uncharged: bool) {
+/// Spawns a call. If its bytes are not charged to the memory budget yet, the call is first polled
+/// here, so that it charges or drops them at once. A new task might run only after thousands of
+/// other connections had read as many uncharged bytes.
+fn start_call(call: impl Future<Output = Option<()>> + Send + 'static, is_uncharged: bool) {
     if !is_uncharged {
         tokio::spawn(call);
         return;
@@ -157,7 +165,7 @@ fn start(call: impl Future<Output = Option<()>> + Send + 'static, is_uncharged: 
     }
 }
 
-fn protocol(streams_max: u32, window: u32) -> Builder {
+fn h2_builder(streams_max: u32, window: u32) -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(streams_max)
@@ -174,7 +182,7 @@ pub(super) fn is_misuse(error: &h2::Error) -> bool {
 }
 
 /// Returns when the client has neither answered a ping nor sent anything else.
-async fn client_is_gone(pings: Option<PingPong>, traffic: &Traffic) {
+async fn until_client_is_gone(pings: Option<PingPong>, traffic: &Traffic) {
     let Some(mut pings) = pings else { return pending().await };
     loop {
         sleep(PING_AFTER).await;
@@ -190,7 +198,8 @@ async fn client_is_gone(pings: Option<PingPong>, traffic: &Traffic) {
     }
 }
 
-/// Sends the response of one stream. `None`: the stream was reset, which cancels its call.
+/// Sends the response of one stream. If the client resets the stream, this returns early, which
+/// cancels the call. The result exists only so that `?` can be used.
 async fn respond(
     response: impl Future<Output = Result<Response<CountedBody>, Infallible>>,
     mut reply: SendResponse<Bytes>,
@@ -209,7 +218,7 @@ async fn respond(
     send_body(stream, Backpressure::new(body, Arc::clone(&accounting.buffers)), &accounting).await
 }
 
-/// `None`: there is nothing more to send.
+/// Sends the headers. Returns the stream and the body, or `None` if there is nothing more to send.
 fn send_head(
     reply: &mut SendResponse<Bytes>,
     response: Response<CountedBody>,
@@ -234,21 +243,24 @@ async fn send_body(
             Poll::Ready(next) => Poll::Ready(Some(next)),
             Poll::Pending => stream.poll_reset(cx).map(|_reset| None),
         });
-        let mut data = match next.await?.map(|frame| frame.map(|frame| frame.into_data())) {
-            Some(Ok(Ok(data))) => data,
-            Some(Ok(Err(frame))) => {
-                stream.reserve_capacity(0);
-                return stream.send_trailers(frame.into_trailers().ok()?).ok();
-            }
+        let mut data = match next.await? {
+            Some(Ok(frame)) => match frame.into_data() {
+                Ok(data) => data,
+                Err(trailers) => {
+                    stream.reserve_capacity(0);
+                    return stream.send_trailers(trailers.into_trailers().ok()?).ok();
+                }
+            },
             Some(Err(_broken_off)) => {
                 stream.send_reset(Reason::INTERNAL_ERROR);
                 return None;
             }
             None => return stream.send_data(Bytes::new(), true).ok(),
         };
-        // The library gets only what the client's window admits. It would keep the rest for ever.
+        // h2 receives only as much data as the client's window admits. It would buffer any excess
+        // without a time limit.
         while !data.is_empty() {
-            let capacity = capacity(&mut stream, data.len(), accounting).await?;
+            let capacity = wait_for_capacity(&mut stream, data.len(), accounting).await?;
             if capacity >= data.len() {
                 break;
             }
@@ -267,7 +279,7 @@ async fn send_body(
 }
 
 /// Waits until the stream can send some of `len` bytes. `None`: the stream was reset.
-fn capacity(
+fn wait_for_capacity(
     stream: &mut SendStream<Bytes>,
     len: usize,
     accounting: &Accounting,
@@ -287,8 +299,9 @@ fn capacity(
                 Poll::Ready(_reset) => return Poll::Ready(None),
                 Poll::Pending => {
                     let stall = stall.get_or_insert_default();
-                    ready!(stall.poll(cx, |stalled| accounting.resets(stalled)));
-                    // After this code, etcd's client resumes a watch, and does not repeat a write.
+                    ready!(stall.poll(cx, |stalled| accounting.decide_reset(stalled)));
+                    // After INTERNAL_ERROR, etcd's client resumes a watch, and does not repeat a
+                    // write.
                     stream.send_reset(Reason::INTERNAL_ERROR);
                     return Poll::Ready(None);
                 }
@@ -320,7 +333,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_may_wait_longer_while_other_streams_get_their_turns() {
         let accounting = accounting();
-        let timeout = || (1..).find(|seconds| accounting.resets(Duration::from_secs(*seconds)));
+        let timeout =
+            || (1..).find(|seconds| accounting.decide_reset(Duration::from_secs(*seconds)));
         assert_eq!(timeout(), Some(5));
         *accounting.last_unblocked.lock() = Some(Instant::now());
         assert_eq!(timeout(), Some(60));

@@ -1,5 +1,8 @@
-//! The timeout of a lingering close of HTTP/1. Most clients read a response only after they have
-//! sent their whole request, so the socket is read until the client stops sending.
+//! The timer for a lingering close of an HTTP/1 connection.
+//!
+//! Closing a socket with unread input resets the connection, and the client loses the response.
+//! Most clients read a response only after they have sent their whole request. So the server
+//! discards input until the client has been silent for `LINGER`, or until `LINGER_MAX` has passed.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,13 +13,13 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::api::limits::Share;
 
-/// The limit for a client that keeps sending.
+/// The total time after which the socket is closed even if the client keeps sending.
 const LINGER_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Linger {
     timeout: Pin<Box<Sleep>>,
     deadline: Instant,
-    /// Covers the bytes that wait in the socket.
+    /// The charge to the memory budget for the bytes that wait in the socket.
     _memory: Share,
 }
 
@@ -26,7 +29,8 @@ impl Linger {
         Self { timeout: Box::pin(sleep(LINGER)), deadline, _memory: memory }
     }
 
-    /// Bytes have arrived. Returns `false` after the deadline.
+    /// Restarts the timeout, because bytes have arrived. Returns `false` if the deadline has
+    /// passed.
     pub(super) fn extend(&mut self) -> bool {
         let now = Instant::now();
         self.timeout.as_mut().reset(self.deadline.min(now + LINGER));

@@ -1,6 +1,7 @@
-//! The client port and the metrics URLs. They are bound at the start, so that a second process
-//! fails at once. The metrics URLs answer when the data is open, and the others when the store can
-//! serve.
+//! Accepts connections on the client port and the metrics URLs.
+//!
+//! All sockets are bound early in the start, so that a second process fails at once. The metrics
+//! URLs begin to listen when the data is open, and the client URLs when the store can serve.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,12 +23,12 @@ use crate::api::auth::Serves;
 use crate::api::limits::ConnectionMemory;
 use crate::tls::{self, Connection, Side};
 
-/// Time until accepting is tried again.
+/// The pause after `accept` has failed.
 const RETRY: Duration = Duration::from_millis(50);
 /// Connections in each stage of a TLS handshake, if core may open enough files.
 const HANDSHAKES_MAX: usize = 1024;
 
-/// The sockets of one variable.
+/// The sockets for the URLs of one setting. `variable` names that setting in error messages.
 pub(crate) struct Sockets {
     bound: Vec<Bound>,
     variable: &'static str,
@@ -61,7 +62,8 @@ impl Drop for Acceptor {
     }
 }
 
-/// `files_max` is the number of connections that the limit of open files allows.
+/// Starts to listen on the sockets, and to accept their connections. `files_max` is the number of
+/// connections that the limit of open files allows.
 pub(crate) fn listen(
     sockets: Vec<Sockets>,
     threads: &ServingThreads,
@@ -75,7 +77,8 @@ pub(crate) fn listen(
     acceptor.tasks.push(tokio::spawn(Arc::clone(&limit).evict_near_memory_limit()));
     context.replica.status.connections_max.store(connections_max, Ordering::Relaxed);
     threads.unauthenticated.limit_connections(connections_max);
-    // Unfinished handshakes take at most half of the connections, and unused ones a quarter.
+    // Each of the three stages may hold a quarter of the connections. Two stages are for unfinished
+    // handshakes, and one is for connections that have sent no request yet.
     let stage_max = HANDSHAKES_MAX.min(connections_max / 4);
     let handshakes =
         tls::port(Side::Client).map(|port| Arc::new(Handshakes::new(Arc::clone(port), stage_max)));
@@ -110,7 +113,7 @@ pub(crate) fn listen(
     Ok(acceptor)
 }
 
-/// The way from one socket to the serving threads.
+/// Passes the connections of one listening socket to the serving threads.
 struct Intake {
     threads: ServingThreads,
     /// `None`: the socket serves only plain text.
@@ -120,7 +123,8 @@ struct Intake {
 }
 
 impl Intake {
-    /// `None`: the connection has ended before its first request.
+    /// Waits for the first request of a connection, and then passes the connection to a serving
+    /// thread. Returns `None` if the connection ends earlier.
     async fn take(
         self: Arc<Self>,
         mut socket: tls::Socket,
@@ -130,6 +134,7 @@ impl Intake {
     ) -> Option<()> {
         // A kernel without the option still serves the client.
         drop(socket.limit_unsent());
+        // A connection beyond the limit has no memory, and may only carry a health probe.
         let is_probe = open.memory.is_none();
         let opening = async {
             if is_probe {
@@ -143,7 +148,7 @@ impl Intake {
             opened = opening => opened?,
         };
         if is_http2 && let Some(socket) = connection.tcp_socket() {
-            // The windows of HTTP/2 bound what its client sends.
+            // HTTP/2's flow control limits what the client sends, so the buffer need not be small.
             drop(receive_buffer::enlarge(&socket));
         }
         self.threads.take(connection, is_http2, self.serves, open, memory).await;
@@ -165,7 +170,8 @@ impl Intake {
         Some((connection, is_http2))
     }
 
-    /// The connection, and whether it speaks HTTP/2.
+    /// Performs the TLS handshake, if any, and waits for the first bytes of a request. Returns the
+    /// connection, and whether it uses HTTP/2.
     async fn open(&self, socket: tls::Socket) -> Option<(Connection, bool)> {
         if let Some(handshakes) = &self.handshakes {
             return handshakes.take(socket, self.has_plain).await;
@@ -179,10 +185,12 @@ impl Intake {
 
 /// Gives each connection to a serving thread, or closes it so that its client goes elsewhere.
 async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLimit>) {
-    // Connections without a request. They are closed when core stops, because this is dropped.
-    let mut silent = JoinSet::new();
+    // The tasks of the connections that have sent no request yet. When core stops, this set is
+    // dropped, which closes them.
+    let mut opening = JoinSet::new();
     loop {
-        while silent.try_join_next().is_some() {}
+        // Remove the tasks that have finished.
+        while opening.try_join_next().is_some() {}
         let socket = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -195,9 +203,10 @@ async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLi
         let memory = intake.threads.unauthenticated.connect(socket.address().ip().into(), has_tls);
         let open = limit.admit(socket.address(), has_tls, &memory);
         let is_beyond_limit = open.memory.is_none();
-        silent.spawn(Arc::clone(&intake).take(socket, open, memory, Arc::clone(&limit)));
+        opening.spawn(Arc::clone(&intake).take(socket, open, memory, Arc::clone(&limit)));
         if has_tls || is_beyond_limit {
-            // Handshakes under way come first: a crowd waits in the kernel, and displaces none.
+            // Let the handshakes under way proceed first. A flood of new connections then waits in
+            // the kernel's backlog instead of displacing them.
             tokio::task::yield_now().await;
         }
     }

@@ -1,12 +1,14 @@
-//! Bounds and charges the kernel's receive buffer of an HTTP/1 connection. HTTP/1 has no flow
-//! control of its own, so a request that waits fills that buffer, and autotuning grows it to
-//! megabytes.
+//! Limits the kernel's receive buffer of an HTTP/1 connection, and charges its size to core's
+//! memory budget. HTTP/1 has no flow control of its own, so the body of a waiting request fills
+//! that buffer, and Linux's autotuning would grow the buffer to megabytes.
 //!
-//! TCP cannot take back the window that it has offered in its handshake. All connections of clients
-//! therefore inherit a small buffer from their listener, and those of HTTP/2 enlarge it.
+//! TCP cannot take back a window that it has offered, even in the handshake. All client connections
+//! therefore inherit a small buffer from their listener. An HTTP/2 connection enlarges its buffer
+//! at once. An HTTP/1 connection does so only for a long request, and only if memory is available.
 //!
-//! Autotuning happens during a read, so it is turned off only for that time. While it is off, the
-//! kernel drops segments whose overhead exceeds the buffer, although TCP's window admitted them.
+//! The kernel grows a buffer during a read. To prevent growth, autotuning is turned off before a
+//! read, and turned on again right after it. It cannot stay off, because the kernel would then drop
+//! segments that fit TCP's window but whose overhead exceeds the buffer.
 
 use std::ffi::c_int;
 use std::io;
@@ -16,16 +18,21 @@ use socket2::SockRef;
 
 use crate::api::limits::{RECEIVE_BUFFER_BYTES, Share, Supply};
 
-/// Requests of up to this length do not make the kernel grow a buffer.
+/// Requests of up to this length do not make the kernel grow a buffer. While a connection has sent
+/// only such requests, its reads need no extra system calls.
 const SHORT_REQUEST_BYTES: usize = 4 << 10;
-/// The window of a small buffer. A longer request would take a second round trip.
+/// The TCP window of a small buffer. The buffer is enlarged only for a longer request, which would
+/// otherwise need a second round trip.
 const SMALL_WINDOW_BYTES: usize = RECEIVE_BUFFER_BYTES / 2;
-/// A longer request gains more from a large buffer than a new connection costs afterwards.
+/// For a request longer than this, the buffer may grow even if memory is scarce. The connection
+/// then has to close after the response, but the request gains more time than reconnecting costs.
 const LONG_REQUEST_BYTES: usize = 256 << 10;
-/// The kernel's default size. Autotuning may never start from a smaller one, and the overhead of
-/// segments alone can grow a buffer to this size.
+/// The size to which a small buffer is enlarged, which is the kernel's default. Autotuning might
+/// never start from a smaller size. The overhead of segments alone can grow a buffer to this size,
+/// so such growth is not charged.
 const TUNED_BYTES_MIN: usize = 128 << 10;
-/// This takes a request of the default maximum size in one round trip.
+/// A buffer stops growing at this size, at which a request of the default maximum size arrives in
+/// one round trip.
 const TUNED_BYTES_MAX: usize = 3 << 20;
 /// The bit of `SO_BUF_LOCK` that turns autotuning off.
 const SOCK_RCVBUF_LOCK: u32 = 2;
@@ -44,37 +51,45 @@ pub(super) fn enlarge(socket: &SockRef<'_>) -> io::Result<()> {
     set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, TUNED_BYTES_MIN as u32)
 }
 
+/// Controls the buffer of one connection. Every read of the socket must be enclosed by
+/// [`Self::before_read`] and [`Self::after_read`].
 pub(super) struct ReceiveBuffer {
-    /// The size of the buffer, once it has grown.
+    /// The charge to the memory budget: 0 while the buffer is small, and its size once it has
+    /// grown.
     memory: Share,
     has_only_short_requests: bool,
-    is_locked: bool,
+    /// `before_read` has turned autotuning off, so `after_read` has to turn it on again.
+    is_autotuning_paused: bool,
 }
 
 impl ReceiveBuffer {
-    /// `memory` is an empty share of the kind `Sockets`. This fails where [`set_size`] does.
+    /// Makes the buffer of `socket` small. `memory` is an empty share of the budget for sockets.
+    /// Fails on kernels that [`set_size`] does not support.
     pub(super) fn limit(socket: &SockRef<'_>, memory: Share) -> io::Result<Self> {
-        // Autotuning was on during the TLS handshake.
+        // The buffer may have grown during the TLS handshake.
         set_size(socket, RECEIVE_BUFFER_BYTES)?;
-        Ok(Self { memory, has_only_short_requests: true, is_locked: false })
+        Ok(Self { memory, has_only_short_requests: true, is_autotuning_paused: false })
     }
 
-    /// `request_bytes` have been read of the request. `is_wanted` says whether the rest may take
-    /// memory to arrive sooner.
+    /// Either lets the buffer grow during the next read, or turns autotuning off for that read.
+    ///
+    /// `request_bytes` is how much of the current request has been read. If `allows_growth` is
+    /// false, the buffer does not grow however long the request is.
     pub(super) fn before_read(
         &mut self,
         socket: &SockRef<'_>,
         request_bytes: usize,
-        is_wanted: bool,
+        allows_growth: bool,
     ) -> io::Result<()> {
         self.has_only_short_requests &= request_bytes <= SHORT_REQUEST_BYTES;
         if self.has_only_short_requests {
             return Ok(());
         }
-        self.is_locked = !(is_wanted && self.may_grow(request_bytes));
-        if self.is_locked {
+        if !allows_growth || !self.may_grow(request_bytes) {
+            self.is_autotuning_paused = true;
             return set_autotuning(socket, false);
         }
+        self.is_autotuning_paused = false;
         if !self.has_grown() {
             enlarge(socket)?;
             self.memory.resize(TUNED_BYTES_MIN);
@@ -82,11 +97,12 @@ impl ReceiveBuffer {
         Ok(())
     }
 
+    /// Turns autotuning on again if it was off, and charges the size to which the buffer has grown.
     pub(super) fn after_read(&mut self, socket: &SockRef<'_>) -> io::Result<()> {
         if self.has_only_short_requests {
             return Ok(());
         }
-        if self.is_locked {
+        if self.is_autotuning_paused {
             set_autotuning(socket, true)?;
         }
         let size = socket.recv_buffer_size()?;
@@ -97,29 +113,31 @@ impl ReceiveBuffer {
     }
 
     fn may_grow(&self, request_bytes: usize) -> bool {
-        let least =
+        let required_supply =
             if request_bytes > LONG_REQUEST_BYTES { Supply::Scarce } else { Supply::Abundant };
-        (self.has_grown() || request_bytes > SMALL_WINDOW_BYTES)
-            && self.memory.bytes() < TUNED_BYTES_MAX
-            && self.memory.supply() >= least
+        let needs_large_buffer = self.has_grown() || request_bytes > SMALL_WINDOW_BYTES;
+        let is_below_max = self.memory.bytes() < TUNED_BYTES_MAX;
+        needs_large_buffer && is_below_max && self.memory.supply() >= required_supply
     }
 
     pub(super) fn has_grown(&self) -> bool {
         self.memory.bytes() > 0
     }
 
-    /// Whether the connection should end after its response. Nothing else frees the buffer, because
-    /// TCP cannot take back its window.
-    pub(super) fn is_needed(&self) -> bool {
+    /// Whether the connection should close after its response, because the buffer has grown and
+    /// others now need the memory. Only closing frees the buffer, because TCP cannot take back its
+    /// window.
+    pub(super) fn should_close_connection(&self) -> bool {
         self.has_grown() && !self.memory.is_ample()
     }
 }
 
-/// Fails and changes nothing before Linux 5.15 and on gVisor, where autotuning could not be turned
-/// on again.
+/// Sets the size of the buffer, and leaves autotuning on. Before Linux 5.15 and on gVisor,
+/// autotuning could not be turned on again, so this fails there and changes nothing.
 fn set_size(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
-    // gVisor reports success when this option is set, but not when it is read.
-    option(socket, libc::SOL_SOCKET, libc::SO_BUF_LOCK)?;
+    // Test whether the option is supported by reading it. gVisor reports success for setting it,
+    // although it does not support it.
+    get_option(socket, libc::SOL_SOCKET, libc::SO_BUF_LOCK)?;
     // The kernel doubles the value, and turns autotuning off.
     socket.set_recv_buffer_size(bytes / 2)?;
     set_autotuning(socket, true)
@@ -131,7 +149,7 @@ fn set_autotuning(socket: &SockRef<'_>, is_on: bool) -> io::Result<()> {
 }
 
 #[expect(unsafe_code, reason = "neither socket2 nor rustix has these options")]
-fn option(socket: &SockRef<'_>, level: c_int, name: c_int) -> io::Result<u32> {
+fn get_option(socket: &SockRef<'_>, level: c_int, name: c_int) -> io::Result<u32> {
     let mut value = 0_u32;
     let mut len = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the socket is open, and the kernel writes at most the `len` bytes of `value`.
@@ -168,8 +186,8 @@ mod tests {
         // Linux 7.1 does this when the size is set.
         set_option(&listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, 16 << 10).unwrap();
         start_small(&listener).unwrap();
-        assert_eq!(option(&listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP).unwrap(), 0);
-        assert_eq!(option(&listener, libc::SOL_SOCKET, libc::SO_BUF_LOCK).unwrap(), 0);
+        assert_eq!(get_option(&listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP).unwrap(), 0);
+        assert_eq!(get_option(&listener, libc::SOL_SOCKET, libc::SO_BUF_LOCK).unwrap(), 0);
         assert_eq!(listener.recv_buffer_size().unwrap(), RECEIVE_BUFFER_BYTES);
     }
 
@@ -197,12 +215,12 @@ mod tests {
             });
             let charged = buffer.memory.bytes();
             assert!(socket.recv_buffer_size().unwrap() <= charged.max(TUNED_BYTES_MIN));
-            (charged, buffer.is_needed())
+            (charged, buffer.should_close_connection())
         };
         assert_eq!(receive(SMALL_WINDOW_BYTES), (0, false));
         others.resize(1 << 30);
         assert_eq!(receive(1 << 20), (0, false));
-        // This is half of the kind's limit.
+        // This is half of the budget for sockets.
         others.resize(64 << 20);
         assert_eq!(receive(LONG_REQUEST_BYTES), (0, false));
         assert!(matches!(receive(1 << 20), (1.., true)));

@@ -1,5 +1,8 @@
-//! The serving threads. Each has a runtime of its own, and a connection stays on its thread until
-//! it ends. Only one of HTTP/1 may move, once (`http1.rs`).
+//! The threads that serve client connections: several for gRPC, and the thread `http`. Each has its
+//! own runtime, and a `Worker` that holds its state for requests.
+//!
+//! A connection stays on its thread until it ends, with one exception: an HTTP/1 connection moves
+//! from the thread `http` to a gRPC thread at its first request for the JSON gateway (`http1.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,8 +27,7 @@ use crate::replica::write::proposer::THREADS_MAX;
 use crate::server::threads::spawn_serving;
 use crate::tls::Connection;
 
-/// Accepted connections that may wait for a thread. With more, core accepts no other until one is
-/// taken.
+/// The number of accepted connections that may wait in the queue of a thread.
 const QUEUE: usize = 256;
 /// A connection beyond the limit of connections is closed after this time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,6 +61,8 @@ pub(crate) struct ServingThreads {
     pub unauthenticated: Arc<UnauthenticatedBudget>,
 }
 
+/// One thread's count of connections, and its queue of new ones. The thread stops when all senders
+/// are dropped.
 #[derive(Clone)]
 struct Serving {
     connections: Arc<AtomicUsize>,
@@ -74,7 +78,8 @@ struct Accepted {
     memory: Arc<ConnectionMemory>,
 }
 
-/// The way from the thread `http` to a gRPC thread. Its queue does not keep that thread running.
+/// The queue through which the thread `http` moves connections to a gRPC thread. Unlike the queue
+/// in `Serving`, it does not keep the gRPC thread running while it is open.
 #[derive(Clone)]
 struct Target {
     connections: Arc<AtomicUsize>,
@@ -84,7 +89,7 @@ struct Target {
 /// A connection with a request for the JSON gateway, and the counters of open connections.
 type Moved = (Http1, Counted);
 
-/// Counts a connection twice, until it is dropped.
+/// Counts a connection in the member's total and in its thread's total, until it is dropped.
 struct Counted {
     of_member: Open,
     of_thread: Open,
@@ -93,7 +98,8 @@ struct Counted {
 /// Counts a connection until it is dropped.
 pub(crate) struct Open {
     counter: Arc<AtomicUsize>,
-    /// A connection beyond the limit of connections has none.
+    /// The connection's charge to the memory budget. It is `None` for a connection beyond the
+    /// limit, which may only carry a health probe.
     pub(super) memory: Option<Share>,
 }
 
@@ -122,9 +128,9 @@ impl ServingThreads {
         open: Open,
         memory: Arc<ConnectionMemory>,
     ) {
-        let least = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
-        let thread = match least {
-            Some(least) if is_http2 && serves != Serves::Metrics => least,
+        let least_busy = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
+        let thread = match least_busy {
+            Some(least_busy) if is_http2 && serves != Serves::Metrics => least_busy,
             _ => &self.http,
         };
         let counted = Counted { of_member: open, of_thread: Open::count(&thread.connections) };
@@ -140,6 +146,8 @@ pub(crate) fn threads(configured: usize) -> usize {
     wanted.min(THREADS_MAX - 3)
 }
 
+/// Starts the gRPC threads and the thread `http`. Also creates the workers for the threads `admin`
+/// and `peers`, which are started elsewhere.
 pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
     let count = threads(configured);
     let (stop, stopping) = watch::channel(false);
@@ -150,9 +158,9 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
         worker
     };
     let mut ended = Vec::new();
-    let mut start = |name: String, worker, targets| {
+    let mut start_thread = |name: String, worker, targets| {
         let (sender, accepted) = mpsc::channel(QUEUE);
-        let (mover, moved) = mpsc::channel(QUEUE);
+        let (moved_sender, moved) = mpsc::channel(QUEUE);
         let (end, ending) = oneshot::channel();
         let connections = Arc::<AtomicUsize>::default();
         let stopping = stopping.clone();
@@ -161,16 +169,16 @@ pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers
             Arc::new(thread).run(runtime, (accepted, moved), end);
         })?;
         ended.push(ending);
-        let target = Target { connections: Arc::clone(&connections), sender: mover };
+        let target = Target { connections: Arc::clone(&connections), sender: moved_sender };
         Ok::<_, Fault>((Serving { connections, sender }, target))
     };
 
     let workers: Vec<_> = (0..count).map(|_| next_worker()).collect();
     let numbered = workers.iter().cloned().enumerate();
-    let grpc =
-        numbered.map(|(number, worker)| start(format!("serve-{number}"), worker, Vec::new()));
+    let grpc = numbered
+        .map(|(number, worker)| start_thread(format!("serve-{number}"), worker, Vec::new()));
     let (grpc, targets) = grpc.collect::<Result<(Vec<_>, Vec<_>), _>>()?;
-    let (http, _target) = start("http".to_owned(), next_worker(), targets)?;
+    let (http, _target) = start_thread("http".to_owned(), next_worker(), targets)?;
     let unauthenticated = Arc::clone(&context.admission.unauthenticated);
     let threads = ServingThreads { grpc, http, unauthenticated };
     let admin = next_worker();
@@ -273,9 +281,11 @@ impl Thread {
         } else {
             serving.await
         };
+        // A connection is returned only if it has to move to a gRPC thread.
         let Some(connection) = served.flatten() else { return };
-        let least = self.targets.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
-        if let Some(Target { connections, sender }) = least {
+        let least_busy =
+            self.targets.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
+        if let Some(Target { connections, sender }) = least_busy {
             let counted = Counted { of_member, of_thread: Open::count(connections) };
             // Sending fails only if the thread has ended. The connection is then closed.
             drop(sender.send((connection, counted)).await);
@@ -306,7 +316,7 @@ impl Thread {
         }
     }
 
-    /// `None`: the connection was closed to make room for others.
+    /// Runs `serving`. Returns `None` if the connection is evicted to make room for others.
     async fn unless_evicted<T>(
         &self,
         remote: &Remote,
@@ -322,26 +332,27 @@ impl Thread {
         }
     }
 
-    /// Returns when a connection that begins now is to take no further request.
+    /// Returns when the connection should take no further request, because core is stopping or this
+    /// member cannot serve.
     async fn goes_away(&self) {
         let mut stopping = self.stopping.clone();
         tokio::select! {
             () = async { drop(stopping.wait_for(|it| *it).await) } => {}
-            () = self.worker.context.sheds_connection() => {}
+            () = self.worker.context.wait_until_shed() => {}
         }
     }
 
-    /// Ends the watch streams, and waits for the finite calls. Then the remaining connections are
-    /// closed: idle ones, and those with keep-alive streams, whose clients continue at another
-    /// member.
+    /// Ends the watch streams, and waits for the calls that end by themselves. The remaining
+    /// connections are closed when the runtime shuts down. They are idle or carry lease keep-alive
+    /// streams, whose clients continue at another member.
     async fn drain(&self) {
         self.worker.end_streams();
         self.worker.context.queues.stop();
-        let mut left = QUIET_ROUNDS;
-        while self.connections.load(Ordering::Relaxed) > 0 && left > 0 {
+        let mut rounds_left = QUIET_ROUNDS;
+        while self.connections.load(Ordering::Relaxed) > 0 && rounds_left > 0 {
             tokio::time::sleep(ROUND).await;
             let is_busy = self.worker.finite_calls.load(Ordering::Relaxed) > 0;
-            left = if is_busy { SENDING_ROUNDS } else { left - 1 };
+            rounds_left = if is_busy { SENDING_ROUNDS } else { rounds_left - 1 };
         }
     }
 }
@@ -349,14 +360,14 @@ impl Thread {
 fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
     let budget = Arc::clone(&context.admission.memory);
     let buffers = Arc::new(budget.share(Held::Buffers, &remote.connection.client.memory));
-    let without_user = Arc::clone(&remote.memory);
-    let note_buffers = Box::new(move |bytes| without_user.note_buffers(bytes));
+    let connection_memory = Arc::clone(&remote.memory);
+    let note_buffers = Box::new(move |bytes| connection_memory.note_buffers(bytes));
     let resets_stalled = Box::new(move |stalled| {
-        let is_needed = remote.must_yield(&context.admission.memory, stalled);
-        if is_needed {
+        let must_reset = remote.must_yield(&context.admission.memory, stalled);
+        if must_reset {
             context.telemetry.note_stall(remote.connection.address);
         }
-        is_needed
+        must_reset
     });
     Arc::new(Accounting {
         budget,
@@ -379,7 +390,8 @@ async fn notify_progress(worker: Arc<Worker>, interval: Duration) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        // A notification should have the newest revision, also if no watcher wanted its events.
+        // Process the mailbox first, so that a notification reports the newest revision even if no
+        // watcher wanted that revision's events.
         worker.dispatch();
         worker.watching.notify_progress();
     }

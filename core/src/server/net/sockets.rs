@@ -18,9 +18,9 @@ use crate::tls;
 const BACKLOG: i32 = 1024;
 /// The connection of a client that has acknowledged nothing for this time is closed: the client has
 /// lost its power or its network. TCP sends probes from half of this time on.
-const GONE: Duration = Duration::from_secs(120);
+const DEAD_CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A socket, and what the URLs with its address ask for.
+/// A bound socket. Several URLs may share it, so it can serve both plain text and TLS.
 pub(crate) struct Bound {
     socket: Socket,
     place: Place,
@@ -44,7 +44,7 @@ pub(crate) struct SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         if self.path.symlink_metadata().is_ok_and(|it| it.ino() == self.inode) {
-            // The next start replaces a file that stays.
+            // If the removal fails, the next start replaces the file.
             drop(std::fs::remove_file(&self.path));
         }
     }
@@ -79,7 +79,8 @@ impl Bound {
         Self { socket, place, file, has_plain: !url.has_tls(), has_tls: url.has_tls() }
     }
 
-    /// The file of a Unix socket, for an owner that ends before the process does.
+    /// Takes the guard of a Unix socket's file. The file is removed when the caller drops the
+    /// guard.
     pub(crate) fn take_file(&mut self) -> Option<SocketFile> {
         self.file.take()
     }
@@ -89,7 +90,7 @@ impl Bound {
         matches!(self.place, Place::Address(_)).then(|| SockRef::from(&self.socket))
     }
 
-    /// Listens, on the runtime of this thread.
+    /// Starts to listen, and registers the socket with the current runtime.
     pub(crate) fn begin(self) -> io::Result<Listener> {
         self.socket.listen(BACKLOG)?;
         self.socket.set_nonblocking(true)?;
@@ -102,7 +103,7 @@ impl Bound {
     }
 }
 
-/// Binds all URLs. `variable` is the setting that has them.
+/// Binds all URLs. `variable` names their setting in error messages.
 pub(crate) fn bind(
     urls: &[ListenUrl],
     variable: &str,
@@ -112,7 +113,7 @@ pub(crate) fn bind(
     for url in urls {
         if let Some(path) = url.socket_path() {
             let place = Place::File(path.to_owned());
-            if !share(&mut bound, &place, url) {
+            if !share_existing_socket(&mut bound, &place, url) {
                 let (socket, file) = bind_file(path).map_err(|why| {
                     Fault::in_use(format!("{}: {why}, or set {variable} to another path", url.text))
                 })?;
@@ -140,9 +141,10 @@ pub(crate) fn bind(
 
 /// Binds the addresses of `url`, which is one of `urls`.
 ///
-/// A wildcard among `urls` may cover an address. Its socket then serves both, unless their schemes
-/// differ: plain text that is meant for loopback must not be served on every address. In that case
-/// the two sockets share the port, and the kernel prefers the more specific one.
+/// A wildcard address among `urls`, such as `0.0.0.0`, may cover a specific address on the same
+/// port. The wildcard's socket then serves both URLs, unless the schemes on that port differ: plain
+/// text that is meant for loopback must not be served on every address. In that case two sockets
+/// share the port, and the kernel prefers the more specific one.
 fn bind_addresses(
     bound: &mut Vec<Bound>,
     url: &ListenUrl,
@@ -161,7 +163,7 @@ fn bind_addresses(
     for address in url.addresses() {
         let place = Place::Address(address);
         let is_served_by_wildcard = has_one_scheme && is_covered(&address);
-        if is_served_by_wildcard || share(bound, &place, url) {
+        if is_served_by_wildcard || share_existing_socket(bound, &place, url) {
             is_served = true;
             continue;
         }
@@ -174,15 +176,15 @@ fn bind_addresses(
             Err(error) => failed = Some((address, error)),
         }
     }
-    // One of localhost's two addresses may not exist on this machine.
+    // One served address is enough: one of localhost's two addresses may not exist on this machine.
     match failed {
         Some(failure) if !is_served => Err(failure),
         _ => Ok(()),
     }
 }
 
-/// Lets a socket that is bound already serve this URL too. Returns whether there is one.
-fn share(bound: &mut [Bound], place: &Place, url: &ListenUrl) -> bool {
+/// If a socket is already bound at `place`, makes it serve `url` too, and returns `true`.
+fn share_existing_socket(bound: &mut [Bound], place: &Place, url: &ListenUrl) -> bool {
     let Some(shared) = bound.iter_mut().find(|it| it.place == *place) else { return false };
     shared.has_plain |= !url.has_tls();
     shared.has_tls |= url.has_tls();
@@ -199,32 +201,35 @@ fn bind_one(
         tracing::info!(%address, "IPv6 is not available on this port, so core serves only IPv4");
     }
     // Accepted sockets inherit these.
-    let keepalive = TcpKeepalive::new().with_time(GONE / 2).with_interval(GONE / 8);
+    let keepalive = TcpKeepalive::new()
+        .with_time(DEAD_CLIENT_TIMEOUT / 2)
+        .with_interval(DEAD_CLIENT_TIMEOUT / 8);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(GONE))?;
+    socket.set_tcp_user_timeout(Some(DEAD_CLIENT_TIMEOUT))?;
     Ok(socket)
 }
 
-/// Replaces a socket on which no process listens, and nothing else. The new one listens at once, so
-/// that a second process does not take it for such a socket. Its mode follows the umask, as in
-/// etcd.
+/// Binds a Unix socket. An existing file is replaced only if it is a stale socket, on which no
+/// process listens. The new socket listens at once, so that a second process does not consider it
+/// stale. Its mode follows the umask, as in etcd.
 fn bind_file(path: &Path) -> Result<(Socket, SocketFile), String> {
     let cannot = |error: io::Error| format!("cannot listen there: {error}; check the directory");
     let address = SockAddr::unix(path).map_err(cannot)?;
-    let new = || Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None).map_err(cannot);
+    let new_socket = || Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None).map_err(cannot);
     if let Ok(found) = path.symlink_metadata() {
         if !found.file_type().is_socket() {
             return Err("this file is not a socket; remove it".to_owned());
         }
-        match new()?.connect(&address) {
+        match new_socket()?.connect(&address) {
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 std::fs::remove_file(path).map_err(cannot)?;
             }
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(cannot(error)),
+            // The connection succeeded, or the listener's backlog is full.
             _ => return Err("another process listens on this socket; stop it".to_owned()),
         }
     }
-    let socket = new()?;
+    let socket = new_socket()?;
     socket.bind(&address).and_then(|()| socket.listen(BACKLOG)).map_err(cannot)?;
     metastore_messages::file_modes::follow_inherited_umask(path).map_err(cannot)?;
     let inode = path.symlink_metadata().map_err(cannot)?.ino();
@@ -245,7 +250,7 @@ mod tests {
         let (accepted, _peer) = StdListener::from(socket).accept().unwrap();
         let accepted = SockRef::from(&accepted);
         assert!(accepted.keepalive().unwrap());
-        assert_eq!(accepted.tcp_keepalive_time().unwrap(), GONE / 2);
-        assert_eq!(accepted.tcp_user_timeout().unwrap(), Some(GONE));
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), DEAD_CLIENT_TIMEOUT / 2);
+        assert_eq!(accepted.tcp_user_timeout().unwrap(), Some(DEAD_CLIENT_TIMEOUT));
     }
 }

@@ -1,7 +1,9 @@
-//! Finds the first members in the SRV records of DNS, for a member without data.
+//! Discovers the initial members of a cluster from DNS SRV records, as etcd's `--discovery-srv`
+//! does. Only a member without data uses this.
 //!
-//! The first members must agree on one list, and the records have no names. So the list names each
-//! member by its host and port. A member publishes its own name when it has a leader.
+//! The initial members must agree on one list, but SRV records contain no member names. The list
+//! therefore names each member by its host and port. A member publishes its real name later, when
+//! the cluster has a leader.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,15 +16,16 @@ use metastore_settings::{DiscoverySettings, ListedMember};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// For one name.
+/// The timeout of one DNS lookup.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// More records are not those of one cluster.
+/// Discovery fails with more records than this, because they cannot all belong to one cluster.
 const RECORDS_MAX: usize = 32;
 
 /// The scheme of each `host:port`.
 type Records = BTreeMap<String, &'static str>;
 
-/// The members that DNS lists, and the name in that list of the member at `advertised`.
+/// Returns the members that DNS lists, and this member's name in that list. `advertised` contains
+/// this member's peer URLs, which must match exactly one record.
 pub(crate) async fn discover(
     discovery: &DiscoverySettings,
     advertised: &[String],
@@ -48,7 +51,7 @@ pub(crate) async fn discover(
     Ok((cluster, name.clone()))
 }
 
-/// As in etcd, one of the two names may fail.
+/// Looks up the SRV names for `https` and `http`. As in etcd, one of the two lookups may fail.
 async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result<Records, Fault> {
     let resolver = Resolver::builder_tokio().and_then(|it| it.build()).map_err(|error| {
         Fault::unavailable(format!("cannot ask DNS: {error}; check /etc/resolv.conf"))
@@ -73,8 +76,12 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
             let RData::SRV(srv) = &answer.data else { continue };
             let host = srv.target.to_ascii().trim_end_matches('.').to_ascii_lowercase();
             let authority = format!("{host}:{}", srv.port);
-            // The target `.` says that there is no such service.
-            if !host.is_empty() && (is_own_scheme || !records.contains_key(&authority)) {
+            // The target `.` means that the service does not exist.
+            if host.is_empty() {
+                continue;
+            }
+            // If a member is listed with both schemes, the scheme that this member advertises wins.
+            if is_own_scheme || !records.contains_key(&authority) {
                 records.insert(authority, scheme);
             }
         }
@@ -90,7 +97,9 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
     Ok(records)
 }
 
-/// The records that are an advertised URL, or else those with its scheme and its address.
+/// Finds the records that refer to this member. These are the records that equal an advertised URL.
+/// If there are none, they are the records that have the scheme of an advertised URL and resolve to
+/// one of its addresses.
 async fn own_records(records: &Records, advertised: &[String]) -> Vec<String> {
     let mut candidates = Vec::new();
     for (scheme, authority) in advertised.iter().filter_map(|url| url.split_once("://")) {
@@ -110,7 +119,7 @@ async fn own_records(records: &Records, advertised: &[String]) -> Vec<String> {
     own
 }
 
-/// Empty if the name does not resolve: its member may not run yet.
+/// Resolves `host:port`. A failure gives an empty list, because that member may not be running yet.
 async fn addresses(authority: &str) -> Vec<SocketAddr> {
     match timeout(TIMEOUT, lookup_host(authority)).await {
         Ok(Ok(found)) => found.collect(),

@@ -9,22 +9,24 @@ use sd_notify::NotifyState;
 use crate::replica::{MemberStatus, Phase, Unfit};
 
 const POLL: Duration = Duration::from_millis(500);
-/// Each progress of a replay, a migration or a restore gives the start this much more time.
+/// Whenever a replay, a migration or a restore makes progress, systemd's start timeout is extended
+/// by this time.
 const EXTENSION_USEC: u32 = 90_000_000;
 
 pub(crate) fn ready() {
     notify(&[NotifyState::Ready, NotifyState::Status("serving clients")]);
 }
 
-/// Not for a restart in the same process: systemd would wait for its end.
+/// Reports that core is stopping. Do not call this if core restarts by replacing its own process,
+/// because systemd would wait for the process to exit.
 pub(crate) fn stopping() {
     notify(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-/// Reports the steps of the start, and returns when it is over. A start that hangs gets no more
-/// time.
+/// Reports each step of the start, and returns when the start is over. systemd's timeout is
+/// extended while there is progress, so a start that hangs still times out.
 pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
-    let mut told = String::new();
+    let mut last_text = String::new();
     let mut progress = status.replay();
     loop {
         let step = match status.phase() {
@@ -33,7 +35,8 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             Phase::Migrating => "migrating the data",
             Phase::Restoring => "restoring the data",
             Phase::Replaying => "replaying the log",
-            // It catches up only when an operator frees space, and `systemctl start` must return.
+            // A member with a full disk is reported as ready. It can catch up only after an
+            // operator has freed space, and `systemctl start` must not block until then.
             Phase::Serving if status.unfit() == Some(Unfit::DiskFull) => {
                 let why = Unfit::DiskFull.to_string();
                 return notify(&[NotifyState::Ready, NotifyState::Status(&why)]);
@@ -45,13 +48,14 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
             reason if reason.is_empty() => step.to_owned(),
             reason => format!("waiting: {}", harmless(&reason)),
         };
-        if text != told {
+        if text != last_text {
             notify(&[NotifyState::Status(&text)]);
-            told = text;
+            last_text = text;
         }
         // A member that catches up may be fetching a snapshot, and a restart would not help it.
         let is_catching_up = status.phase() == Phase::Serving;
-        if std::mem::replace(&mut progress, status.replay()) != progress || is_catching_up {
+        let previous_progress = std::mem::replace(&mut progress, status.replay());
+        if progress != previous_progress || is_catching_up {
             notify(&[NotifyState::ExtendTimeoutUsec(EXTENSION_USEC)]);
         }
         tokio::time::sleep(POLL).await;

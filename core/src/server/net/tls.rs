@@ -1,5 +1,6 @@
-//! Starts TLS for the ports that have it: a thread for the handshakes of each, so that a flood of
-//! clients delays no member, and a thread that reads its files again.
+//! Starts TLS for the client port and the peer port. Each port that uses TLS gets two threads. One
+//! performs the handshakes, so that a flood of clients cannot delay connections between members.
+//! The other reloads the port's certificate files.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -10,15 +11,17 @@ use metastore_settings::Settings;
 use crate::server::threads;
 use crate::tls::{self, Reloader, Side};
 
-/// Threads for look-ups of names.
+/// The size of the blocking pool of a handshake thread, which is used for DNS lookups.
 const POOL: usize = 4;
 
-/// Core must have its data directory: a self-signed certificate is kept there.
+/// The data directory must already be locked, because a self-signed certificate is stored there.
 pub(crate) fn start(settings: &Settings) -> Result<(), Fault> {
     if settings.tls.client.serves_tls {
         start_port(Side::Client, settings)?;
     }
-    // A member that listens in plain text may still have to call one that has changed to TLS.
+    // A member that listens in plain text may still have to call a member that has changed to TLS.
+    // So peer TLS is also started if only its files are configured, but a failure is then not
+    // fatal.
     let peer = &settings.tls.peer;
     if settings.needs_peer_tls() {
         start_port(Side::Peer, settings)?;
@@ -37,6 +40,7 @@ fn start_port(side: Side, settings: &Settings) -> Result<(), Fault> {
         let reloader = Reloader::open(side, &settings, runtime.handle().clone());
         let is_open = reloader.is_ok();
         if sender.send(reloader).is_ok() && is_open {
+            // Drive the runtime for ever. The listeners spawn their tasks on it.
             runtime.block_on(std::future::pending::<()>());
         }
     })?;

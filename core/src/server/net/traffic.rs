@@ -1,8 +1,9 @@
 //! Estimates the memory that the HTTP/2 library holds for a connection, from the frames that the
-//! client sends. The library does not report it, and keeps it before and after a call exists:
-//! unfinished headers, and responses that the client does not read.
+//! client sends. The library does not report this memory. It includes unfinished headers and
+//! responses that the client does not read, which belong to no running call.
 //!
-//! The client's bytes are read in short bursts, and the task yields between them.
+//! This file also paces reading. The connection's task reads a limited amount, called a *burst*,
+//! and then yields so that the request handlers can run.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -32,34 +33,38 @@ const END_HEADERS: u8 = 0x4;
 /// The library's state for a stream and its response, and for a frame of data.
 const STREAM_BYTES: usize = 1 << 10;
 const DATA_BYTES: usize = 320;
-/// A header block of several frames may stay unfinished, both as it was sent and decoded.
+/// The most memory that an unfinished header block can hold, in its encoded and decoded forms.
 const HEADER_BLOCK_BYTES: usize = 3 << 19;
-/// It takes up to this multiple of its length.
+/// An unfinished header block takes up to this multiple of its encoded length.
 const HEADER_GROWTH: usize = 6;
 /// The write buffers of HTTP, of `coalescing.rs` and of TLS when they are full.
 pub(super) const BLOCKED_BYTES: usize = (128 << 10) + super::coalescing::BUFFER_BYTES;
-/// Requests that are read while the client takes no response. Then reading pauses, because the
-/// library would queue their responses without a bound.
+/// Reading pauses after this many requests while the client reads no responses, because the library
+/// would queue the responses without a bound.
 const UNANSWERED_MAX: usize = 20_000;
-/// The same while no memory is left for buffers.
+/// The lower limit that applies while no memory is left for buffers.
 const UNANSWERED_WHEN_EXHAUSTED: usize = 16;
-/// A longer burst is charged, and is read only while memory is ample. All connections of a thread
-/// may read a burst before the first handler runs.
+/// The bytes of a burst beyond this length are charged to the memory budget, and are read only
+/// while memory is ample. All connections of a thread may read a burst before the first handler
+/// runs.
 const SHORT_BURST_BYTES: usize = 16 << 10;
 
-/// Only the task of the connection uses it.
+/// The counters of one connection. Only the connection's task uses them, so updates need not be
+/// atomic.
 #[derive(Default)]
 pub(super) struct Traffic {
     /// Counts the reads from the socket.
     pub reads: AtomicUsize,
-    /// The memory and the requests of the frames since all responses were last written.
+    /// The estimated memory for the frames that were read since all responses were last written.
     bytes: AtomicUsize,
+    /// The estimated number of requests whose responses are not written yet.
     requests: AtomicUsize,
     /// The last write has not finished.
     is_blocked: AtomicBool,
     /// The bytes that were read since the task last yielded.
     burst: AtomicUsize,
-    /// They include a frame of data that is longer than the charge of a call.
+    /// The current burst includes a DATA frame that is longer than `CALL_BYTES`, the amount that is
+    /// charged for every call.
     pub has_long_data: AtomicBool,
     /// The length of the unfinished header block.
     header_block: AtomicUsize,
@@ -67,8 +72,9 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// Whether the library may just have applied settings that the client has acknowledged. It can
-    /// postpone that while a write is blocked, or the task has to yield.
+    /// Returns whether the client has acknowledged new settings, and clears that flag. The library
+    /// can postpone applying the settings while a write is blocked or the task has to yield. In
+    /// those cases the flag stays set, so that the next call returns `true` again.
     pub(super) fn take_settings_ack(&self) -> bool {
         let has_ack = self.has_settings_ack.load(Relaxed);
         let may_be_postponed = self.is_blocked.load(Relaxed) || !coop::has_budget_remaining();
@@ -76,7 +82,7 @@ impl Traffic {
         has_ack
     }
 
-    /// Charges what the library holds while the task yields.
+    /// Ends the burst, and sets `memory` to what the library holds while the task yields.
     pub(super) fn charge(&self, cx: &Context<'_>, memory: &mut Share) {
         let burst = self.burst.load(Relaxed).saturating_sub(SHORT_BURST_BYTES);
         self.burst.store(0, Relaxed);
@@ -89,8 +95,10 @@ impl Traffic {
         memory.resize(burst + headers + STREAM_BYTES * self.requests.load(Relaxed));
     }
 
-    /// The bytes that the library may hold. To be called each time that it has run out of work.
-    pub(super) fn settle(&self) -> usize {
+    /// Returns the bytes that the library may hold. Unless a write is blocked, all responses are
+    /// written, so the counters are reset. Call this each time that the library has run out of
+    /// work.
+    pub(super) fn take_estimate(&self) -> usize {
         let bytes = self.bytes.load(Relaxed);
         if self.is_blocked.load(Relaxed) {
             return bytes.saturating_add(BLOCKED_BYTES);
@@ -105,12 +113,13 @@ fn add(counter: &AtomicUsize, more: usize) {
     counter.store(counter.load(Relaxed).saturating_add(more), Relaxed);
 }
 
-/// Finds the heads of frames, however the bytes are cut.
+/// Finds the frame headers in the client's bytes, even if a header is split between reads.
 #[derive(Default)]
 struct Frames {
     /// Bytes until the next head.
     skip: usize,
-    /// The bytes of the head that is arriving, the newest lowest. `head_len` counts them.
+    /// A shift register for the frame header that is arriving, with the newest byte in the lowest
+    /// position. `head_len` counts its bytes.
     head: u128,
     head_len: usize,
     /// The frame that is arriving is the last of a header block.
@@ -120,7 +129,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// Returns the number of frames that begin in `bytes`.
+    /// Adds the frames in `bytes` to `traffic`, and returns the number of frame headers found.
     fn scan(&mut self, mut bytes: &[u8], traffic: &Traffic) -> usize {
         let mut frames = 0;
         loop {
@@ -149,14 +158,14 @@ impl Frames {
                 SETTINGS if flags & ACK != 0 => traffic.has_settings_ack.store(true, Relaxed),
                 _ => {}
             }
-            let state = match kind {
+            let state_bytes = match kind {
                 HEADERS if flags & END_HEADERS == 0 => HEADER_BLOCK_BYTES,
                 HEADERS => STREAM_BYTES,
                 DATA => DATA_BYTES,
                 _ => 0,
             };
-            // A read buffer grows by doubling.
-            add(&traffic.bytes, state + 2 * self.skip.min(PAYLOAD_MAX));
+            // The payload counts twice, because a read buffer grows by doubling.
+            add(&traffic.bytes, state_bytes + 2 * self.skip.min(PAYLOAD_MAX));
             if kind == HEADERS {
                 add(&traffic.requests, 1);
             }
@@ -170,10 +179,11 @@ pub(super) struct Metered<S> {
     stream: S,
     traffic: Arc<Traffic>,
     frames: Frames,
+    /// Reading is paused until a write completes.
     is_paused: bool,
     /// A write has succeeded since the last read.
     has_written: bool,
-    /// An empty share of the kind `Buffers`.
+    /// An empty share of the memory budget for buffers. It shows how much memory is left.
     memory: Arc<Share>,
 }
 
@@ -183,7 +193,9 @@ impl<S> Metered<S> {
         Self { stream, traffic, frames, is_paused: false, has_written: false, memory }
     }
 
-    fn wrote<T>(&mut self, outcome: Poll<T>, cx: &Context<'_>) -> Poll<T> {
+    /// Records whether a write is blocked, and resumes reading if it is not. Returns `outcome`
+    /// unchanged.
+    fn note_write<T>(&mut self, outcome: Poll<T>, cx: &Context<'_>) -> Poll<T> {
         self.traffic.is_blocked.store(outcome.is_pending(), Relaxed);
         self.has_written |= outcome.is_ready();
         if outcome.is_ready() && std::mem::take(&mut self.is_paused) {
@@ -203,18 +215,18 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         let is_exhausted = || memory.supply() == Supply::Exhausted;
         let unanswered =
             if traffic.is_blocked.load(Relaxed) { traffic.requests.load(Relaxed) } else { 0 };
-        if unanswered > UNANSWERED_MAX
-            || (unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written && is_exhausted())
-        {
+        let is_client_stuck = unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written;
+        if unanswered > UNANSWERED_MAX || (is_client_stuck && is_exhausted()) {
             // The blocked write wakes the task.
             *is_paused = true;
             return Poll::Pending;
         }
 
+        // While memory is exhausted, a large or stalled header block closes the connection.
         let header_block = traffic.header_block.load(Relaxed);
-        let is_over = |stalled| stalled >= STALL_TIMEOUT && is_exhausted();
+        let has_timed_out = |stalled| stalled >= STALL_TIMEOUT && is_exhausted();
         if (header_block > SMALL_MESSAGE_BYTES && is_exhausted())
-            || (header_block > 0 && frames.header_stall.poll(cx, is_over).is_ready())
+            || (header_block > 0 && frames.header_stall.poll(cx, has_timed_out).is_ready())
         {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
         }
@@ -229,7 +241,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         add(&traffic.reads, 1);
         add(&traffic.burst, buffer.filled().len() - before);
         let frame_count = frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic);
-        spend(cx, frame_count);
+        spend_steps(cx, frame_count);
         Poll::Ready(Ok(()))
     }
 }
@@ -240,13 +252,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let outcome = free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_write(cx, bytes));
+        let outcome = poll_unconstrained(cx, |cx| Pin::new(&mut self.stream).poll_write(cx, bytes));
         if let Poll::Ready(Ok(written)) = outcome {
-            // A connection on a slow link is blocked in every turn, although its client reads.
+            // Written bytes count as answered requests. A connection on a slow link is always
+            // blocked although its client reads, so its count would otherwise never fall.
             let unanswered = self.traffic.requests.load(Relaxed);
             self.traffic.requests.store(unanswered.saturating_sub(written / STREAM_BYTES), Relaxed);
         }
-        self.wrote(outcome, cx)
+        self.note_write(outcome, cx)
     }
 
     fn poll_write_vectored(
@@ -254,9 +267,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
         cx: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let outcome =
-            free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_write_vectored(cx, buffers));
-        self.wrote(outcome, cx)
+        let outcome = poll_unconstrained(cx, |cx| {
+            Pin::new(&mut self.stream).poll_write_vectored(cx, buffers)
+        });
+        self.note_write(outcome, cx)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -264,8 +278,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let outcome = free_of_charge(cx, |cx| Pin::new(&mut self.stream).poll_flush(cx));
-        self.wrote(outcome, cx)
+        let outcome = poll_unconstrained(cx, |cx| Pin::new(&mut self.stream).poll_flush(cx));
+        self.note_write(outcome, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -273,9 +287,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     }
 }
 
-/// A read of 8 to 16 KiB takes a step for each 4 frames in it. So a burst has some hundred small
-/// requests, which take a few milliseconds, or up to 512 KiB of large ones. Large requests must
-/// leave the socket quickly, because small ones wait behind them there.
+/// A read of 8 to 16 KiB spends one step of tokio's cooperative budget for every 4 frames, within
+/// the bounds below. A burst thus contains a few hundred small requests, which take a few
+/// milliseconds, or up to 512 KiB of large requests. Large requests must leave the socket quickly,
+/// because small ones wait behind them there.
 const FRAMES_PER_STEP: usize = 4;
 const STEPS_MIN: usize = 4;
 const STEPS_MAX: usize = 32;
@@ -288,7 +303,7 @@ const STEPS_MAX: usize = 32;
 ///
 /// tokio's cooperative budget gives a task 128 steps before the task must yield. A burst ends when
 /// they are spent.
-pub(super) fn spend(cx: &mut Context<'_>, frames: usize) {
+pub(super) fn spend_steps(cx: &mut Context<'_>, frames: usize) {
     // The read itself has taken one step.
     for _ in 1..(frames / FRAMES_PER_STEP).clamp(STEPS_MIN, STEPS_MAX) {
         if let Poll::Ready(step) = coop::poll_proceed(cx) {
@@ -297,9 +312,9 @@ pub(super) fn spend(cx: &mut Context<'_>, frames: usize) {
     }
 }
 
-/// Polls a write without spending steps. The library writes after it has read, when no step may be
-/// left, so a client that keeps sending would get no responses.
-fn free_of_charge<T>(
+/// Polls a write outside tokio's cooperative budget. The library writes after it has read, when the
+/// budget may be spent. Without this, a client that keeps sending would get no responses.
+fn poll_unconstrained<T>(
     cx: &mut Context<'_>,
     write: impl FnMut(&mut Context<'_>) -> Poll<T>,
 ) -> Poll<T> {
@@ -369,7 +384,10 @@ mod tests {
             bytes.chunks(len).for_each(|read| _ = metered.frames.scan(read, &metered.traffic));
             assert_eq!(metered.traffic.requests.load(Relaxed), 2);
             let expected = STREAM_BYTES + DATA_BYTES + HEADER_BLOCK_BYTES + 2 * (3 + 2 + 5);
-            assert_eq!([metered.traffic.settle(), metered.traffic.settle()], [expected, 0]);
+            assert_eq!(
+                [metered.traffic.take_estimate(), metered.traffic.take_estimate()],
+                [expected, 0]
+            );
         }
     }
 }

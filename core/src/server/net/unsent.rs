@@ -1,5 +1,6 @@
-//! Bounds and charges the bytes that wait in and before a client's socket. cgroup v2 counts those
-//! in the kernel as the container's memory too.
+//! Limits the unsent bytes of a client connection, and charges them to core's memory budget. They
+//! wait in the buffers of HTTP and TLS, and in the kernel, where cgroup v2 also counts them as the
+//! container's memory.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -17,17 +18,19 @@ use crate::tls::{Connection, Socket};
 /// The longest write while memory is scarce: one frame of HTTP/2, and some short ones.
 const SCARCE_WRITE_BYTES: usize = 17 << 10;
 
-/// The longest write. A full socket keeps one such write in each buffer on the way.
-pub(super) fn write_bytes(buffers: &Share) -> usize {
+/// The maximum length of a write, which depends on how much memory is left. While the socket is
+/// full, each layer between the response and the network buffers one write.
+pub(super) fn write_bytes_max(buffers: &Share) -> usize {
     if buffers.is_ample() { BUFFER_BYTES } else { SCARCE_WRITE_BYTES }
 }
 
-/// A client's connection that fails if it stays full while others need its memory.
+/// A client's connection whose writes fail if the socket stays full while other clients need the
+/// memory.
 pub(super) struct BoundedWrites {
     pub stream: Connection,
     context: Arc<api::Context>,
     remote: Arc<Remote>,
-    /// It is empty unless the socket is full.
+    /// The charge for the unsent bytes. It is 0 unless the socket is full.
     memory: Share,
     stall: StallTimer,
 }
@@ -47,21 +50,23 @@ impl BoundedWrites {
         }
     }
 
-    fn progressed(&mut self) {
+    fn note_progress(&mut self) {
         self.memory.resize(0);
         self.stall = StallTimer::default();
     }
 
-    /// Becomes ready with the error that closes a full connection.
+    /// Handles a full socket: charges the unsent bytes, and runs the stall timer. Returns `Pending`
+    /// until the connection has to give up its memory, and then the error that closes it.
     fn poll_full<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         let Self { stream, context, remote, memory, stall } = self;
         let budget = &context.admission.memory;
         if memory.bytes() == 0 {
             // The kernel, HTTP and TLS each keep a write.
             let buffers = if stream.has_tls() { 3 } else { 2 };
-            memory.resize(Socket::UNSENT_BYTES + buffers * write_bytes(memory));
+            memory.resize(Socket::UNSENT_BYTES + buffers * write_bytes_max(memory));
         }
-        // Thousands of sockets can fill up and exceed the budget long before the timeout.
+        // An overdrawn budget skips the timeout, because thousands of sockets can fill up long
+        // before it expires.
         let is_due = |stalled| stalled >= STALL_TIMEOUT || budget.is_overdrawn();
         ready!(stall.poll(cx, |stalled| is_due(stalled) && remote.must_yield(budget, stalled)));
         context.telemetry.note_stall(remote.connection.address);
@@ -94,13 +99,13 @@ impl AsyncWrite for BoundedWrites {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // TLS would take several writes although the socket is full.
+        // Flush first, because TLS would buffer several writes although the socket is full.
         if self.stream.has_tls() {
             ready!(self.as_mut().poll_flush(cx))?;
         }
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let shortened =
-            (len > SCARCE_WRITE_BYTES).then(|| first_bytes(parts, write_bytes(&self.memory)));
+            (len > SCARCE_WRITE_BYTES).then(|| first_bytes(parts, write_bytes_max(&self.memory)));
         let written = match shortened.as_deref().unwrap_or(parts) {
             [bytes] if len <= Socket::JOINED_WRITE_MAX => {
                 Pin::new(&mut self.stream).poll_write(cx, bytes)
@@ -110,7 +115,7 @@ impl AsyncWrite for BoundedWrites {
         if written.is_pending() {
             return self.poll_full(cx);
         }
-        self.progressed();
+        self.note_progress();
         written
     }
 
@@ -125,7 +130,7 @@ impl AsyncWrite for BoundedWrites {
         }
         // Without TLS a flush does nothing, and also succeeds on a full socket.
         if self.stream.has_tls() {
-            self.progressed();
+            self.note_progress();
         }
         flushed
     }
@@ -135,6 +140,7 @@ impl AsyncWrite for BoundedWrites {
     }
 }
 
+/// Shortens `parts` to a total of at most `left` bytes.
 fn first_bytes<'p>(parts: &'p [IoSlice<'_>], mut left: usize) -> Vec<IoSlice<'p>> {
     let mut first = Vec::with_capacity(parts.len());
     for part in parts {

@@ -1,5 +1,6 @@
-//! How a pod finds its cluster: it asks the other pods of the StatefulSet what they are.
-//! `domain/src/cluster/siblings.rs` has the rules.
+//! Lets a pod find its cluster by asking the other pods of its StatefulSet, its *siblings*, for
+//! their state. One round of these questions is a *survey*. `domain/src/cluster/siblings.rs`
+//! decides what follows from the answers.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::replica::MemberStatus;
 use crate::rpc::names::{DialError, DialFailure};
 use crate::server::open::FirstMembers;
 
-/// Each round looks up eight names, of which most do not exist.
+/// The pause between surveys. Each survey looks up eight DNS names, of which most do not exist.
 pub(crate) const ROUND: Duration = Duration::from_millis(500);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest that silent siblings delay the start of a pod that has data.
@@ -25,6 +26,8 @@ pub(crate) async fn ask_siblings(pod: &PodSettings) -> Siblings {
     survey(pod, SURVEY_TIMEOUT).await
 }
 
+/// The number of pods that the StatefulSet wants. It comes from the sidecar if the sidecar manages
+/// the members, and otherwise from the settings.
 pub(crate) fn replicas(pod: &PodSettings, status: &MemberStatus) -> Replicas {
     if !pod.manage_members {
         return Replicas::Configured(pod.replicas);
@@ -33,7 +36,8 @@ pub(crate) fn replicas(pod: &PodSettings, status: &MemberStatus) -> Replicas {
     status.scale.get().replicas.unwrap_or_else(silent)
 }
 
-/// The pods that would bootstrap, if this pod is among them.
+/// Returns the pods that would bootstrap a new cluster, if this pod is among them. Otherwise
+/// returns the members that the settings list.
 pub(crate) fn first_members(
     settings: &Settings,
     pod: &PodSettings,
@@ -51,7 +55,8 @@ pub(crate) fn first_members(
     }
 }
 
-/// Adds why the cluster does not grow by this pod, if the StatefulSet is the reason.
+/// Prefixes the message `why` with its cause, if the StatefulSet's size is unknown or excludes this
+/// pod.
 pub(crate) fn with_replicas(why: String, pod: &PodSettings, replicas: &Replicas) -> String {
     match replicas {
         Replicas::Unknown(cause) => format!("{cause}, so {why}"),
@@ -62,8 +67,10 @@ pub(crate) fn with_replicas(why: String, pod: &PodSettings, replicas: &Replicas)
     }
 }
 
+/// Lists the pods with these ordinals for a message, each with the reason why it gave no usable
+/// answer.
 pub(crate) fn described(pod: &PodSettings, ordinals: &[u32], siblings: &Siblings) -> String {
-    let one = |at: &u32| {
+    let describe_pod = |at: &u32| {
         let state = match siblings.get(at) {
             Some(Sibling::Unreachable(why) | Sibling::Unresolved(why)) => why,
             Some(Sibling::Starting) => "it is starting",
@@ -71,7 +78,7 @@ pub(crate) fn described(pod: &PodSettings, ordinals: &[u32], siblings: &Siblings
         };
         format!("{} ({state})", pod.name_of(*at))
     };
-    let pods = ordinals.iter().map(one).collect::<Vec<_>>().join(", ");
+    let pods = ordinals.iter().map(describe_pod).collect::<Vec<_>>().join(", ");
     match ordinals.iter().find(|at| siblings.get(at) == Some(&Sibling::Absent)) {
         Some(at) => format!(
             "{pods}; if that pod runs, {} has the wrong DNS domain: correct the chart's \
@@ -101,7 +108,8 @@ pub(crate) async fn refuse_second_cluster(
     );
     tracing::error!("{reason}");
     status.set_waiting(&reason);
-    // Silence proves nothing: that pod may only be restarting.
+    // Wait until that pod is empty or belongs to this cluster. It is not enough that the pod stops
+    // answering, because it may only be restarting.
     loop {
         match survey(pod, SURVEY_TIMEOUT).await.get(&leader) {
             Some(Sibling::Empty) => break,
@@ -112,7 +120,8 @@ pub(crate) async fn refuse_second_cluster(
     status.set_waiting("");
 }
 
-/// Seven pods may vote, and a StatefulSet that is scaled too far may give two more a turn.
+/// The number of ordinals that a survey covers: the seven pods that may vote, and two more in case
+/// the StatefulSet is scaled too far.
 const ORDINALS: u32 = 9;
 /// Once a member has responded, the others get this time: a dead pod must not delay a join.
 const REST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -123,7 +132,9 @@ pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     let ask = |at| {
         let name = pod.name_of(at);
         let url = pod.url_of(at);
-        async move { (at, sibling(&name, &url, handshake(&url, Introduction::default()).await)) }
+        async move {
+            (at, classify_response(&name, &url, handshake(&url, Introduction::default()).await))
+        }
     };
     let mut calls: JoinSet<_> = others.clone().map(ask).collect();
     let silent = |at| (at, Sibling::Unreachable("no response in time".to_owned()));
@@ -138,7 +149,8 @@ pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     siblings
 }
 
-fn sibling(name: &str, url: &str, response: Result<Introduction, DialError>) -> Sibling {
+/// Interprets the response of the pod `name`, which was called at `url`.
+fn classify_response(name: &str, url: &str, response: Result<Introduction, DialError>) -> Sibling {
     let response = match response {
         Ok(response) => response,
         Err(DialError { failure: DialFailure::UnknownName, .. }) => return Sibling::Absent,
@@ -148,9 +160,12 @@ fn sibling(name: &str, url: &str, response: Result<Introduction, DialError>) -> 
         Err(DialError { text, .. }) => return Sibling::Unreachable(text),
     };
     let Introduction { cluster_id, is_leader, agreed, peer_urls, .. } = response;
+    let is_other_pod =
+        response.name != name || !(peer_urls.is_empty() || is_among(url, &peer_urls));
+    // `volume` is the random id of the pod's data directory. It is 0 while the pod starts.
     if response.volume == 0 {
         Sibling::Starting
-    } else if response.name != name || !(peer_urls.is_empty() || is_among(url, &peer_urls)) {
+    } else if is_other_pod {
         Sibling::Unreachable("another pod has its last known address".to_owned())
     } else if cluster_id == 0 {
         Sibling::Empty
@@ -173,7 +188,7 @@ mod tests {
             peer_urls: vec![url(namespace)],
             ..Introduction::default()
         };
-        let seen = |namespace| sibling("a-1", &url("here"), Ok(response(namespace)));
+        let seen = |namespace| classify_response("a-1", &url("here"), Ok(response(namespace)));
         assert!(matches!(seen("here"), Sibling::Member { cluster_id: 5, .. }));
         assert!(matches!(seen("there"), Sibling::Unreachable(_)));
     }

@@ -1,7 +1,9 @@
-//! A stopping pod keeps its vote until it is known whether it goes for good.
+//! Keeps a stopping pod running, and voting, until it is known whether the pod is being scaled away
+//! or only restarted.
 //!
-//! When three pods become one, the two that go are the majority: they must be removed while they
-//! run. The sidecar asks for the removal. This only holds the process, after its clients are gone.
+//! When a StatefulSet shrinks from three pods to one, the two stopping pods are the majority, so
+//! they must be removed from the cluster while they still run. The sidecar requests the removal.
+//! This file only delays the exit, after the member's clients have disconnected.
 
 use std::time::Duration;
 
@@ -17,17 +19,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A sidecar that has not called for this long is gone: kubelet restarts nothing in a stopping pod.
 const SIDECAR_SILENT_MS: i64 = 3000;
 
-/// Returns when this member is removed, is to stay a member, or has waited in vain.
+/// Returns when this member has been removed, when it is known to remain a member, or when the wait
+/// times out. Does nothing unless the sidecar manages the members.
 pub(crate) async fn settle(context: &Context) {
     let settings = context.settings().clone();
     let status = &context.replica.status;
     let Some(pod) = settings.pod.as_ref().filter(|pod| pod.manage_members) else { return };
+    // Tell the sidecar that the clients are gone, so that a removal fails no request.
     status.scale.update(|scale| scale.may_leave = true);
     let began = Instant::now();
     loop {
         if status.state().is_removed {
             tracing::info!("this member has left the cluster");
-            // Without the file, the other members tell the next start of the removal.
+            // Record that the next start must set the data aside and join as a new member. If this
+            // write fails, that start learns of the removal from the other members.
             drop(Aside::of(&settings.member.data_dir).request(Rejoin::Left));
             return;
         }
@@ -37,10 +42,10 @@ pub(crate) async fn settle(context: &Context) {
         if is_alone || scale.may_stop {
             break;
         }
-        let is_silent = clock::monotonic_ms() - status.admin_called_at() > SIDECAR_SILENT_MS;
-        if is_silent || began.elapsed() > pod.leave_timeout {
+        let is_sidecar_gone = clock::monotonic_ms() - status.admin_called_at() > SIDECAR_SILENT_MS;
+        if is_sidecar_gone || began.elapsed() > pod.leave_timeout {
             tracing::warn!(
-                reason = if is_silent {
+                reason = if is_sidecar_gone {
                     "the sidecar does not run"
                 } else {
                     "METASTORE_LEAVE_TIMEOUT is over"

@@ -1,9 +1,9 @@
-//! What a member does because it is a pod of a StatefulSet: it finds its cluster without a list,
-//! leaves it when it is scaled away, joins again when its data is of no use, and uses a restore
-//! token only once.
+//! The behaviour of a member that runs as a pod of a StatefulSet. It finds its cluster without a
+//! configured member list, leaves the cluster when it is scaled away, joins again if its data is
+//! unusable, recovers from a lost majority on request, and uses a restore token only once.
 //!
 //! The sidecar reads the StatefulSet (`sidecar/src/kubernetes/scaling/`), and reports to
-//! `api/admin/pod.rs`. `docs/design/pods.md#scaling` has the reasons.
+//! `api/admin/pod.rs`. `docs/design/pods.md#scaling` explains the design.
 
 pub(super) mod discovery;
 pub(super) mod leave;

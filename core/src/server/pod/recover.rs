@@ -1,15 +1,17 @@
 //! `METASTORE_RECOVER_FROM`: after a lost majority, the pod that it names becomes the only member.
 //!
-//! A rollout cannot bring the variable, because no pod is ready. So it comes with a reload, and the
-//! pod restarts itself into `server/cluster/force.rs`.
+//! A rolling update cannot deliver the variable, because no pod is ready. So the variable arrives
+//! when the settings are reloaded. The pod then restarts itself, and `server/cluster/force.rs`
+//! forces a new cluster. Two files in the data directory record the state:
 //!
 //! | file | meaning |
 //! |---|---|
 //! | `RECOVER` | the next start forces a new cluster, and renames this file to `RECOVERED` |
 //! | `RECOVERED` | the highest number that is used up: by a recovery, or because the cluster had a leader |
 //!
-//! The value numbers the recovery, as `POD:2`, and both files have that number. So neither a
-//! forgotten value nor a rollback turns a later outage into a recovery, which could lose writes.
+//! The value has the form `POD:NUMBER`, and both files contain such a number. Each number works
+//! only once. So a value that was left in place, or that a rollback has brought back, cannot turn a
+//! later outage into a recovery, which could lose writes.
 
 use std::future::pending;
 use std::path::Path;
@@ -28,12 +30,14 @@ use crate::store::directory::{Name, Record};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Election timeouts without a leader, after which an election is not what the cluster waits for.
-const LEADERLESS: u32 = 5;
-/// The restart follows `RECOVER` at once. Later the majority may be back.
-const REQUEST_LASTS: Duration = Duration::from_secs(30);
+/// The majority counts as lost after this many election timeouts without a leader.
+const LEADERLESS_TIMEOUTS: u32 = 5;
+/// How long the file `RECOVER` is valid. The restart normally follows at once, and by the time of a
+/// much later start the majority may be back.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(30);
 
-/// Returns when the process is to restart, and to become the only member.
+/// Waits until a recovery is requested for this pod and the majority is lost. Then writes the file
+/// `RECOVER` and returns, and the caller restarts the process.
 pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
     let data_dir = &context.settings().member.data_dir.clone();
     let status = &context.replica.status;
@@ -55,17 +59,18 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
             continue;
         }
 
-        let is_lost = leaderless_since.elapsed() > LEADERLESS * settings.raft.election_timeout;
-        // A file that cannot be read counts as that of the present value.
-        let last = *used.get_or_insert(number);
-        if number <= last {
-            if is_lost && !has_warned {
+        let is_leaderless_too_long =
+            leaderless_since.elapsed() > LEADERLESS_TIMEOUTS * settings.raft.election_timeout;
+        // If `RECOVERED` cannot be read, the current number counts as used.
+        let highest_used = *used.get_or_insert(number);
+        if number <= highest_used {
+            if is_leaderless_too_long && !has_warned {
                 has_warned = true;
                 tracing::warn!(
                     "there is no leader, and this value of METASTORE_RECOVER_FROM was used before; if a majority \
                      is lost again, set it to {}:{}",
                     settings.member.name,
-                    last.saturating_add(1)
+                    highest_used.saturating_add(1)
                 );
             }
             continue;
@@ -81,7 +86,7 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
             );
         } else if has_majority(context, pod, &siblings) {
             leaderless_since = Instant::now();
-        } else if is_lost {
+        } else if is_leaderless_too_long {
             tracing::warn!(
                 "METASTORE_RECOVER_FROM names this pod, and there is no leader: it restarts as the only member"
             );
@@ -90,7 +95,8 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
     }
 }
 
-/// Whether most voters run with their data, so that an election is all that the cluster lacks.
+/// Whether a majority of the voters run with their data, so that the cluster only needs an
+/// election.
 fn has_majority(context: &Context, pod: &PodSettings, siblings: &Siblings) -> bool {
     let runs = |voter: &&Member| {
         let sibling = pod.ordinal_at(&voter.peer_urls).and_then(|at| siblings.get(&at));
@@ -105,7 +111,7 @@ fn has_majority(context: &Context, pod: &PodSettings, siblings: &Siblings) -> bo
 /// set, [`due`] decides again.
 pub(crate) fn request(data_dir: &Path) -> Request {
     match Record::of(data_dir, Name::Recover).written_at() {
-        Some(at) if at.elapsed().unwrap_or_default() < REQUEST_LASTS => Request::Fresh,
+        Some(at) if at.elapsed().unwrap_or_default() < REQUEST_LIFETIME => Request::Fresh,
         Some(_old) => Request::Expired,
         None => Request::None,
     }

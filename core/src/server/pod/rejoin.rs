@@ -1,8 +1,9 @@
-//! A pod whose data is of no use to its cluster sets it aside, and joins as a new member.
+//! Lets a pod whose data is unusable join its cluster again as a new member. The old data is *set
+//! aside*: it is moved to a subdirectory (`store/directory/aside.rs`), and deleted later.
 //!
-//! Damage of the RocksDB files alone is repaired with a snapshot, and the member keeps its id
-//! (`server/cluster/repair.rs`). This is for the rest: a damaged log or identity, and the data of a
-//! member that was removed. `store/directory/aside.rs` has the steps on the disk.
+//! This applies to a damaged raft log or identity file, and to the data of a member that was
+//! removed. If only the RocksDB files are damaged, they are repaired with a snapshot instead, and
+//! the member keeps its id (`server/cluster/repair.rs`).
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -28,8 +29,11 @@ const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The pause between checks of the free space, which is measured once a second.
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Decides what follows from a fault that stops a pod. `Ok`: the process is to restart and rejoin.
-/// `has_tried`: this start has found no quorum for that already.
+/// Handles a fault that stops a pod. If rejoining would help, this records the request on disk and
+/// returns `Ok`, and the caller restarts the process. Otherwise it returns the fault.
+///
+/// `has_tried` means that this start already wanted to replace damaged data, but found that the
+/// other members have no quorum.
 pub(crate) fn after(
     fault: Fault,
     Opening { settings, status, .. }: &Opening,
@@ -57,7 +61,7 @@ pub(crate) fn after(
     Ok(())
 }
 
-/// Blocks.
+/// Removes the checkpoints, and sets the data aside. This function blocks.
 pub(crate) fn set_aside(opening: &Opening, reason: Option<Rejoin>) -> Result<(), Fault> {
     let aside = Aside::of(opening.directory.path());
     Checkpoint::remove_all(opening.directory.path())?;
@@ -71,14 +75,15 @@ pub(crate) fn set_aside(opening: &Opening, reason: Option<Rejoin>) -> Result<(),
     Ok(())
 }
 
-/// Whether another pod leads for longer than a leader without a quorum could. This member's vote
-/// does not count meanwhile, because its raft does not run.
+/// Whether the other members have a quorum without this member, whose raft is not running. A leader
+/// without a quorum steps down, so it is proof if the other pods report a leader continuously for
+/// three election timeouts.
 pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Opening) -> bool {
     let Some(pod) = &settings.pod else { return false };
     status.set_waiting("the data of this pod is damaged, and it waits for a quorum of the others");
     let own_cluster = directory::cluster_id(&settings.member.data_dir);
-    let proof = 3 * settings.raft.election_timeout;
-    let until = Instant::now() + QUORUM_TIMEOUT + proof;
+    let proof_time = 3 * settings.raft.election_timeout;
+    let until = Instant::now() + QUORUM_TIMEOUT + proof_time;
     let mut leads_since = None;
     let has_quorum = loop {
         let asked_at = Instant::now();
@@ -90,7 +95,7 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
         } else if leads_since.is_none() {
             leads_since = Some(Instant::now());
         }
-        if leads_since.is_some_and(|since| asked_at >= since + proof) {
+        if leads_since.is_some_and(|since| asked_at >= since + proof_time) {
             break true;
         }
         if Instant::now() > until || siblings.values().all(|it| *it == Sibling::Absent) {
@@ -102,15 +107,19 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
     has_quorum
 }
 
-/// Runs beside a member of `cluster_id` that has joined again, and deletes its old data when that
-/// is due.
+/// Deletes the data that was set aside, after `KEPT_FOR` or when disk space runs low. Runs in the
+/// background of a member that has joined the cluster `cluster_id`.
 pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<MemberStatus>) {
     let Some(KeptData { reason, at }) = aside.kept() else { return };
     let is_foreign = directory::cluster_id(aside.path()).is_some_and(|old| old != cluster_id);
-    if (is_foreign && reason != Some(Rejoin::Promoted)) || reason == Some(Rejoin::Damaged) {
+    // The status reports damaged data, and another cluster's data unless a promotion explains it.
+    let is_unexpectedly_foreign = is_foreign && reason != Some(Rejoin::Promoted);
+    if is_unexpectedly_foreign || reason == Some(Rejoin::Damaged) {
         let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         status.scale.update(|scale| scale.set_aside_at = Some(seconds));
     }
+    // If the member left this same cluster in a scale-down, the cluster has all of its data, so the
+    // old copy is deleted at once.
     let is_redundant = reason == Some(Rejoin::Left) && !is_foreign;
     let mut has_data = true;
     while !is_redundant && at.elapsed().unwrap_or_default() < KEPT_FOR {
@@ -127,6 +136,7 @@ pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<
     status.scale.update(|scale| scale.set_aside_at = None);
 }
 
+/// Deletes the data that was set aside, but keeps the record of why and when that happened.
 pub(crate) async fn free_space(aside: Aside) {
     match spawn_blocking(move || aside.free_space()).await {
         Ok(Ok(true)) => tracing::warn!("the data that was set aside is deleted for lack of space"),

@@ -1,12 +1,14 @@
-//! `METASTORE_RESTORE_TOKEN` works once. A marker in the object store says that it is used, because
-//! the next restore comes when every volume is lost.
+//! Ensures that each value of `METASTORE_RESTORE_TOKEN` allows only one restore from a backup.
+//! Otherwise a forgotten setting would silently restore old data after a later loss of all volumes.
+//! A marker records that a token is used. It is kept in the object store, so that it survives that
+//! loss. A restore takes these steps:
 //!
-//! | step | after a crash that follows it |
+//! | step | state after a crash that follows the step |
 //! |---|---|
-//! | the file `RESTORE-TOKEN` gets the token, if there is no marker | this volume may use it |
-//! | the marker is written | no other volume may use it |
+//! | if there is no marker, the token is written to the file `RESTORE-TOKEN` | this volume may use the token |
+//! | the marker is written | no other volume may use the token |
 //! | the data is restored | the next start removes the file |
-//! | the file is removed | this volume may not use it again |
+//! | the file is removed | this volume may not use the token again |
 //!
 //! The methods of `Token` block.
 
@@ -28,7 +30,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 const NO_EFFECT: &str = "METASTORE_RESTORE_FROM has no further effect, because this pod has data; \
     remove it";
 
-/// Uses the token up for a restore into `directory`. `Err` says why there must be none. Blocks.
+/// Claims the token for a restore into `directory`. The error says why the restore must not happen.
+/// This function blocks.
 pub(crate) fn claim<'s>(
     settings: &'s Settings,
     directory: &Directory,
@@ -38,18 +41,20 @@ pub(crate) fn claim<'s>(
     Ok(token.restore)
 }
 
-/// To be called when the pod has a cluster, by whatever way. A token that was set in vain must not
-/// take the store back when the volumes are lost later.
+/// Marks the token as used, in the background. Call this once the pod belongs to a cluster, even if
+/// it restored nothing. An unused token would otherwise restore an old backup if the volumes are
+/// lost later.
 pub(crate) fn use_up(settings: &Arc<Settings>, status: &MemberStatus) {
     if Token::of(settings).is_some() {
         tracing::warn!("{NO_EFFECT}");
         status.warn(NO_EFFECT.to_owned());
-        tokio::spawn(record(Arc::clone(settings)));
+        tokio::spawn(record_with_retries(Arc::clone(settings)));
     }
 }
 
-/// Runs beside the member: an object store that is down must not delay its start.
-async fn record(settings: Arc<Settings>) {
+/// Writes the marker, and retries until that succeeds. This runs in the background, so that an
+/// unavailable object store does not delay the start.
+async fn record_with_retries(settings: Arc<Settings>) {
     let mut pause = PAUSE_MIN;
     loop {
         let settings = Arc::clone(&settings);
@@ -73,11 +78,12 @@ impl<'a> Token<'a> {
     }
 
     fn claim(&self, directory: &Directory) -> Result<(), Waiting> {
-        let unrecorded = |error| self.unrecorded(&error);
+        let unrecorded = |error| self.cannot_record_error(&error);
         let repository = self.repository().map_err(unrecorded)?;
         let claim = directory.record(Name::RestoreToken);
         let is_claimed = claim.text().is_some_and(|text| text == self.restore.token);
         match repository.used_token(&self.restore.token).map_err(unrecorded)? {
+            // This volume claimed the token, and its restore was interrupted.
             Some(_) if is_claimed => Ok(()),
             Some(UsedToken { used_ms, used_by }) => Err(Waiting::no_pod_has_data(&format!(
                 "the restore token {:?} has been used by {used_by} at {}; to \
@@ -88,7 +94,7 @@ impl<'a> Token<'a> {
             ))),
             None => {
                 claim.write(&self.restore.token).map_err(|fault| fault.to_string())?;
-                self.put(&repository).map_err(unrecorded)
+                self.write_marker(&repository).map_err(unrecorded)
             }
         }
     }
@@ -98,17 +104,19 @@ impl<'a> Token<'a> {
         let repository = self.repository()?;
         match repository.used_token(&self.restore.token)? {
             Some(_) => Ok(()),
-            None => self.put(&repository),
+            None => self.write_marker(&repository),
         }
     }
 
-    fn put(&self, repository: &Repository) -> metastore_backups::Result<()> {
+    fn write_marker(&self, repository: &Repository) -> metastore_backups::Result<()> {
         let used = UsedToken { used_ms: now_ms(), used_by: self.settings.member.name.clone() };
         repository.put_used_token(&self.restore.token, &used)
     }
 
-    /// The place of the marker: that of this cluster's backups, or else beside the source. A prefix
-    /// of backups has it at its top, whether or not the source names a cluster below it.
+    /// Opens the location of the marker. If this cluster has a backup URL, the marker is stored
+    /// there. Otherwise it is stored at the restore source if that is a prefix with archives below
+    /// it, or else in the source's parent. So the marker is the same whether the source names a
+    /// prefix or one cluster below that prefix.
     fn repository(&self) -> metastore_backups::Result<Repository> {
         if let Some(backups) = &self.settings.backup.url {
             return Repository::open(backups);
@@ -122,7 +130,7 @@ impl<'a> Token<'a> {
         if is_prefix { Ok(source) } else { Ok(source.parent().unwrap_or(source)) }
     }
 
-    fn unrecorded(&self, error: &metastore_backups::Error) -> Waiting {
+    fn cannot_record_error(&self, error: &metastore_backups::Error) -> Waiting {
         let remedy = match self.settings.backup.url {
             Some(_) => "this pod must read and write at METASTORE_BACKUP_URL",
             None => "this pod must write beside the source, or at a METASTORE_BACKUP_URL",

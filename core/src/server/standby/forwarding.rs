@@ -1,9 +1,10 @@
-//! Keeps a working connection to the source for the requests that this member forwards.
+//! A standby is a live copy of another cluster, its source, and may forward client requests to it.
+//! This file keeps a working connection to the source for those requests.
 //!
 //! The source executes a forwarded request with the standby's own credentials, and does not check
-//! its caller. So this member forwards only while its copy of the source's users and roles is
-//! recent. Lease renewals need less than other requests, and keep their connection when those lose
-//! it (`source/link.rs`).
+//! the original caller. So this member forwards only while its copy of the source's users and roles
+//! (the *rights*) is recent. Lease renewals have weaker requirements than other requests, and may
+//! keep using a connection that the others have given up (`source/link.rs`).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::session::{CHECK_TIMEOUT, Failure, Retry, Session, prompt_revision, reconnect, within};
+use super::session::{
+    CHECK_TIMEOUT, Failure, Retry, Session, reconnect, revision_with_timeout, within,
+};
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
 use crate::source::{AuthStatus, Connected, Link, SourceClient, SourceError};
@@ -79,7 +82,7 @@ async fn try_each_url(worker: &Worker, urls: &[String]) {
         }
         let Err(failure) = keep_connection(worker, url, &mut rights).await;
         let failure = without_stop(failure, url);
-        let pause = retry.after(context, Task::Forwarding, &failure, urls.len()).pause;
+        let pause = retry.record_failure(context, Task::Forwarding, &failure, urls.len()).pause;
 
         let has_failed = following.is_failing(Task::Forwarding);
         link.suspend(if has_failed { Connected::Failed } else { Connected::Soon });
@@ -95,8 +98,9 @@ async fn try_each_url(worker: &Worker, urls: &[String]) {
     }
 }
 
-/// Turns a reason to stop following into an ordinary failure. Only the leader decides on a stop,
-/// because its watch may already have received the revision that the source no longer has.
+/// Turns a reason to stop following into an ordinary failure. Only the leader's copying task may
+/// stop the standby, because its watch may already have received the revision that the source no
+/// longer has.
 fn without_stop(failure: Failure, url: &str) -> Failure {
     let Failure::Stop { revision, .. } = failure else { return failure };
     let why = format!("the source {url} cannot continue from the standby's revision {revision}");
@@ -114,7 +118,8 @@ async fn keep_connection(
     let link = &context.following.link;
     let source = Arc::new(reconnect(context, url).await?);
 
-    // Renewals get the connection first, and wait for a check only if the last one is too old.
+    // Renewals get the connection first. They wait for a check of the rights only if the last check
+    // is too old.
     if !rights.allow_renewals() {
         check_rights(context, &source, rights).await?;
     }
@@ -131,7 +136,7 @@ async fn keep_connection(
         sleep(INTERVAL_MIN).await;
         let _failed_request_or_timeout = timeout(INTERVAL, link.suspected.notified()).await;
         check_rights(context, &source, rights).await?;
-        prompt_revision(&source).await?;
+        revision_with_timeout(&source).await?;
     }
 }
 
@@ -154,22 +159,23 @@ async fn check_rights(
     }
 
     let response = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await;
-    // A refusal ends renewals too. A source that is only unavailable does not.
+    // If the source refuses the call, renewals stop too. If it is only unavailable, they continue.
     if matches!(response, Err(SourceError::Refused(_))) {
         rights.usable_at = None;
     }
     // etcd 3.4 reports no status, and is supported only without users.
     let at_source = response?.unwrap_or_default();
     let at_standby = AuthStatus::of(&context.replica.status.auth());
-    if !rights.check(at_standby, at_source, Instant::now()) {
+    if !rights.record_check(at_standby, at_source, Instant::now()) {
         let why = format!("the users of the source {} are not copied yet", source.url);
         return Err(SourceError::Unavailable(why));
     }
     Ok(())
 }
 
-/// Ends the leader's session if the source's member responds but applies nothing, as when its disk
-/// hangs. Forwarded writes wait for that member's revisions, so the usual timeouts are too long.
+/// Returns a failure, which ends the leader's session, if the source's member is connected but
+/// applies nothing, for example because its disk hangs. Forwarded writes wait until their revisions
+/// are copied from that member, so the usual timeouts would be too long.
 pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
     loop {
         let before = session.revision();
@@ -179,7 +185,8 @@ pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
             continue;
         }
         // A revision that arrives during the read shows that the member works.
-        if let Err(error @ SourceError::Unavailable(_)) = prompt_revision(&session.source).await
+        if let Err(error @ SourceError::Unavailable(_)) =
+            revision_with_timeout(&session.source).await
             && is_idle()
         {
             return error.into();
@@ -199,8 +206,14 @@ impl Rights {
         current_at.elapsed() < RIGHTS_LAG_MAX
     }
 
-    /// Compares the two sides, and records the result. Returns whether the copy is usable.
-    fn check(&mut self, at_standby: AuthStatus, at_source: AuthStatus, now: Instant) -> bool {
+    /// Compares the auth status of the standby with that of the source, and records the result.
+    /// Returns whether the copy is usable.
+    fn record_check(
+        &mut self,
+        at_standby: AuthStatus,
+        at_source: AuthStatus,
+        now: Instant,
+    ) -> bool {
         if self.missing.is_some_and(|change| at_standby.revision >= change.auth_revision) {
             self.missing = None;
         }
@@ -238,7 +251,7 @@ mod tests {
             (on(5), on(5), 614, true),
         ] {
             let now = began + Duration::from_secs(at_s);
-            assert_eq!(rights.check(at_standby, at_source, now), is_usable, "at {at_s} s");
+            assert_eq!(rights.record_check(at_standby, at_source, now), is_usable, "at {at_s} s");
         }
     }
 }

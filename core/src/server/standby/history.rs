@@ -1,5 +1,7 @@
-//! Follows the source's compactions, and compares HashKV, which is equal only after the same
-//! compaction.
+//! Runs on the leader of a standby, which is a live copy of another cluster (its source). Repeats
+//! the source's compactions, and periodically compares the HashKV of both clusters. The two tasks
+//! belong together because the hashes are equal only if both sides are compacted at the same
+//! revision.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -15,20 +17,21 @@ use crate::api::RequestError;
 use crate::api::standby::NEW_COPY;
 use crate::source::{ANY_KEY, Past};
 
-/// Compactions make no event, so the leader polls.
+/// How often the leader polls for a compaction. Compactions produce no watch event.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a comparison is repeated, because it had no result or an unconfirmed one.
 const REPEAT: Duration = Duration::from_secs(5);
 /// The pause after a comparison is at least this many times as long as it took.
 const PAUSE_FACTOR: u32 = 19;
-/// After a new connection, the interval is this many times shorter.
+/// After a new connection, the pause before the next comparison is divided by this factor.
 const HASTEN_FACTOR: u32 = 10;
-/// No comparison begins while the standby lacks more revisions, or waits longer for them.
+/// A comparison is skipped if the standby is more than this many revisions behind.
 const LAG_MAX: i64 = 10_000;
+/// A comparison is abandoned if the standby does not reach the hashed revision within this time.
 const LAG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The schedule of comparisons. It lasts as long as the leadership, so that new connections cause
-/// few comparisons.
+/// The schedule of comparisons. It lasts as long as the leadership and not only for one session, so
+/// that frequent reconnections do not cause frequent comparisons.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// A comparison holds this lock, because the standby must not compact meanwhile.
@@ -36,10 +39,13 @@ pub(super) struct History {
     next_comparison: Cell<Option<Instant>>,
     /// The time of the next comparison after a new connection.
     earliest_comparison: Cell<Option<Instant>>,
+    /// The previous comparison found a difference.
     has_differed: Cell<bool>,
 }
 
 impl History {
+    /// Compacts the standby whenever the source has compacted further. That is detected by reading
+    /// the source at the standby's oldest revision.
     pub(super) async fn follow_compactions(
         &self,
         session: &Session<'_>,
@@ -61,7 +67,8 @@ impl History {
         self.next_comparison.set(self.earliest_comparison.get());
     }
 
-    /// Compares if that is due. Returns the pause before the next call.
+    /// Waits until the next comparison is due, performs it, and records a new result through raft.
+    /// Returns the pause before the next call, which is zero unless comparisons are disabled.
     pub(super) async fn compare(&self, session: &Session<'_>) -> Result<Duration, Failure> {
         let interval = session.context.settings().follow.check_interval;
         if interval.is_zero() {
@@ -72,7 +79,7 @@ impl History {
         }
         let began = Instant::now();
         let mut confirmed = None;
-        if let Some(comparison) = self.hashes(session).await? {
+        if let Some(comparison) = self.compare_hashes(session).await? {
             // A compaction that runs at the source may disturb one comparison, so a difference
             // counts only when it is seen twice in a row.
             let has_differed_before = self.has_differed.replace(!comparison.is_equal);
@@ -82,10 +89,10 @@ impl History {
         }
 
         let pause = if confirmed.is_some() { interval } else { REPEAT.min(interval) };
-        let after =
+        let due_after =
             |pause: Duration| Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed()));
-        self.next_comparison.set(after(pause));
-        self.earliest_comparison.set(after(pause / HASTEN_FACTOR));
+        self.next_comparison.set(due_after(pause));
+        self.earliest_comparison.set(due_after(pause / HASTEN_FACTOR));
 
         let last = session.context.replica.status.standby().and_then(|standby| standby.comparison);
         if let Some(comparison) = confirmed
@@ -103,14 +110,15 @@ impl History {
         Ok(Duration::ZERO)
     }
 
-    /// Compares now.
+    /// Compares the hashes now, regardless of the schedule. Returns `true` as soon as one of a few
+    /// tries finds them equal.
     pub(super) async fn is_equal(&self, session: &Session<'_>) -> Result<bool, Failure> {
         /// A compaction at either side may disturb a comparison.
         const TRIES: usize = 3;
         let lags = "the standby lags too far behind for a comparison; run the command again later";
         let mut outcome = Err(Failure::Local(lags.to_owned()));
         for _ in 0..TRIES {
-            match self.hashes(session).await {
+            match self.compare_hashes(session).await {
                 Ok(Some(Comparison { is_equal: true, .. })) => return Ok(true),
                 Ok(Some(_)) => outcome = Ok(false),
                 // Stores without keys have no comparable hashes.
@@ -128,8 +136,9 @@ impl History {
         outcome
     }
 
-    /// Returns `None` if the two sides cannot be compared now.
-    async fn hashes(&self, session: &Session<'_>) -> Result<Option<Comparison>, Failure> {
+    /// Compacts the standby to the source's compacted revision, and compares the hashes. Returns
+    /// `None` if the two sides cannot be compared now.
+    async fn compare_hashes(&self, session: &Session<'_>) -> Result<Option<Comparison>, Failure> {
         if session.source.revision().await?.saturating_sub(session.revision()) > LAG_MAX {
             return Ok(None);
         }
@@ -141,7 +150,8 @@ impl History {
         session.compact(theirs.compacted).await?;
         let context = session.context;
         let revision = theirs.revision;
-        // The source's member may not have applied the last compaction.
+        // The standby may be compacted further than this member of the source, if that member has
+        // not applied the last compaction yet.
         if context.replica.status.compacted().max(0) != theirs.compacted.max(0) {
             return Ok(None);
         }
@@ -150,7 +160,8 @@ impl History {
             context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
         let (own, _newest) = hashing.await.map_err(RequestError::from)?;
         let is_equal = own.hash == theirs.hash;
-        // Without a live key, the hash depends on which compacted rows each side still has.
+        // A difference is inconclusive if there is no live key: the hash then depends on which
+        // compacted rows each side still contains.
         Ok((is_equal || own.has_live_keys).then_some(Comparison { revision, is_equal }))
     }
 }

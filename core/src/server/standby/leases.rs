@@ -1,4 +1,8 @@
-//! Copies the table of leases. Grants and revocations make no event, so the leader polls.
+//! Copies the leases of a source cluster into its standby, which is a live copy of that cluster.
+//!
+//! Grants and revocations produce no watch event, so the standby's leader polls. In each *round* it
+//! lists the source's lease ids, removes the leases that have ended, and looks up the TTL of new
+//! leases with one call each.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,22 +15,24 @@ use tokio::time::Instant;
 use super::session::{Failure, Session};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause is at least this many times as long as the list took.
+/// The pause between rounds is at least this many times as long as listing the leases took.
 const PAUSE_FACTOR: u32 = 9;
-/// The calls for a time to live: in one round, and at a time.
+/// The maximum number of first TTL lookups in one round.
 const LOOKUPS_MAX: usize = 2000;
 const CONCURRENT_LOOKUPS: usize = 64;
-/// An id may end and be granted again between two lists, so each round repeats a few calls.
+/// Each round also repeats this many earlier lookups, because a lease may end and its id be granted
+/// again, with another TTL, between two rounds.
 const REPEATED_LOOKUPS: usize = 8;
 const LEASES_PER_ENTRY: usize = 2000;
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    /// The ids for which this leader has asked. The others may have a provisional time to live.
-    asked: BTreeSet<i64>,
-    /// Where the next repeated calls begin.
+    /// The leases whose TTL this leader has looked up. Other leases may have a provisional TTL.
+    looked_up: BTreeSet<i64>,
+    /// The id at which the next round's repeated lookups begin. `None` means the lowest id.
     repeat_from: Option<i64>,
-    /// The term of this member's leadership. Another leader may have changed the leases since.
+    /// The raft term in which this state was collected. The state is reset in a new term, because
+    /// another leader may have changed the leases.
     term: u64,
 }
 
@@ -42,7 +48,7 @@ struct Round {
 impl Leases {
     /// Runs one round, and returns the pause before the next.
     pub(super) async fn copy(&mut self, session: &Session<'_>) -> Result<Duration, Failure> {
-        Ok(INTERVAL.max(PAUSE_FACTOR * self.round(session).await?.took))
+        Ok(INTERVAL.max(PAUSE_FACTOR * self.run_round(session).await?.took))
     }
 
     /// Copies every lease that the source lists, and returns their ids.
@@ -51,13 +57,13 @@ impl Leases {
         session: &Session<'_>,
     ) -> Result<BTreeSet<i64>, Failure> {
         loop {
-            if let Round { listed, is_complete: true, .. } = self.round(session).await? {
+            if let Round { listed, is_complete: true, .. } = self.run_round(session).await? {
                 return Ok(listed);
             }
         }
     }
 
-    /// Makes the standby's leases those of a snapshot.
+    /// Replaces the standby's leases with `all`, the complete table of the source.
     pub(super) async fn replace(session: &Session<'_>, all: &lease::Leases) -> Result<(), Failure> {
         let keeper = &session.context.replica.leases;
         let mut ended = keeper.by_deadline();
@@ -66,14 +72,15 @@ impl Leases {
         propose(session, &granted.collect::<Vec<_>>(), &ended).await
     }
 
-    async fn round(&mut self, session: &Session<'_>) -> Result<Round, Failure> {
+    async fn run_round(&mut self, session: &Session<'_>) -> Result<Round, Failure> {
         let keeper = &session.context.replica.leases;
         let source = &session.source;
         let term = session.context.replica.status.term();
         if self.term != term {
             *self = Self { term, ..Self::default() };
         }
-        // The standby's leases are read first, so that one which the source's list lacks has ended.
+        // Read the standby's leases before the source's. A lease that is missing from the source's
+        // list has then really ended, and was not merely granted after the list was made.
         let mut ended = keeper.by_deadline();
         let began = Instant::now();
         let listed = BTreeSet::from_iter(source.leases().await?);
@@ -81,7 +88,7 @@ impl Leases {
         ended.retain(|id| !listed.contains(id));
         propose(session, &[], &ended).await?;
 
-        let due = self.due(&listed, |id| keeper.granted_ttl(id).is_some());
+        let due = self.choose_lookups(&listed, |id| keeper.granted_ttl(id).is_some());
         let lookups =
             stream::iter(&due).map(async |id| source.granted_ttl(*id).await.map(|ttl| (*id, ttl)));
         let found: Vec<_> = lookups.buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
@@ -94,25 +101,32 @@ impl Leases {
             }
         }
         propose(session, &granted, &[]).await?;
-        self.asked.extend(due);
-        Ok(Round { is_complete: self.asked.len() == listed.len(), listed, took })
+        self.looked_up.extend(due);
+        Ok(Round { is_complete: self.looked_up.len() == listed.len(), listed, took })
     }
 
-    /// The leases to ask for: first those that the standby lacks.
-    fn due(&mut self, listed: &BTreeSet<i64>, is_known: impl Fn(i64) -> bool) -> Vec<i64> {
-        self.asked.retain(|id| listed.contains(id) && is_known(*id));
+    /// Chooses the leases to look up in this round, in this order: leases that the standby lacks,
+    /// leases whose TTL is not confirmed, and a few repeated lookups. Also forgets the ended
+    /// leases, and advances `repeat_from`.
+    fn choose_lookups(
+        &mut self,
+        listed: &BTreeSet<i64>,
+        is_known: impl Fn(i64) -> bool,
+    ) -> Vec<i64> {
+        self.looked_up.retain(|id| listed.contains(id) && is_known(*id));
         let (known, mut due): (Vec<_>, Vec<_>) =
-            listed.difference(&self.asked).partition(|id| is_known(**id));
+            listed.difference(&self.looked_up).partition(|id| is_known(**id));
         due.extend(known);
         due.truncate(LOOKUPS_MAX);
-        let mut repeated = self.asked.range(self.repeat_from.unwrap_or(i64::MIN)..);
+        let mut repeated = self.looked_up.range(self.repeat_from.unwrap_or(i64::MIN)..);
         due.extend(repeated.by_ref().take(REPEATED_LOOKUPS));
         self.repeat_from = repeated.next().copied();
         due
     }
 }
 
-/// `granted` contains the id and the time to live of each lease.
+/// Proposes the changes in entries of limited size. `granted` contains the id and the TTL of each
+/// lease.
 async fn propose(
     session: &Session<'_>,
     granted: &[(i64, i64)],

@@ -1,6 +1,7 @@
-//! Copies the source into a standby. `domain/src/standby/` has the rules, and
-//! docs/design/standby.md the reasons. The thread `standby` runs only in a standby, until its
-//! take-over has finished; `supervise` in `thread.rs` starts it.
+//! Keeps a standby up to date. A *standby* is a live copy of another cluster, its *source*. In a
+//! *take-over*, the standby becomes writable in place of the source. `domain/src/standby/` contains
+//! the rules, and docs/design/standby.md explains them. The thread `standby` runs only in a
+//! standby, until its take-over has finished; `supervise` in `thread.rs` starts it.
 //!
 //! Every member measures its lag (`thread.rs`), and may forward requests (`forwarding.rs`). The
 //! leader also opens a session with one member of the source (`session.rs`), in which it copies

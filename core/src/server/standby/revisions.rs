@@ -1,4 +1,9 @@
-//! Receives the source's revisions, and proposes each as one entry, many at a time and in order.
+//! Copies the revisions of a source cluster into its standby, which is a live copy of that cluster.
+//!
+//! The standby's leader watches the source, and proposes each revision as one raft entry. The
+//! revisions pass through a pipeline in order, many at a time: they are received (`Watches`), wait
+//! for room in a *window* of bytes (`Intake`), get the TTLs of their new leases, and are proposed.
+//! A very large revision arrives in several *parts*, and is condensed to fit one entry.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -20,19 +25,21 @@ use super::session::{Failure, Session};
 use crate::api::standby::Task;
 use crate::source::{SourceError, Watch, Watched};
 
-/// Proposals that are not applied. Both bounds are below those of the replica's inbox.
+/// The window: the limits on the number and the size of proposals that are not applied yet. Both
+/// are below the limits of the replica's inbox.
 const ENTRIES_MAX: usize = 2000;
 const WINDOW_BYTES: usize = 8 << 20;
 /// Revisions that may wait for the time to live of their leases.
 const LOOKUPS_MAX: usize = 128;
-/// After this time a revision goes on without it, and `leases.rs` asks again.
+/// After this time a revision is proposed without the TTL, and `leases.rs` looks it up later.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time to live of a lease that has ended at the source. Its keys go with a later revision.
+/// The TTL for a lease that has already ended at the source. A later revision deletes its keys.
 const ENDED_TTL: i64 = 1;
 /// The largest entry, unless this member accepts larger requests.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
-/// A session counts as working after this time, once it has copied a revision or lacks none.
-const SETTLED: Duration = Duration::from_secs(2);
+/// Copying is reported as working once it has run for this time, and has either copied a revision
+/// or found none to copy.
+const HEALTHY_AFTER: Duration = Duration::from_secs(2);
 /// How often a paused standby checks that it can still follow.
 const PAUSED_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,10 +55,12 @@ struct Intake<'s> {
     session: &'s Session<'s>,
     watches: Watches<'s>,
     window: &'s Semaphore,
-    /// The leases that revisions in the window may be adding.
+    /// The leases whose TTL an earlier revision already looks up. The set is cleared when it grows
+    /// large, which only causes repeated lookups.
     asked: BTreeSet<i64>,
 }
 
+/// Copies revisions until something fails.
 pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
     wait_for_alarms(session).await?;
     let first = session.revision() + 1;
@@ -74,19 +83,20 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
         })
         .buffered(ENTRIES_MAX)
         .try_collect::<()>();
-    let settling = async {
-        sleep(SETTLED).await;
-        // A failure of this call says nothing about the revisions that have arrived.
+    let reporting_health = async {
+        sleep(HEALTHY_AFTER).await;
+        // If this call fails, assume that the source has a revision to copy.
         let at_source = session.source.revision().await.unwrap_or(first);
         session.reach(at_source.min(first)).await;
         session.context.following.succeed(Task::Revisions);
         Ok(())
     };
-    tokio::try_join!(proposing, settling)?;
+    tokio::try_join!(proposing, reporting_health)?;
     Err(Failure::Outdated)
 }
 
-/// An alarm pauses following. No watch is open meanwhile: a lagging one would slow the source.
+/// Waits while the standby has an alarm. No watch is open meanwhile, because a lagging watcher
+/// would slow down the source.
 async fn wait_for_alarms(session: &Session<'_>) -> Result<(), Failure> {
     let status = &session.context.replica.status;
     while status.has_alarms() {
@@ -107,7 +117,8 @@ impl<'s> Intake<'s> {
         let first = self.watches.next().await?;
         let number = first.revision;
         let changes = if first.is_last { first.changes } else { self.condense(first).await? };
-        // A large delete may wait before it is queued, and no revision may overtake it.
+        // A large delete takes the whole window. It may have to wait before it is queued, and no
+        // later revision may overtake it.
         let bytes = if changes.iter().any(KeyChange::may_delete_many) {
             WINDOW_BYTES
         } else {
@@ -120,11 +131,18 @@ impl<'s> Intake<'s> {
         let known = &self.session.context.replica.leases;
         let named = changes.iter().filter_map(KeyChange::as_put).map(|put| put.lease);
         let new = named.filter(|id| *id != 0 && known.granted_ttl(*id).is_none());
-        let new_leases = new.filter(|id| self.asked.insert(*id)).collect();
+        let mut new_leases = Vec::new();
+        for id in new {
+            if self.asked.insert(id) {
+                new_leases.push(id);
+            }
+        }
         let revision = SourceRevision { number, changes, leases: Vec::new() };
         Ok(Admitted { revision, new_leases, _permit: permit })
     }
 
+    /// Reads the remaining parts of a large revision, and condenses their changes. That reads the
+    /// standby's keys, so the standby must be exactly at the preceding revision.
     async fn condense(&mut self, mut part: Part) -> Result<Vec<KeyChange>, Failure> {
         let session = self.session;
         let before = part.revision - 1;
@@ -153,14 +171,16 @@ impl<'s> Intake<'s> {
     }
 }
 
-/// A key arrives with the time to live of its lease, which a promotion may need a moment later.
+/// Adds the TTLs of the revision's new leases, so that a key and its lease are copied together. The
+/// standby may be promoted a moment later, and then needs the TTL.
 async fn with_leases<'w>(session: &Session<'_>, mut admitted: Admitted<'w>) -> Admitted<'w> {
     let lookups = admitted.new_leases.iter().map(async |id| {
         let ttl = timeout(LOOKUP_TIMEOUT, session.source.granted_ttl(*id)).await.ok()?.ok()?;
         Some((*id, ttl.unwrap_or(ENDED_TTL)))
     });
-    // The lookups are boxed, so that they do not make the future of every revision larger.
-    // A fenced source does not respond to them, and the take-over copies all leases afterwards.
+    // A source that a take-over has fenced (made unwritable) does not answer lookups, and the
+    // take-over copies all leases afterwards. The lookups are boxed, so that they do not enlarge
+    // the future of every revision.
     if lookups.len() > 0 && !session.source.is_fenced {
         admitted.revision.leases =
             Box::pin(join_all(lookups)).await.into_iter().flatten().collect();
@@ -170,8 +190,8 @@ async fn with_leases<'w>(session: &Session<'_>, mut admitted: Admitted<'w>) -> A
 
 /// A revision with more bytes is condensed. This is about 5,000 deletes.
 const PART_BYTES: usize = 512 << 10;
-/// The parts that wait for each watch. With more, or with more than its share of
-/// [`BUFFER_BYTES`], the watch is not read.
+/// The maximum number of queued parts for each watch. A watch is not read while its queue is full,
+/// or holds its share of [`BUFFER_BYTES`].
 const PARTS_MAX: usize = 4096;
 /// A watch fails if it sends nothing for twice this time, although the source has a revision.
 const SILENCE: Duration = Duration::from_secs(15);
@@ -185,7 +205,8 @@ enum Ended {
     Failed(SourceError),
 }
 
-/// Receives the source's revisions in order, from the watches of `domain/src/standby/catch_up.rs`.
+/// Receives the source's revisions in order. The missing revisions are divided into segments, each
+/// with its own watch and queue (`domain/src/standby/catch_up.rs`).
 struct Watches<'s> {
     session: &'s Session<'s>,
     /// The revision of the next part.
@@ -218,6 +239,7 @@ impl<'s> Watches<'s> {
                     return Err(Failure::Stop { revision: self.next - 1, reason: Stop::Compacted });
                 }
                 Ok(Some(Err(Ended::Failed(error)))) => return Err(error.into()),
+                // This segment is complete.
                 Ok(None) => drop(self.queues.pop_front()),
                 Err(_silent) if is_overdue => {
                     let why =
@@ -229,7 +251,8 @@ impl<'s> Watches<'s> {
         }
     }
 
-    /// Opens the watches together, so that one pass of etcd serves them all.
+    /// Opens the watches of all segments together. etcd then serves them all with one scan of its
+    /// history.
     async fn open(&mut self) -> Result<(), Failure> {
         let source = &self.session.source;
         let status = &self.session.context.replica.status;
@@ -255,7 +278,9 @@ impl<'s> Watches<'s> {
     }
 }
 
-/// Returns after a whole revision: the last of the segment, or one that is far behind the source.
+/// Sends the parts that one watch receives to `parts`. Returns after the last revision of the
+/// segment. For a segment without an end, returns once the watch has fallen far behind the source,
+/// so that new segments are planned.
 async fn receive(
     mut watch: Watch,
     url: &str,

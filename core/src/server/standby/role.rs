@@ -1,4 +1,6 @@
-//! Logs the role of the cluster, and warns of settings that do not fit it.
+//! Logs the role of the cluster, and warns of settings that do not fit that role. A cluster is
+//! either a *primary*, which accepts writes, or a *standby*, which is a live copy of the source
+//! that `METASTORE_FOLLOW` names. A standby becomes a primary through a take-over or a promotion.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -16,7 +18,8 @@ use crate::source::{Named, identify};
 use crate::store::directory::{self, Name};
 use crate::store::snapshot::{flushed_revision, was_standby};
 
-/// How often a primary asks what `METASTORE_FOLLOW` names. Each time may cost a login there.
+/// How often a primary checks which cluster `METASTORE_FOLLOW` names. Each check may cost a login
+/// at that cluster.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Follows the role for as long as the process runs.
@@ -44,17 +47,19 @@ fn announce_standby(context: &Context) {
     }
 }
 
-/// Returns when the cluster is a standby.
+/// Shows the warnings for a primary. When the cluster becomes a standby, withdraws them and
+/// returns.
 async fn while_primary(context: &Context) {
     let mut shown = None;
     let warning = async {
+        // Lease expiry is suspended until a take-over has finished.
         context.until(|state| !state.suspends_leases()).await;
         let settings = context.settings().clone();
         if settings.follow.promote == Some(context.identity.cluster_id) {
             let reason = "this cluster is not a standby, so it was not promoted";
             let remedy = "remove the variable, and start all pods with their volumes";
             let finding = settings.finding("METASTORE_FOLLOW_PROMOTE", reason, remedy);
-            show(context, &mut shown, Some(finding));
+            replace_warning(context, &mut shown, Some(finding));
         } else if !settings.follow.urls.is_empty() {
             watch_named_cluster(context, &settings, &mut shown).await;
         }
@@ -65,12 +70,15 @@ async fn while_primary(context: &Context) {
         () = context.until(|state| state.standby.is_some()) => {}
         () = warning => {}
     }
-    show(context, &mut shown, None);
+    replace_warning(context, &mut shown, None);
     *context.following.second_primary.lock() = None;
 }
 
-/// `METASTORE_FOLLOW` is right in a primary if it names the site that may take over, and harmless
-/// if it names the source that this cluster has replaced. That source may be revived at any time.
+/// Periodically identifies the cluster that `METASTORE_FOLLOW` names, and updates the warning.
+///
+/// In a primary, the setting is correct if it names this cluster's standby. It is harmless if it
+/// names a former source that no longer accepts writes, but that source may be revived at any time.
+/// If the named cluster accepts writes, there are two primaries.
 async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut Option<Finding>) {
     let taken_from = context.replica.status.state().take_over.map(|newest| newest.source_kind);
     if taken_from == Some(SourceKind::Etcd) {
@@ -84,7 +92,7 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
     loop {
         let named = identify(settings, context.identity.cluster_id).await;
         let finding = match named {
-            Named::Primary(id) => Some(second_primary(settings, id)),
+            Named::Primary(id) => Some(second_primary_warning(settings, id)),
             Named::Nothing(_) if taken_from.is_none() => Some(settings.finding(
                 "METASTORE_FOLLOW",
                 "this cluster is not a standby, so it follows nothing and accepts writes",
@@ -97,12 +105,13 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
             Named::Nothing(_) | Named::Standby(_) => None,
         };
         *context.following.second_primary.lock() = conflict;
-        show(context, shown, finding);
+        replace_warning(context, shown, finding);
         sleep(IDENTIFY_INTERVAL).await;
     }
 }
 
-fn show(context: &Context, shown: &mut Option<Finding>, finding: Option<Finding>) {
+/// Replaces the warning `shown` with `finding`, if they differ.
+fn replace_warning(context: &Context, shown: &mut Option<Finding>, finding: Option<Finding>) {
     if *shown != finding {
         if let Some(old) = shown {
             context.replica.status.withdraw_warning(&old.to_string());
@@ -114,7 +123,7 @@ fn show(context: &Context, shown: &mut Option<Finding>, finding: Option<Finding>
     }
 }
 
-fn second_primary(settings: &Settings, id: u64) -> Finding {
+fn second_primary_warning(settings: &Settings, id: u64) -> Finding {
     let reason = format!(
         "this cluster is not a standby, so it follows nothing, and the source {id:x} is another \
          cluster that accepts writes: clients of the two see different data, and can hold the same \
@@ -134,8 +143,12 @@ pub struct DataRole {
     pub revision: i64,
 }
 
-/// What `validate` warns of if the data is not that of a standby. `running` asks a running core;
-/// without one, the files are read. Blocks for up to 3 seconds.
+/// Returns the warnings of the command `validate` for data that is not a standby's although
+/// `METASTORE_FOLLOW` is set. Returns `None` if the setting fits the data, or if the role cannot be
+/// determined.
+///
+/// `running` asks a running core for the role. If there is none, the files are read. This function
+/// blocks for up to 3 seconds.
 pub fn follow_warnings(
     settings: &Settings,
     running: impl FnOnce() -> Option<DataRole>,
@@ -170,7 +183,7 @@ pub fn follow_warnings(
         findings.push(settings.finding("METASTORE_FOLLOW", reason, NEW_COPY));
     }
     if let Named::Primary(id) = named {
-        findings.push(second_primary(settings, id));
+        findings.push(second_primary_warning(settings, id));
     }
     Some(findings)
 }

@@ -1,5 +1,6 @@
-//! One connection to a member of the source, whose identity and history were verified, and what a
-//! task does after it has failed at one member.
+//! A standby is a live copy of another cluster, its source. A `Session` is a connection to one
+//! member of the source, whose cluster id and history have been verified. `Retry` decides how a
+//! task continues after it has failed at one member.
 
 use std::future::pending;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::api::{AS_MEMBER, Context, RequestError, Worker};
 use crate::replica::Unavailable;
 use crate::source::{ANY_KEY, Access, Described, Past, SourceClient, SourceError, Token};
 
-/// A member that takes longer for a read is replaced. An election there takes up to 2 seconds.
+/// If a member of the source takes longer than this for a read, the next member is tried. The time
+/// allows for an election at the source, which takes up to 2 seconds.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Session<'w> {
@@ -70,12 +72,13 @@ fn no_response(url: &str) -> SourceError {
 }
 
 /// The source's revision. Fails if the member takes longer than an election does.
-pub(super) async fn prompt_revision(source: &SourceClient) -> Result<i64, SourceError> {
+pub(super) async fn revision_with_timeout(source: &SourceClient) -> Result<i64, SourceError> {
     within(CHECK_TIMEOUT, &source.url, source.revision()).await
 }
 
-/// Connects to a member of the cluster that this one is a copy of. With `token`, logs in only if
-/// the source refuses that.
+/// Connects to a member of the source. If `token` is given, this logs in only if the source refuses
+/// the token. If this cluster has handed over, which means that it has swapped roles with its
+/// former standby, this also waits until that successor accepts writes.
 pub(super) async fn connect(
     context: &Context,
     url: &str,
@@ -88,14 +91,15 @@ pub(super) async fn connect(
     Ok(source)
 }
 
-/// Connects with the last token: a login at a member whose disk hangs would wait for its timeout.
+/// Connects with the most recent auth token. This avoids a login, which would block until its
+/// timeout at a member whose disk hangs.
 pub(super) async fn reconnect(context: &Context, url: &str) -> Result<SourceClient, SourceError> {
     let token = context.following.token.lock().clone();
     connect(context, url, token).await
 }
 
-/// Until it accepts writes, the successor may lack this cluster's last revisions and leases. That
-/// would look like another history.
+/// Waits until the successor has stopped being this cluster's standby. Before that, it may lack
+/// this cluster's last revisions and leases, and its history would appear to have diverged.
 async fn wait_for_successor(context: &Context, source: &SourceClient) -> Result<(), SourceError> {
     const TIMEOUT: Duration = Duration::from_secs(5);
     const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -115,6 +119,7 @@ async fn wait_for_successor(context: &Context, source: &SourceClient) -> Result<
     Ok(())
 }
 
+/// Connects to `url`, and verifies that the member there belongs to the source.
 pub(super) async fn connect_with(
     context: &Context,
     url: &str,
@@ -145,8 +150,9 @@ impl<'w> Session<'w> {
         Self::verify(worker, reconnect(&worker.context, url).await?, pending()).await
     }
 
-    /// A member without a leader waits here for seconds, in which renewals may need another URL.
-    /// `given_up` ends that wait.
+    /// Opens a session after verifying the source's history. That needs a linearizable read of the
+    /// standby, which can take seconds if the standby has no leader. The wait is abandoned when
+    /// `given_up` completes, so that lease renewals can move to another URL.
     pub(super) async fn verify(
         worker: &'w Worker,
         source: SourceClient,
@@ -154,7 +160,7 @@ impl<'w> Session<'w> {
     ) -> Result<Self, Failure> {
         let context = &*worker.context;
         // At a member whose disk hangs, the reads below would wait for the source's own timeout.
-        prompt_revision(&source).await?;
+        revision_with_timeout(&source).await?;
         tokio::select! {
             biased;
             linearized = worker.linearize() => linearized?,
@@ -165,8 +171,11 @@ impl<'w> Session<'w> {
         Ok(session)
     }
 
-    /// A restored etcd may keep its cluster id, and may have passed the standby's revision since.
-    /// Then the keys that were written last differ at that revision.
+    /// Verifies that the source has the same history as the standby, by reading the standby's most
+    /// recently written keys from the source at the standby's revision.
+    ///
+    /// The cluster id and the revision do not prove that: an etcd that was restored from a backup
+    /// may keep its id, and may have passed the standby's revision since.
     pub(super) async fn verify_history(&self) -> Result<(), Failure> {
         let keys = self.context.replica.reader.last_written_keys()?;
         let keys = if keys.is_empty() { vec![ANY_KEY] } else { keys };
@@ -182,14 +191,16 @@ impl<'w> Session<'w> {
         let expected = version.map(|version| key_value(key.clone(), &version));
         let reason = match source.get(key.clone(), revision).await? {
             Past::Read(found) if found == expected => return Ok(()),
-            // Its volume may be missing, and return.
+            // An empty source is not treated as diverged: its volume may only be missing for now.
             Past::Future if source.revision().await? == Revision::FIRST => {
                 let why =
                     format!("the source {} is empty; check its data, or, {NEW_COPY}", source.url);
                 return Err(SourceError::Unavailable(why).into());
             }
             Past::Read(_) | Past::Future => Stop::Diverged,
-            // A watch can still begin at the compacted revision.
+            // The standby's revision is compacted. If the next revision is not, a watch can still
+            // begin there, so compare the key at that revision instead. The key must be equal
+            // unless that revision has changed it.
             Past::Compacted if source.keeps_compacted_deletes() => {
                 match source.get(key, revision + 1).await? {
                     Past::Read(Some(found))
@@ -211,14 +222,17 @@ impl<'w> Session<'w> {
         self.context.replica.status.visible_revision()
     }
 
-    /// Returns when the standby has applied `revision`. The session ends if it cannot.
+    /// Waits until the standby has applied `revision`. There is no timeout here: if copying fails,
+    /// the session ends and drops this future.
     pub(super) async fn reach(&self, revision: i64) {
         while self.revision() < revision {
             sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Follows a compaction. The member that has forwarded it does so too, and may be first.
+    /// Compacts the standby at `revision`. A member that forwarded the Compact request to the
+    /// source proposes the same compaction, so an error is ignored if the compaction is done
+    /// anyway.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Failure> {
         let is_done = || self.context.replica.status.compacted() >= revision;
         if is_done() {
@@ -260,22 +274,26 @@ const TRIES_OF_ONE_URL: usize = 3;
 pub(super) struct Retry {
     /// The reason of each member that has failed in this round.
     reasons: Vec<String>,
+    /// The command that stops following, if a member's failure in this round calls for that.
     stop: Option<Follow>,
     rounds: u32,
+    /// The task's count of successes at the last failure. If it has changed, this state is reset.
     successes: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct Next {
-    /// This is set only after all members have failed, because one of them may have the wrong data.
+    /// A command that stops following for good. It is set only after all members have failed,
+    /// because a single member may have the wrong data.
     pub stop: Option<Follow>,
     pub pause: Duration,
 }
 
 impl Retry {
-    /// Decides what follows a failure. The task goes on with the next member at once. After all
-    /// members have failed, or the standby itself, this reports the reasons, and the task pauses.
-    pub(super) fn after(
+    /// Records a failure, and decides what follows. Normally the task continues with the next
+    /// member after a minimal pause. If all members have failed, or the failure is in the standby
+    /// itself, this reports the reasons and returns a growing pause.
+    pub(super) fn record_failure(
         &mut self,
         context: &Context,
         task: Task,

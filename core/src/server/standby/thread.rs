@@ -1,4 +1,7 @@
-//! When a member follows, and which tasks it runs.
+//! The thread `standby`. A standby is a live copy of another cluster, its source. Every member of a
+//! standby measures its lag and may forward requests, and the leader also *follows* the source,
+//! that is, copies its changes. The thread ends when the standby has replaced its source in a
+//! take-over.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::leases::Leases;
-use super::session::{self, Failure, Next, Retry, Session, connect, prompt_revision};
+use super::session::{self, Failure, Next, Retry, Session, connect, revision_with_timeout};
 use super::{forwarding, revisions, role, take_over, users};
 use crate::api::leader::transfers;
 use crate::api::standby::{self, Task};
@@ -25,8 +28,9 @@ use crate::source::Connected;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader keeps its role while it cannot reach the source.
 const TRANSFER_AFTER: Duration = Duration::from_secs(10);
-/// The least time between two transfers by a member that has not followed for a minute in between.
-/// The source may fail for every leader, for example if the copying saturates the network.
+/// The minimum time between two leadership transfers by this member, unless it has reached the
+/// source for a minute in between. Transfers do not help if the source fails for every leader, for
+/// example because the copying saturates the network.
 const TRANSFER_INTERVAL_MS: i64 = 3_600_000;
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,6 +46,7 @@ pub(crate) async fn supervise(worker: Arc<Worker>, faults: mpsc::Sender<Fault>) 
     context.until(|state| state.phase == Phase::Serving).await;
     let threads = async {
         loop {
+            // Lease expiry is suspended in a standby, and until its take-over has finished.
             context.until(MemberState::suspends_leases).await;
             match start(Arc::clone(&worker)) {
                 Ok(ended) => drop(ended.await),
@@ -53,7 +58,8 @@ pub(crate) async fn supervise(worker: Arc<Worker>, faults: mpsc::Sender<Fault>) 
     join(Box::pin(role::report(context)), threads).await;
 }
 
-/// The result completes when the tasks have ended, and the tasks end when the result is dropped.
+/// Starts the thread. The returned receiver completes when the thread's tasks have ended, and
+/// dropping the receiver ends those tasks.
 fn start(worker: Arc<Worker>) -> Result<oneshot::Receiver<Infallible>, Fault> {
     let (mut running, ended) = oneshot::channel();
     threads::spawn_serving("standby".to_owned(), POOL_THREADS, move |runtime| {
@@ -73,7 +79,8 @@ fn start(worker: Arc<Worker>) -> Result<oneshot::Receiver<Infallible>, Fault> {
     Ok(ended)
 }
 
-/// The cluster may hand over again before the take-over has finished its work.
+/// Runs the tasks of a standby each time that the cluster is one. This is a loop because the
+/// cluster may become a standby again before its take-over has finished.
 async fn whenever_standby(worker: &Worker, leases: &Mutex<Leases>) -> Infallible {
     loop {
         worker.context.until(|state| state.standby.is_some()).await;
@@ -107,19 +114,20 @@ async fn while_standby(worker: &Worker, leases: &Mutex<Leases>) {
     following.link.set(Connected::Soon);
 }
 
-/// This also shows a wrong credential before the member leads.
+/// Polls the source's revision. Every member does so, which also reveals wrong credentials before
+/// the member becomes the leader.
 async fn measure_lag(context: &Context, urls: &[String]) {
     let mut retry = Retry::default();
     for url in urls.iter().cycle() {
         let Err(failure) = Box::pin(poll_revision(context, url)).await;
-        sleep(retry.after(context, Task::Lag, &failure, urls.len()).pause).await;
+        sleep(retry.record_failure(context, Task::Lag, &failure, urls.len()).pause).await;
     }
 }
 
 async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failure> {
     let source = connect(context, url, None).await?;
     loop {
-        let revision = prompt_revision(&source).await?;
+        let revision = revision_with_timeout(&source).await?;
         context.following.note_source_revision(revision, &context.replica.status);
         context.following.succeed(Task::Lag);
         *context.following.token.lock() = Some(source.token());
@@ -127,6 +135,7 @@ async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failu
     }
 }
 
+/// Follows the source whenever this member is the leader and following has not been stopped.
 async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
     let context = &worker.context;
     let may_follow = |state: &MemberState| {
@@ -148,14 +157,16 @@ async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
 async fn transfer_if_cut_off(context: &Context, last_ms: &mut Option<i64>) -> Infallible {
     loop {
         let works_since_ms = clock::monotonic_ms();
-        context.following.until_failing_is(Task::Lag, true).await;
+        context.following.until_failing(Task::Lag).await;
         if clock::monotonic_ms() - works_since_ms >= minute_ms() {
             *last_ms = None;
         }
-        let recovered = context.following.until_failing_is(Task::Lag, false);
+        let recovered = context.following.until_working(Task::Lag);
         let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
         let now_ms = clock::monotonic_ms();
-        // A voluntary transfer may have brought the leadership back. Those have their own limit.
+        // A later voluntary transfer (for priority, or away from a slow leader) may have brought
+        // the leadership back. That lifts the interval, because voluntary transfers have their own
+        // limit.
         let voluntary_ms = context.peers.backoff.get().last.map(|transfer| transfer.at_ms);
         let is_allowed = last_ms.is_none_or(|at_ms| now_ms - at_ms > TRANSFER_INTERVAL_MS)
             || voluntary_ms > *last_ms;
@@ -164,7 +175,7 @@ async fn transfer_if_cut_off(context: &Context, last_ms: &mut Option<i64>) -> In
             && let Some(next) = transfers::best_voter(context, |it| !it.report.lacks_source).await
         {
             tracing::warn!("this member cannot reach the source, and transfers the leadership");
-            // This future is dropped when the transfer succeeds.
+            // Record the time first, because this future is dropped when the transfer succeeds.
             *last_ms = Some(now_ms);
             if transfers::transfer(context, next).await.is_err() {
                 *last_ms = None;
@@ -180,7 +191,8 @@ async fn follow(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
     let history = History::default();
     for url in urls.iter().cycle() {
         let Err(failure) = Box::pin(run_session(worker, url, &history, leases)).await;
-        let Next { stop, pause } = retry.after(context, Task::Revisions, &failure, urls.len());
+        let Next { stop, pause } =
+            retry.record_failure(context, Task::Revisions, &failure, urls.len());
         if let Some(stop) = stop {
             // If this fails, the next session finds the same reason.
             let _tried = worker.propose(Command::Follow(stop), AS_MEMBER).await;
@@ -208,7 +220,8 @@ async fn run_session(
         repeat(context, Task::Leases, async || leases.lock().await.copy(session).await),
         repeat(context, Task::Users, async || users::copy(session).await),
     );
-    // A lost connection fails both, and the revisions that have arrived are to be applied first.
+    // A lost connection fails both this task and the copying of revisions. Delay this failure, so
+    // that the revisions that have already arrived are applied first.
     let compactions = async {
         let failed = history.follow_compactions(session).await;
         sleep(DRAIN_TIMEOUT).await;
@@ -228,7 +241,8 @@ async fn repeat(
     task: Task,
     mut round: impl AsyncFnMut() -> Result<Duration, Failure>,
 ) -> Infallible {
-    /// A round may read the whole source before it fails.
+    /// After a failure, the pause grows by this multiple of the round's duration, because a round
+    /// may read the whole source before it fails.
     const PAUSE_FACTOR: u32 = 9;
     loop {
         let began = Instant::now();
@@ -238,7 +252,8 @@ async fn repeat(
                 sleep(pause).await;
             }
             Err(failure) => {
-                // If the connection is lost, the session ends first, and reports that once.
+                // Report the failure only after a pause. If the connection is lost, the session
+                // ends during the pause, and reports the loss once for all tasks.
                 let took = began.elapsed();
                 sleep(session::PAUSE_MAX).await;
                 if !matches!(failure, Failure::Outdated) {

@@ -1,8 +1,12 @@
-//! A cluster that was started once without `METASTORE_FOLLOW` is an empty primary, and copies
-//! nothing. With the setting it refuses its clients, who expect the source's keys and locks.
+//! Keeps clients away from a cluster that was meant to be a standby (a live copy of a source
+//! cluster), but is empty.
 //!
-//! One member with the setting suffices. A rollout stops at the first member that is not ready, and
-//! the others would otherwise go on accepting writes.
+//! A cluster becomes a standby only if `METASTORE_FOLLOW` is set at its first start. If the setting
+//! is added later, the cluster stays an empty primary and copies nothing. As long as it has never
+//! been written, it then refuses its clients, because they expect the source's keys and locks.
+//!
+//! All members refuse clients even if only one has the setting. A rolling update stops at the first
+//! member that is not ready, and the other members would otherwise continue to accept writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +25,19 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// How often a member that refuses clients looks for a write, of which there is no notification.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns when the member may listen. If it refuses clients, `add_root` runs only when that has
-/// ended, because the user would count as a write.
+/// Decides whether the member refuses clients, and returns when it may listen. `add_root` creates
+/// the user root. While clients are refused, it is postponed, because the new user would count as a
+/// write.
 pub(crate) async fn guard(
     worker: &Arc<Worker>,
     add_root: impl Future<Output = ()> + Send + 'static,
 ) {
     let context = Arc::clone(&worker.context);
     if expects_copy(&context).await {
-        let finding = refuse(&context);
+        let finding = start_refusing(&context);
         tokio::spawn(async move {
-            // This member may have missed the first write, or its standby may have been down.
+            // Keep checking: this member may not have applied the first write yet, or the setting
+            // may name this cluster's own standby, which was down.
             loop {
                 let due = Instant::now() + INTERVAL;
                 while is_unwritten(&context) && Instant::now() < due {
@@ -42,7 +48,7 @@ pub(crate) async fn guard(
                 }
             }
             add_root.await;
-            serve(&context, &finding);
+            stop_refusing(&context, &finding);
         });
         return;
     }
@@ -52,6 +58,8 @@ pub(crate) async fn guard(
     }
 }
 
+/// Whether the cluster should be a copy but is empty: the setting is present, nothing has been
+/// written, and the setting does not name a standby of this cluster.
 async fn expects_copy(context: &Context) -> bool {
     let settings = context.settings().clone();
     !settings.follow.urls.is_empty()
@@ -59,7 +67,9 @@ async fn expects_copy(context: &Context) -> bool {
         && !matches!(identify(&settings, context.identity.cluster_id).await, Named::Standby(_))
 }
 
-/// Runs in a member without the setting, until the first key, because leases may end.
+/// Runs in a member without the setting, and refuses clients while another member expects a copy.
+/// Returns once a key has been written. A lease is not enough for that, because the cluster counts
+/// as unwritten again when the lease ends.
 async fn refuse_with_others(context: Arc<Context>) {
     let another_expects_copy = || {
         let members = context.replica.status.members();
@@ -67,22 +77,23 @@ async fn refuse_with_others(context: Arc<Context>) {
         peers.any(|peer| peer.expects_copy())
     };
     let has_had_key = || context.replica.status.visible_revision() > Revision::FIRST;
-    let applies = || another_expects_copy() && is_unwritten(&context);
+    let must_refuse = || another_expects_copy() && is_unwritten(&context);
     loop {
-        // Each link notifies when its member has responded.
-        context.until(|_state| has_had_key() || applies()).await;
+        // The condition is evaluated again whenever another member responds.
+        context.until(|_state| has_had_key() || must_refuse()).await;
         if has_had_key() {
             return;
         }
-        let finding = refuse(&context);
-        while applies() {
+        let finding = start_refusing(&context);
+        while must_refuse() {
             sleep(WRITE_INTERVAL).await;
         }
-        serve(&context, &finding);
+        stop_refusing(&context, &finding);
     }
 }
 
-fn refuse(context: &Context) -> Finding {
+/// Makes the member refuse clients, and returns the warning that it has raised.
+fn start_refusing(context: &Context) -> Finding {
     let settings = context.settings();
     let status = &context.replica.status;
     let place = if settings.follow.urls.is_empty() { "another member has it, but " } else { "" };
@@ -99,18 +110,19 @@ fn refuse(context: &Context) -> Finding {
     finding
 }
 
-fn serve(context: &Context, finding: &Finding) {
+fn stop_refusing(context: &Context, finding: &Finding) {
     context.replica.status.update(|state| state.is_never_written = false);
     context.replica.status.withdraw_warning(&finding.to_string());
     tracing::info!("METASTORE_FOLLOW no longer keeps this member from serving clients");
 }
 
-/// A lease that has ended without ever having a key leaves no trace.
+/// Whether the cluster has never been a standby or had a key, has not used auth, and has no lease
+/// now. A lease that ended without ever having a key leaves no trace.
 fn is_unwritten(context: &Context) -> bool {
     let status = &context.replica.status;
     let state = status.state();
-    let has_role = state.standby.is_some() || state.take_over.is_some();
-    !has_role
+    let was_ever_standby = state.standby.is_some() || state.take_over.is_some();
+    !was_ever_standby
         && status.visible_revision() == Revision::FIRST
         && !status.auth().is_used()
         && context.replica.leases.by_deadline().is_empty()

@@ -1,5 +1,9 @@
-//! Copies users and roles. They make no event, and only a snapshot contains the hashes of the
-//! passwords. So the leader polls the auth revision, and reads a snapshot when that has changed.
+//! Copies the users and roles of a source cluster into its standby, which is a live copy of that
+//! cluster.
+//!
+//! Their changes produce no watch event, and only a snapshot contains the password hashes. So the
+//! standby's leader polls the source's auth revision, and downloads a snapshot when that revision
+//! has changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +22,7 @@ use crate::source::AuthStatus;
 use crate::store::directory::Name;
 use crate::store::etcd::read::{self, Bolt};
 
-/// etcd appends an entry to its log for each poll.
+/// The time between polls. It is not shorter because etcd appends a log entry for each poll.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a snapshot is at least this many times as long as it took.
 const PAUSE_FACTOR: u32 = 4;
@@ -30,6 +34,7 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     let at_source = session.source.auth_status().await?;
     let is_current = match at_source {
         Some(at_source) => at_source == AuthStatus::of(&own),
+        // etcd 3.4 reports no auth status, and is supported only without users and roles.
         None => own.users().next().is_none() && own.roles().next().is_none(),
     };
     if is_current {
@@ -49,7 +54,7 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     Ok(pause)
 }
 
-/// Makes the standby's users and roles those of `tables`.
+/// Replaces the standby's users and roles with those in `tables`.
 pub(super) async fn replace(session: &Session<'_>, tables: &Tables) -> Result<(), Failure> {
     let own = Arc::clone(&session.context.replica.status.auth());
     let copied = AuthStatus::of(tables);
@@ -65,7 +70,8 @@ pub(super) async fn replace(session: &Session<'_>, tables: &Tables) -> Result<()
     Ok(())
 }
 
-/// The users, the roles and the leases of a new snapshot.
+/// Downloads a snapshot of the source into a temporary file, and returns its auth tables and its
+/// leases.
 pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), Failure> {
     let replica = &session.context.replica;
     let name = session.source.url.clone();
@@ -83,6 +89,7 @@ pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), 
         unnamed::create(&directory).map_err(|error| io_fault(&directory, "write", &error))?;
     let len = download.save(&file, &directory, &|_done| {}).await?;
     let reading = tokio::task::spawn_blocking(move || {
+        // Keep the disk space reserved until the file has been read.
         let _space = space;
         read::check_hash(&file, len, &name)?;
         let bolt = Bolt::open(&file, len, &name)?;

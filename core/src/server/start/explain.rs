@@ -1,4 +1,5 @@
-//! What a start would do, and the words for its warnings and refusals.
+//! Describes what a start would do without performing it, and builds the messages with which a
+//! start warns or refuses to continue.
 
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, StartStep};
@@ -14,8 +15,8 @@ const CHANGED: &str = "its files have changed while core read them; start core a
 pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no empty cluster; \
     give pod 0 the standby's volume, or remove that setting";
 
-/// The steps that a start would take now, up to the first one that needs other members' answers.
-/// Only reads. Before a forced recovery it asks the object store.
+/// Lists the steps that a start would take now, up to the first step that needs answers from other
+/// members. This changes nothing, but it queries the object store if a forced recovery is due.
 pub fn explain_start(settings: &Settings) -> Vec<String> {
     let exit = |fault: Fault| {
         let why = settings.reworded(&fault.to_string());
@@ -34,7 +35,9 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
         let step = start::next(&facts);
         lines.push(match step {
             StartStep::Refuse(refusal) => exit(fault(settings, refusal)),
-            StartStep::Force => format!("{step}{}", behind_backups(settings).unwrap_or_default()),
+            StartStep::Force => {
+                format!("{step}{}", backup_comparison(settings).unwrap_or_default())
+            }
             _ => step.to_string(),
         });
         match step {
@@ -48,19 +51,23 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
     }
 }
 
-fn behind_backups(settings: &Settings) -> Option<String> {
-    // Without backups there is nothing to compare with.
-    settings.backup.url.as_ref()?;
+/// For a forced recovery, compares this member's data with the backups. Returns text to append to
+/// the step's line, or `None` if there is nothing to report or the data cannot be read.
+fn backup_comparison(settings: &Settings) -> Option<String> {
+    // Return early if no backups are configured.
+    let _backup_url = settings.backup.url.as_ref()?;
     let path = &settings.member.data_dir;
     let revision = flushed_revision(&path.join(Name::State)).ok()?;
     Some(format!("; {}", force::compare_with_backups(settings, cluster_id(path)?, revision)?))
 }
 
-/// What a start warns of because of the contents of the data directory. Only reads.
+/// Returns a warning if the value of `METASTORE_FORCE_NEW_CLUSTER` was already used. The value is a
+/// number, and each number forces a new cluster only once. This changes nothing.
 pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
     let used = force::used(settings);
     let is_used_up = (1..=used).contains(&settings.member.force_new_cluster);
-    // If restored data omits etcd's other members, every value has an effect.
+    // The exception is data restored from etcd with settings that omit etcd's other members. Even a
+    // used value has an effect there, so there is no warning.
     if !is_used_up || omitted_peers(settings).is_some() {
         return Vec::new();
     }
@@ -73,6 +80,7 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
     vec![settings.finding("METASTORE_FORCE_NEW_CLUSTER", reason, remedy)]
 }
 
+/// Builds the error with which a refused start exits.
 pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
     let path = &settings.member.data_dir;
     let why = match refusal {
@@ -115,6 +123,8 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
     Fault::corrupt(format!("{}: {why}", path.display()))
 }
 
+/// The message for a data directory that contains etcd's unconverted data. It is empty if that data
+/// is no longer there.
 pub(super) fn beside_etcd(settings: &Settings) -> String {
     unconverted(&settings.member.data_dir).map(|found| found.to_string()).unwrap_or_default()
 }

@@ -1,4 +1,6 @@
-//! Reads what a start decides on. Nothing here writes, or needs the lock of the directory.
+//! Collects the facts from which `domain/src/cluster/start/` chooses the next step of a start: the
+//! state of the data directory (`Disk`), and what the settings ask for (`Wishes`). Nothing here
+//! writes, or needs the lock of the directory.
 
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::{Data, Disk, Pod, Rejoin, ToPromote, Wishes};
@@ -15,6 +17,7 @@ pub(super) fn disk(settings: &Settings) -> Disk {
     let path = &settings.member.data_dir;
     let has = |name: Name| path.join(name).exists();
     let incoming = Stage::of(path, Name::Incoming);
+    // The error is dropped here. If the start is refused, `data` is called again for the message.
     let (data, incarnation) = data(settings).unwrap_or((Data::Unusable, Incarnation::default()));
     Disk {
         data,
@@ -24,6 +27,7 @@ pub(super) fn disk(settings: &Settings) -> Disk {
         is_restoring: has(Name::Restoring),
         is_restored: path.join(Name::State).join(Name::Restored).exists(),
         omits_peers: omitted_peers(settings).is_some(),
+        // The guard is a file named `member`, which keeps etcd from starting on this directory.
         has_guard: has(Name::EtcdMember),
         has_etcd_data: data == Data::None && unconverted(path).is_some(),
         is_duplicate: has(Name::Duplicate),
@@ -39,12 +43,15 @@ pub(super) fn disk(settings: &Settings) -> Disk {
     }
 }
 
+/// Finds the data of the standby cluster that `METASTORE_FOLLOW_PROMOTE` names by its id. The data
+/// may be in use, or an earlier start may have moved it aside for the promotion.
 fn to_promote(settings: &Settings) -> ToPromote {
     let Some(id) = settings.follow.promote else { return ToPromote::Nowhere };
     let path = &settings.member.data_dir;
     let aside = Aside::of(&settings.member.data_dir);
     let is_promoted = aside.kept().is_some_and(|kept| kept.reason == Some(Rejoin::Promoted));
-    // A standby may have taken over unnoticed. Then the other pods may have newer writes.
+    // The data must still be a standby's. If the cluster has taken over from its source meanwhile,
+    // the other pods may have newer writes. Unreadable data does not qualify either.
     let is_standby = || was_standby(&path.join(Name::State)).unwrap_or(false);
     if directory::cluster_id(path) == Some(id) && is_standby() {
         ToPromote::InUse
@@ -55,7 +62,8 @@ fn to_promote(settings: &Settings) -> ToPromote {
     }
 }
 
-/// The fault says why the data is unusable.
+/// Classifies the contents of the data directory, and reads its incarnation, the record that
+/// identifies the directory. An error says why the data is unusable.
 pub(super) fn data(settings: &Settings) -> Result<(Data, Incarnation), Fault> {
     let path = &settings.member.data_dir;
     let data = match directory::identity_of_any_format(path)? {
@@ -73,6 +81,7 @@ pub(super) fn data(settings: &Settings) -> Result<(Data, Incarnation), Fault> {
     Ok((data, directory::read_incarnation(path)?.unwrap_or_default()))
 }
 
+/// `lists_others` says whether the list of initial members contains other members than this one.
 pub(super) fn wishes(settings: &Settings, lists_others: bool) -> Wishes {
     let pod = settings.pod.as_ref();
     let promotes = settings.follow.promote.is_some();

@@ -1,8 +1,9 @@
-//! Decodes a client's header blocks (HPACK, RFC 7541), and encodes them without a bad authority.
+//! Decodes a client's header blocks (HPACK, RFC 7541), and encodes them again without any
+//! `:authority` that the crate h2 would refuse.
 //!
-//! The library gets one field at a time, with its Huffman code already decoded. Given a whole block
-//! it could not be stopped at a limit, would not tell which fields are sensitive, and would build
-//! its Huffman table again for each string.
+//! The HPACK library receives one field at a time, after the Huffman code was decoded here. If the
+//! library received a whole block, it could not be stopped at a size limit, would not report which
+//! fields are sensitive, and would rebuild its Huffman table for each string.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -20,7 +21,7 @@ const TABLE_BYTES_MAX: usize = 4096;
 const FIELD_OVERHEAD: usize = 32;
 /// The first byte of a literal field that does not enter the table.
 const NOT_INDEXED: u8 = 0x00;
-/// The same for a sensitive field.
+/// The first byte of a sensitive literal field, which must never enter a table.
 const NEVER_INDEXED: u8 = 0x10;
 const HUFFMAN_FLAG: u8 = 0x80;
 
@@ -49,11 +50,13 @@ pub(super) fn has_bad_authority(mut block: &[u8]) -> bool {
     /// A request has at most these: method, scheme, authority, path and protocol.
     const PSEUDO_FIELDS_MAX: usize = 5;
     let mut table = Table::new();
-    table.resize(&mut block).is_some()
-        && std::iter::from_fn(|| table.field(&mut block))
-            .take(PSEUDO_FIELDS_MAX)
-            .find(|field| field.name == AUTHORITY)
-            .is_some_and(|field| field.is_bad_authority())
+    if table.apply_size_updates(&mut block).is_none() {
+        return false;
+    }
+    std::iter::from_fn(|| table.take_field(&mut block))
+        .take(PSEUDO_FIELDS_MAX)
+        .find(|field| field.name == AUTHORITY)
+        .is_some_and(|field| field.is_bad_authority())
 }
 
 impl Table {
@@ -61,18 +64,19 @@ impl Table {
         Self(Decoder::new())
     }
 
-    /// Appends the fields of `block` to `output` as literals, so h2's own table stays empty.
-    /// `None`: the block is malformed, or its fields take more than `list_max` bytes.
+    /// Appends the fields of `block` to `output`, except for a bad authority. They are written as
+    /// literals, so h2's own table stays empty. Returns `None` if the block is malformed, or if its
+    /// decoded fields exceed `list_max` bytes.
     pub(super) fn rewrite(
         &mut self,
         mut block: &[u8],
         list_max: usize,
         output: &mut Vec<u8>,
     ) -> Option<()> {
-        self.resize(&mut block)?;
+        self.apply_size_updates(&mut block)?;
         let mut room = list_max;
         while !block.is_empty() {
-            let field = self.field(&mut block)?;
+            let field = self.take_field(&mut block)?;
             room = room.checked_sub(field.name.len() + field.value.len() + FIELD_OVERHEAD)?;
             if !field.is_bad_authority() {
                 output.push(if field.is_sensitive { NEVER_INDEXED } else { NOT_INDEXED });
@@ -84,7 +88,8 @@ impl Table {
     }
 
     /// Applies the size updates with which a block may begin.
-    fn resize(&mut self, block: &mut &[u8]) -> Option<()> {
+    fn apply_size_updates(&mut self, block: &mut &[u8]) -> Option<()> {
+        // A size update begins with the bits 001.
         while let Some(0x20..0x40) = block.first() {
             let size = take_integer(block, 5).filter(|size| *size <= TABLE_BYTES_MAX)?;
             self.0.set_max_table_size(size);
@@ -92,19 +97,26 @@ impl Table {
         Some(())
     }
 
-    fn field(&mut self, block: &mut &[u8]) -> Option<Field> {
+    /// Removes the next field from `block` and decodes it, which may update the table. Returns
+    /// `None` at the end of the block, or if the field is malformed.
+    fn take_field(&mut self, block: &mut &[u8]) -> Option<Field> {
         let first = *block.first()?;
         let (prefix_bits, has_value) = match first {
+            // An indexed field: the table contains its name and its value.
             0x80.. => (7, false),
+            // A literal that enters the table.
             0x40.. => (6, true),
-            // A size update after a field.
+            // A size update, which is not allowed after a field.
             0x20.. => return None,
+            // A literal that does not enter the table.
             _ => (4, true),
         };
         let index = take_integer(block, prefix_bits)?;
+        // The field is encoded again without Huffman code, for the library.
         let mut plain = Vec::new();
         encode_integer_into(index, prefix_bits, first, &mut plain).ok()?;
         if has_value {
+            // The index 0 means that the name is a literal too.
             if index == 0 {
                 put_string(&take_string(block)?, &mut plain)?;
             }
@@ -115,7 +127,8 @@ impl Table {
     }
 }
 
-/// Like h2, this takes at most four bytes after the prefix.
+/// Removes an integer from `block` (RFC 7541, section 5.1). Like h2, this accepts at most four
+/// bytes after the prefix.
 fn take_integer(block: &mut &[u8], prefix_bits: u8) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(block.try_get_u8().ok()?) & mask;

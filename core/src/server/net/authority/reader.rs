@@ -1,4 +1,6 @@
-//! Reads a connection through the [`Rewriter`], for as long as it needs one.
+//! Lets the crate h2 accept requests with an invalid `:authority`. The bytes of a connection are
+//! read through the [`Rewriter`], which removes that header. If the first request turns out to need
+//! no rewriting, the rewriter is dropped and the stream is read directly.
 
 use std::io;
 use std::pin::Pin;
@@ -9,10 +11,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 
 use super::rewriter::Rewriter;
-use crate::server::net::traffic::spend;
+use crate::server::net::traffic::spend_steps;
 
 const READ_BYTES: usize = 8 << 10;
 
+/// A client's stream on which h2 sees no invalid authority. Writes pass through unchanged.
 pub(crate) struct AnyAuthority<S> {
     stream: S,
     /// `None` once the connection is known to need no rewriting.
@@ -50,10 +53,12 @@ impl Rewriting {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // A few bytes of input can be much output. The task must yield also if it reads no socket.
+        // A few bytes of input can expand to much output. This spends a step of tokio's cooperative
+        // budget, so that the task yields even if it does not read the socket.
         let step = ready!(coop::poll_proceed(cx));
         let room = buffer.remaining();
         self.fill(buffer);
+        // Read until the rewriter has produced some output, or the stream has ended.
         while room > 0 && buffer.remaining() == room {
             let mut bytes = [0; READ_BYTES];
             let mut input = ReadBuf::new(&mut bytes);
@@ -65,8 +70,9 @@ impl Rewriting {
             self.fill(buffer);
         }
         step.made_progress();
-        // The frames are not counted here, so each read spends the most steps.
-        spend(cx, usize::MAX);
+        // The frames are not counted here, so each read spends as much of the cooperative budget as
+        // a read with very many frames.
+        spend_steps(cx, usize::MAX);
         Poll::Ready(Ok(()))
     }
 }

@@ -1,8 +1,10 @@
-//! Turns the bytes of a client into the bytes for h2, without I/O.
+//! Removes an invalid `:authority` from the HTTP/2 frames that a client sends, because the crate h2
+//! would reset the stream. The first header block decides whether a connection is rewritten. This
+//! file performs no I/O.
 //!
 //! Only header blocks are held back, each until it is complete. All other frames pass as they
-//! arrive. So h2 answers a client that waits for SETTINGS, and flow control, which counts only
-//! DATA, is not affected.
+//! arrive. So h2 still answers a client that waits for SETTINGS, and flow control, which counts
+//! only DATA, is not affected.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -23,24 +25,26 @@ const END_HEADERS: u8 = 0x04;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
-/// Call [`Self::pull`] until it returns `None` before the next [`Self::push`]. Then this holds at
-/// most one header block and one push.
+/// Rewrites one connection. Call [`Self::pull`] until it returns `None` before the next
+/// [`Self::push`]. The rewriter then buffers at most one header block and the bytes of one push.
 pub struct Rewriter {
     mode: Mode,
     input: BytesMut,
-    /// Bytes of the current frame, other than headers, that have yet to pass.
-    passing: usize,
+    /// The remaining bytes of the current frame, if that frame passes unchanged.
+    passing_bytes: usize,
     /// Bytes at the start of `input` that are whole frames of an unfinished header block.
-    held: usize,
+    held_bytes: usize,
     header_bytes_max: usize,
 }
 
 enum Mode {
-    /// Has the part of HTTP/2's preface that is still to come.
+    /// Contains the part of HTTP/2's preface that has not arrived yet.
     Preface(&'static [u8]),
     /// Waits for the first header block.
-    Looking,
+    Undecided,
+    /// The first block had a bad authority, so every block is rewritten.
     Rewriting(Table),
+    /// All further bytes pass unchanged.
     Transparent,
     /// h2 was told to close the connection. Further input is dropped.
     Refused,
@@ -67,7 +71,7 @@ impl Rewriter {
     pub fn new(header_bytes_max: usize) -> Self {
         let mode = Mode::Preface(PREFACE);
         let input = BytesMut::new();
-        Self { mode, input, passing: 0, held: 0, header_bytes_max }
+        Self { mode, input, passing_bytes: 0, held_bytes: 0, header_bytes_max }
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
@@ -84,8 +88,8 @@ impl Rewriter {
             return None;
         }
         match self.mode {
-            Mode::Preface(missing) => Some(self.preface(missing)),
-            Mode::Looking | Mode::Rewriting(_) => self.frame(),
+            Mode::Preface(missing) => Some(self.pull_preface(missing)),
+            Mode::Undecided | Mode::Rewriting(_) => self.pull_frame(),
             Mode::Transparent => Some(self.input.split().freeze()),
             Mode::Refused => None,
         }
@@ -96,69 +100,75 @@ impl Rewriter {
         matches!(self.mode, Mode::Transparent) && self.input.is_empty()
     }
 
-    fn preface(&mut self, missing: &'static [u8]) -> Bytes {
+    fn pull_preface(&mut self, missing: &'static [u8]) -> Bytes {
         let bytes = self.input.split_to(missing.len().min(self.input.len())).freeze();
         self.mode = match missing.strip_prefix(&*bytes) {
-            Some([]) => Mode::Looking,
+            Some([]) => Mode::Undecided,
             Some(rest) => Mode::Preface(rest),
             None => Mode::Transparent,
         };
         bytes
     }
 
-    fn frame(&mut self) -> Option<Bytes> {
-        if self.passing == 0 {
+    fn pull_frame(&mut self) -> Option<Bytes> {
+        if self.passing_bytes == 0 {
             let head = Head::read(&self.input)?;
             if head.kind == HEADERS {
-                return self.headers(head);
+                return self.pull_headers(head);
             }
-            self.passing = Head::BYTES + head.length;
+            self.passing_bytes = Head::BYTES + head.length;
         }
-        let count = self.passing.min(self.input.len());
-        self.passing -= count;
+        let count = self.passing_bytes.min(self.input.len());
+        self.passing_bytes -= count;
         Some(self.input.split_to(count).freeze())
     }
 
-    fn headers(&mut self, first: Head) -> Option<Bytes> {
+    /// Collects the header block that begins with the frame `first`, and returns the bytes for h2.
+    /// Returns `None` while the block is incomplete.
+    fn pull_headers(&mut self, first: Head) -> Option<Bytes> {
         loop {
-            let head = Head::read(self.input.get(self.held..)?)?;
+            let head = Head::read(self.input.get(self.held_bytes..)?)?;
             let continues = head.kind == CONTINUATION && head.stream == first.stream;
-            let end = self.held + Head::BYTES + head.length;
+            let end = self.held_bytes + Head::BYTES + head.length;
             let is_too_large = head.length > PAYLOAD_MAX || end > self.header_bytes_max;
-            let is_interrupted = self.held > 0 && !continues;
+            let is_interrupted = self.held_bytes > 0 && !continues;
             if is_too_large || is_interrupted {
-                return Some(self.give_up());
+                return Some(self.stop_rewriting());
             }
             if self.input.len() < end {
                 return None;
             }
-            self.held = end;
+            self.held_bytes = end;
             if head.flags & END_HEADERS != 0 {
-                return Some(self.rewrite().unwrap_or_else(|| self.give_up()));
+                return Some(self.rewrite().unwrap_or_else(|| self.stop_rewriting()));
             }
         }
     }
 
-    /// Takes the complete block. `None` if it cannot be rewritten, or need not be.
+    /// Removes the complete block from the input, and returns its rewritten frames. Returns `None`
+    /// if the block is malformed or too large, or if the connection needs no rewriting.
     fn rewrite(&mut self) -> Option<Bytes> {
-        let block = Block::read(self.input.get(..self.held)?)?;
-        if matches!(self.mode, Mode::Looking) && has_bad_authority(&block.fields) {
+        let block = Block::read(self.input.get(..self.held_bytes)?)?;
+        if matches!(self.mode, Mode::Undecided) && has_bad_authority(&block.fields) {
             self.mode = Mode::Rewriting(Table::new());
         }
         let Mode::Rewriting(table) = &mut self.mode else { return None };
         let mut payload = block.priority.to_vec();
         table.rewrite(&block.fields, self.header_bytes_max, &mut payload)?;
-        let frames = frames(block.first, &payload);
-        self.input.advance(std::mem::take(&mut self.held));
+        let frames = encode_frames(block.first, &payload);
+        self.input.advance(std::mem::take(&mut self.held_bytes));
         Some(frames)
     }
 
-    /// Leaves the connection to h2. After a rewritten block h2 lacks the client's table and must
-    /// not see its bytes. It then gets a CONTINUATION without HEADERS, and answers with GOAWAY and
-    /// PROTOCOL_ERROR, as it does for a malformed block.
-    fn give_up(&mut self) -> Bytes {
+    /// Stops rewriting, and returns the next bytes for h2.
+    ///
+    /// If the connection was not being rewritten, the input passes unchanged from now on. Otherwise
+    /// h2 lacks the client's HPACK table, and must not see the original bytes. h2 then receives a
+    /// CONTINUATION without HEADERS, which makes it close the connection with PROTOCOL_ERROR, as it
+    /// does for a malformed block.
+    fn stop_rewriting(&mut self) -> Bytes {
         let input = std::mem::take(&mut self.input);
-        if matches!(self.mode, Mode::Looking) {
+        if matches!(self.mode, Mode::Undecided) {
             self.mode = Mode::Transparent;
             return input.freeze();
         }
@@ -213,12 +223,14 @@ fn take_frame<'f>(frames: &mut &'f [u8]) -> Option<(Head, &'f [u8])> {
     Some((head, frames.split_off(..head.length)?))
 }
 
-/// HEADERS like `first` but without padding, and as many CONTINUATION frames as `payload` needs.
-fn frames(first: Head, mut payload: &[u8]) -> Bytes {
+/// Encodes a HEADERS frame like `first` but without padding, followed by as many CONTINUATION
+/// frames as `payload` needs.
+fn encode_frames(first: Head, mut payload: &[u8]) -> Bytes {
     let mut output = Vec::with_capacity(payload.len() + Head::BYTES);
     let mut kind = HEADERS;
     let mut flags = first.flags & (END_STREAM | PRIORITY);
-    while let Some((part, rest @ [_, ..])) = payload.split_at_checked(PAYLOAD_MAX) {
+    while payload.len() > PAYLOAD_MAX {
+        let (part, rest) = payload.split_at(PAYLOAD_MAX);
         Head { length: part.len(), kind, flags, ..first }.write(&mut output);
         output.extend_from_slice(part);
         kind = CONTINUATION;

@@ -1,4 +1,8 @@
-//! Performs the steps of `domain/src/standby/asking.rs`: the take-over from a metastore.
+//! Carries out a take-over, in which a standby (a live copy of another cluster) replaces its
+//! source, if that source is metastore too. `domain/src/standby/asking.rs` decides the steps.
+//!
+//! The standby's leader asks the source to *hand over*, which makes the source read-only. The
+//! leader then copies the last revisions and the leases, and this cluster begins to accept writes.
 
 use std::time::Duration;
 
@@ -16,8 +20,10 @@ use crate::server::standby::leases::Leases;
 use crate::server::standby::session::{Failure, Session, within};
 use crate::source::{Described, FailedChange, standing};
 
-/// The deadline of the call that asks. An attempt is undone only well after it.
+/// The deadline of the call that requests the hand-over.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this time, the attempt is undone if the source still has not handed over. It is well above
+/// `ASK_TIMEOUT`, so that no request can still take effect.
 const OVERDUE: Duration = Duration::from_secs(5);
 /// The deadline of the same call when it only fetches the leases.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,15 +34,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 const WAITING: &str = "waiting for the source, which may have handed over; start its members";
 
-/// What the source has last said, and through which member.
-struct Heard<'w> {
+/// The source's latest description of itself, and the session through which it arrived.
+struct SourceReply<'w> {
     session: Session<'w>,
     description: Description,
-    /// It has the source's last state, if that has handed over.
+    /// The response to the request for the hand-over. If the source has handed over, it contains
+    /// the source's last revision and its leases.
     response: Option<HandOverResponse>,
 }
 
-/// Runs until the attempt has ended. The leader that has begun it passes the survey of its checks.
+/// Runs until the attempt has ended. `begun` is the source's state from the preceding checks, or
+/// `None` if this leader continues an interrupted attempt.
 pub(super) async fn run<'w>(
     members: &mut Members<'w>,
     notes: Notes<'w>,
@@ -46,27 +54,28 @@ pub(super) async fn run<'w>(
     let began = Instant::now();
     let status = &context.replica.status;
     let own = Successor::of(context.identity.cluster_id, status.state().hand_over);
-    let mut heard = begun.and_then(|Survey { session, description, .. }| {
-        Some(Heard { session, description: description?, response: None })
+    let mut reply = begun.and_then(|Survey { session, description, .. }| {
+        Some(SourceReply { session, description: description?, response: None })
     });
-    let mut asking = if heard.is_some() { Asking::NotYet } else { Asking::Asked };
+    // If the attempt was interrupted, the previous leader may already have asked.
+    let mut asking = if reply.is_some() { Asking::NotYet } else { Asking::Asked };
     let mut is_overdue = false;
     let mut renewal_ms = None;
     while notes.is_in(Phase::Fencing) {
-        let source = heard.as_ref().map(|heard| standing(&heard.description, own));
-        if let Some(heard) = &heard {
-            renewal_ms = Some(heard.description.renewal_ms);
+        let source = reply.as_ref().map(|reply| standing(&reply.description, own));
+        if let Some(reply) = &reply {
+            renewal_ms = Some(reply.description.renewal_ms);
         }
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
         let step = asking.next(&AskingFacts { source, is_stopped, is_overdue });
-        let done = match (step, heard.take()) {
+        let done = match (step, reply.take()) {
             (AskingStep::Ask, Some(before)) => {
                 let (outcome, after) = ask(before, own, notes).await;
-                heard = after;
+                reply = after;
                 asking = Asking::after(outcome);
                 continue;
             }
-            (AskingStep::Serve, Some(heard)) => serve(heard, own, notes).await,
+            (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, own, notes).await,
             (AskingStep::Undo(cause), _) => notes.undo(cause).await,
             _ => Err(Failure::Local(WAITING.to_owned())),
         };
@@ -74,24 +83,25 @@ pub(super) async fn run<'w>(
             notes.fail(&failure.to_string());
             sleep(PAUSE).await;
             is_overdue = began.elapsed() > OVERDUE;
-            heard = listen(members).await;
+            reply = fetch_description(members).await;
         }
     }
     finish(members, notes, renewal_ms).await;
 }
 
+/// Requests the hand-over. Returns the outcome, and the source's response if there was one.
 async fn ask<'w>(
-    Heard { session, description, .. }: Heard<'w>,
+    SourceReply { session, description, .. }: SourceReply<'w>,
     own: Successor,
     notes: Notes<'_>,
-) -> (Outcome, Option<Heard<'w>>) {
-    match session.source.hand_over(claim(&session, &description, own), ASK_TIMEOUT).await {
+) -> (Outcome, Option<SourceReply<'w>>) {
+    match session.source.hand_over(build_claim(&session, &description, own), ASK_TIMEOUT).await {
         Ok(mut response) => {
             let description = response.description.take().unwrap_or_default();
             let is_done = standing(&description, own) == Standing::HandedOver;
             checks::sentences(&description.obstacles).iter().for_each(|why| notes.fail(why));
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
-            (outcome, Some(Heard { session, description, response: Some(response) }))
+            (outcome, Some(SourceReply { session, description, response: Some(response) }))
         }
         Err(FailedChange { outcome, error }) => {
             notes.fail(&error.to_string());
@@ -100,25 +110,34 @@ async fn ask<'w>(
     }
 }
 
-fn claim(session: &Session<'_>, source: &Description, successor: Successor) -> Claim {
+fn build_claim(session: &Session<'_>, source: &Description, successor: Successor) -> Claim {
     let users = session.context.replica.status.auth().version();
     Claim { successor, source_hand_overs: source.hand_overs, revision: session.revision(), users }
 }
 
-async fn listen<'w>(members: &mut Members<'w>) -> Option<Heard<'w>> {
+/// Asks the source to describe itself. Returns `None` if no member responds as a metastore that can
+/// hand over.
+async fn fetch_description<'w>(members: &mut Members<'w>) -> Option<SourceReply<'w>> {
     let session = members.survey().await?.session;
     match within(ASK_TIMEOUT, &session.source.url, session.source.describe()).await.ok()? {
-        Described::Metastore(description) => Some(Heard { session, description, response: None }),
+        Described::Metastore(description) => {
+            Some(SourceReply { session, description, response: None })
+        }
         Described::Etcd | Described::Older => None,
     }
 }
 
-async fn serve(heard: Heard<'_>, own: Successor, notes: Notes<'_>) -> Result<(), Failure> {
-    let Heard { mut session, description, response } = heard;
+/// Copies the last state of a source that has handed over, and makes this cluster accept writes.
+async fn catch_up_and_serve(
+    reply: SourceReply<'_>,
+    own: Successor,
+    notes: Notes<'_>,
+) -> Result<(), Failure> {
+    let SourceReply { mut session, description, response } = reply;
     let HandOverResponse { revision, compacted, lease_ids, lease_ttls, .. } = match response {
         Some(response) => response,
         None => {
-            let claim = claim(&session, &description, own);
+            let claim = build_claim(&session, &description, own);
             session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|failed| failed.error)?
         }
     };
@@ -130,6 +149,7 @@ async fn serve(heard: Heard<'_>, own: Successor, notes: Notes<'_>) -> Result<(),
     if timeout(WATCH_TIMEOUT, session.reach(revision)).await.is_err() {
         fence::copy_revisions(&session, revision).await?;
     }
+    // A remaining time of 0 means that the lease has its full TTL.
     let leases = lease_ids.into_iter().zip(lease_ttls).map(|(id, ttl)| (id, ttl, 0));
     Leases::replace(&session, &lease::Leases::restore(leases)).await?;
     session.compact(compacted).await?;
@@ -140,7 +160,9 @@ async fn serve(heard: Heard<'_>, own: Successor, notes: Notes<'_>) -> Result<(),
     Ok(())
 }
 
-/// Lets leases expire again, once a deposed leader of the source can renew none.
+/// Ends the attempt, which lets leases expire again. First waits for `renewal_ms`, the time during
+/// which a deposed leader of the source could still renew a lease. If that time is unknown, the
+/// source is asked for it.
 async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut renewal_ms: Option<u64>) {
     if !notes.is_in(Phase::Settling) {
         return;
@@ -149,7 +171,7 @@ async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut renewal_ms: Opt
         while renewal_ms.is_none() {
             notes.done("waiting up to 100 seconds for the source to report its election timeout");
             sleep(PAUSE).await;
-            renewal_ms = listen(members).await.map(|heard| heard.description.renewal_ms);
+            renewal_ms = fetch_description(members).await.map(|reply| reply.description.renewal_ms);
         }
         sleep(Duration::from_millis(renewal_ms.unwrap_or_default())).await;
     };

@@ -1,4 +1,6 @@
-//! Whether a take-over would work. Nothing here changes the source.
+//! Checks whether a standby (a live copy of another cluster) could take over from its source. The
+//! result is a plan, which lists any *obstacles* as sentences for the operator. The source is
+//! *fenced* if an earlier attempt has already made it unwritable. Nothing here changes the source.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use metastore_messages::{admin as pb, etcdserverpb};
 use metastore_settings::harmless;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::members::{Members, Survey, named};
+use super::members::{Members, Survey, member_label};
 use crate::api::Worker;
 use crate::api::standby::{self, NEW_COPY};
 use crate::server::standby::history::History;
@@ -27,14 +29,15 @@ const OLDER: &str = "the source runs an older release of metastore, which cannot
 const UNFINISHED: &str = "this cluster has handed over to its source, which has not finished that \
                           take-over; run the command there again";
 
-/// The error says why the source cannot be examined.
+/// Examines the source, and returns the plan and the source's state. With `is_thorough`, the data
+/// of both sides is compared too. An error means that the source could not be examined.
 pub(super) async fn plan<'w>(
     members: &mut Members<'w>,
     is_thorough: bool,
 ) -> Result<(pb::TakeOverPlan, Survey<'w>), String> {
     let worker = members.worker;
     let own = members.worker.context.identity.cluster_id;
-    let mut survey = survey(members).await?;
+    let mut survey = survey_source(members).await?;
     match survey.session.source.check_for(own).await.map_err(|error| error.to_string())? {
         Described::Etcd => {}
         Described::Older => return Err(OLDER.to_owned()),
@@ -53,14 +56,16 @@ pub(super) async fn plan<'w>(
         if obstacles.is_empty() && survey.members.len() > 1 {
             sleep_until(until).await;
         }
-        // A member that has restarted has lost its connection, and is silent now.
-        survey = self::survey(members).await?;
+        // Ask again. A member that has restarted during the wait has lost its connection, and is
+        // reported as not responding.
+        survey = survey_source(members).await?;
         obstacles.extend(etcd_obstacles(members, &survey));
     }
+    // A take-over removes all of etcd's members except the one that has reported.
     let kept_id = survey.source.reporter;
     let voter_url = voter_url(own);
     let source_version = survey.session.source.version.clone();
-    let base = outline(&survey);
+    let base = base_plan(&survey);
     let plan =
         pb::TakeOverPlan { kept_id, voter_url, is_fenced, obstacles, source_version, ..base };
     Ok((plan, survey))
@@ -91,17 +96,17 @@ async fn metastore_plan(
         warnings: if is_primary { sentences(&source.warnings) } else { Vec::new() },
         is_fenced: standing == Standing::HandedOver,
         obstacles,
-        ..outline(survey)
+        ..base_plan(survey)
     }
 }
 
-/// Bounds and escapes the texts of the source.
+/// Limits the number and the length of messages that another process has sent, and escapes them.
 pub(super) fn sentences(texts: &[String]) -> Vec<String> {
     texts.iter().take(8).map(|text| format!("{:.500}", harmless(text))).collect()
 }
 
 /// The part of a plan that does not depend on the kind of the source.
-fn outline(survey: &Survey<'_>) -> pb::TakeOverPlan {
+fn base_plan(survey: &Survey<'_>) -> pb::TakeOverPlan {
     let member = |member: &etcdserverpb::Member| pb::SourceMember {
         id: member.id,
         name: member.name.clone(),
@@ -119,7 +124,7 @@ fn outline(survey: &Survey<'_>) -> pb::TakeOverPlan {
     }
 }
 
-async fn survey<'w>(members: &mut Members<'w>) -> Result<Survey<'w>, String> {
+async fn survey_source<'w>(members: &mut Members<'w>) -> Result<Survey<'w>, String> {
     if let Some(survey) = members.survey().await {
         return Ok(survey);
     }
@@ -158,7 +163,7 @@ fn etcd_obstacles(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
             "the source's member {} does not respond at any URL of METASTORE_FOLLOW{}; if it was \
              only slow, run the command again; otherwise start it, list its client URL there, or \
              run `etcdctl member remove {id:x}` at the source",
-            named(&survey.members, id),
+            member_label(&survey.members, id),
             members.failures.iter().map(|it| format!(" ({it})")).collect::<String>()
         ),
         Obstacle::OtherAlarm => "the source has the alarm CORRUPT, so it is damaged, or another \
@@ -178,8 +183,8 @@ async fn data_obstacles(survey: &Survey<'_>) -> Vec<String> {
     }
 }
 
-/// Returns how the standby differs from the source, if it does. HashKV also requires
-/// the role root, as the changes of a take-over do.
+/// Returns how the standby differs from the source, if it does. This also tests the standby's
+/// credentials, because HashKV requires the role root, as the calls of a take-over do.
 async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, Failure> {
     session.verify_history().await?;
     if !History::default().is_equal(session).await? {
@@ -188,7 +193,8 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
     let at_source = session.source.auth_status().await?.unwrap_or_default();
     let status = &session.context.replica.status;
     let copied = session.context.until(|_state| {
-        // Enabling auth is the only change that does not raise the auth revision.
+        // Enabling auth is the only change that does not raise the auth revision, so the flag is
+        // compared if the revisions are equal.
         let own = AuthStatus::of(&status.auth());
         (own.revision, own.is_enabled) >= (at_source.revision, at_source.is_enabled)
     });

@@ -1,5 +1,10 @@
-//! Performs the steps of `domain/src/standby/fence.rs`, until the cluster accepts writes or
-//! follows again.
+//! Carries out a take-over, in which a standby (a live copy of an etcd cluster) replaces that
+//! source. `domain/src/standby/fence.rs` decides the steps.
+//!
+//! The standby's leader raises the alarm CORRUPT in etcd, which stops writes, and copies the last
+//! revisions and the leases. It then removes all members but one, and adds a voter that never
+//! starts. etcd is now *fenced*: it has lost its quorum for good, so this cluster may accept
+//! writes. Until then, the attempt can be undone.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +15,7 @@ use metastore_domain::standby::{Attempt, Facts, FenceStep, Outcome, Waiting};
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::members::{Members, Survey, named};
+use super::members::{Members, Survey, member_label};
 use super::notes::Notes;
 use super::settle;
 use crate::server::standby::leases::Leases;
@@ -18,15 +23,16 @@ use crate::server::standby::revisions;
 use crate::server::standby::session::{Failure, Session};
 use crate::source::FailedChange;
 
-/// An attempt is undone if the source has a leader for this long. After a member has reconnected,
-/// etcd refuses removals for 5 seconds.
+/// An attempt is undone if the source has had a leader for this long and is still not fenced. This
+/// allows for the 5 seconds in which etcd refuses removals after a member has reconnected.
 const OVERDUE: Duration = Duration::from_secs(10);
 /// The longest wait for the leader's watch, and for the leases.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a step that has failed or waited.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Without a quorum, etcd accepts no login, and no client after a restart.
+/// The advice for a fenced source that cannot be reached. Without a quorum, etcd accepts no login,
+/// and after a restart it serves no client.
 const FORCE: &str = "if it runs and has lost its quorum to this take-over, restart its last member \
                      once with --force-new-cluster";
 
@@ -38,7 +44,7 @@ struct Fence<'a, 'w> {
     copied: BTreeSet<i64>,
 }
 
-/// A step that has failed, with its sentence.
+/// A step that has failed or has to wait, with the message for the operator.
 struct Failed {
     outcome: Outcome,
     why: String,
@@ -56,7 +62,9 @@ impl From<Failure> for Failed {
     }
 }
 
-/// `leases` is locked meanwhile, so that no older list of leases is proposed after this one.
+/// Performs steps until this cluster accepts writes or the attempt is undone. The caller holds the
+/// lock on `leases`, so that the periodic copying cannot propose an older list of leases
+/// afterwards.
 pub(super) async fn run<'w>(
     members: &mut Members<'w>,
     notes: Notes<'w>,
@@ -77,7 +85,7 @@ pub(super) async fn run<'w>(
             attempt.next(&Facts { source, is_stopped, is_overdue: led_since.elapsed() > OVERDUE });
         let performed = match &survey {
             Some(survey) => fence.perform(step, survey, &attempt).await,
-            None => Err(waiting(Waiting::ForResponse, &attempt)),
+            None => Err(waiting_failure(Waiting::ForResponse, &attempt)),
         };
         match performed {
             Ok(()) => attempt.record(step, Outcome::Done),
@@ -112,7 +120,7 @@ impl Fence<'_, '_> {
             FenceStep::Remove { member } => {
                 source.remove_member(member).await?;
                 self.members.forget(member);
-                format!("removed the source's member {}", named(&survey.members, member))
+                format!("removed the source's member {}", member_label(&survey.members, member))
             }
             FenceStep::AddVoter => {
                 source.add_voter(own).await?;
@@ -137,7 +145,7 @@ impl Fence<'_, '_> {
                 "cleared this standby's alarm at the source".to_owned()
             }
             FenceStep::Undo(cause) => return Ok(self.notes.undo(cause).await?),
-            FenceStep::Wait(reason) => return Err(waiting(reason, attempt)),
+            FenceStep::Wait(reason) => return Err(waiting_failure(reason, attempt)),
         };
         self.notes.done(&done);
         Ok(())
@@ -154,6 +162,7 @@ impl Fence<'_, '_> {
         Ok(())
     }
 
+    /// Verifies that the source still has exactly the leases that were copied.
     async fn verify(&self, session: &Session<'_>) -> Result<(), Failure> {
         let are_same = BTreeSet::from_iter(session.source.leases().await?) == self.copied;
         let changed = "the source's leases have changed, so its alarm was cleared meanwhile";
@@ -161,8 +170,9 @@ impl Fence<'_, '_> {
     }
 }
 
-/// The sentences do not vary, so that each is reported once. The task `lag` reports the errors.
-fn waiting(waiting: Waiting, attempt: &Attempt) -> Failed {
+/// Builds the message for a wait. The messages contain no error details, so that each is reported
+/// only once. The task that measures the lag reports the errors.
+fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> Failed {
     let why = match waiting {
         Waiting::ForResponse if attempt.may_have_fenced() => {
             &format!("waiting for the source to respond; start it, and {FORCE}")
@@ -174,16 +184,19 @@ fn waiting(waiting: Waiting, attempt: &Attempt) -> Failed {
     Failed { outcome: Outcome::Unknown, why: why.to_owned() }
 }
 
+/// Copies the remaining revisions from a fenced source, and the users and leases from its snapshot.
 async fn copy_rest(session: &Session<'_>, revision: i64) -> Result<(), Failure> {
     copy_revisions(session, revision).await?;
     let leases = settle::copy_users(session).await?;
     Leases::replace(session, &leases).await
 }
 
-/// The leader's own session does not work with a fenced source, so this watches by itself.
+/// Copies the revisions up to `revision` with a new watch, because the leader's usual session does
+/// not work with a fenced source.
 pub(super) async fn copy_revisions(session: &Session<'_>, revision: i64) -> Result<(), Failure> {
     let copying = async {
-        // A JWT cannot read keys after a change of users, and cannot be replaced without a quorum.
+        // If nothing is missing, skip the verification, which could fail: a change of users
+        // invalidates a JWT, and the source cannot issue another without a quorum.
         if session.revision() == revision {
             return Ok(());
         }

@@ -1,7 +1,9 @@
-//! A connection to each member of the source, and what the members report.
+//! Keeps a connection to each member of the source cluster while its standby (a live copy) takes
+//! over. A *survey* asks all members for their state. The source is *fenced* once the take-over has
+//! removed its quorum for good.
 //!
-//! Only the URLs of `METASTORE_FOLLOW` are dialled. Those that the members advertise may lead
-//! elsewhere from here, and would get the standby's password.
+//! Only the URLs in `METASTORE_FOLLOW` are dialled. From this network, the URLs that the members
+//! advertise may lead to other hosts, which would receive the standby's password.
 
 use std::time::Duration;
 
@@ -14,7 +16,8 @@ use crate::api::{Context, Worker};
 use crate::server::standby::session::{self, Session, within};
 use crate::source::{Report, SourceClient, SourceError, Token};
 
-/// The timeouts of a report, and of a new connection with its login. Writes may be held meanwhile.
+/// The timeouts of a report, and of a new connection with its login. They are short, because
+/// clients' writes may be waiting for the take-over.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a URL that has failed before, while the leader responds at another one.
@@ -27,7 +30,7 @@ pub(super) struct Members<'w> {
     pub failures: Vec<String>,
     /// The leader has responded in the last survey.
     has_leader: bool,
-    /// The token of the login before the alarm.
+    /// The auth token that was obtained just before the take-over began.
     token: Option<Token>,
 }
 
@@ -38,7 +41,8 @@ struct Endpoint {
     member: Option<u64>,
 }
 
-/// The report of the fenced member, or else of the leader, or else of any member.
+/// The best report of a survey: from the member of a fenced source if there is one, otherwise from
+/// the leader, otherwise from any member.
 pub(super) struct Survey<'w> {
     pub source: SourceState,
     pub members: Vec<pb::Member>,
@@ -61,7 +65,7 @@ impl<'w> Members<'w> {
         let worker = self.worker;
         let context = &*self.worker.context;
         let limit = if self.has_leader { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
-        // A login requires the source's quorum, so a token that is still valid comes first.
+        // Prefer an existing token to a login, which requires the source's quorum.
         let token = self.token.clone().or_else(|| context.following.token.lock().clone());
         let endpoints = self.endpoints.iter_mut();
         let reports = endpoints.map(|endpoint| endpoint.report(context, token.clone(), limit));
@@ -74,6 +78,8 @@ impl<'w> Members<'w> {
             reports.iter().any(|(report, _)| report.source.leader == report.source.reporter);
         let responding: Vec<_> = reports.iter().map(|(report, _)| report.source.reporter).collect();
 
+        // Prefer a fenced member, then a leader, then the highest term, then a member that knows a
+        // leader.
         let rank = |(Report { source, term, .. }, _): &(Report, _)| {
             let leads = source.leader == source.reporter;
             (source.fenced_by().is_some(), leads, *term, source.leader != 0)
@@ -84,7 +90,8 @@ impl<'w> Members<'w> {
             member.responds = responding.contains(&member.id);
         }
         if source.leader == source.reporter {
-            // A removal may have succeeded without a response.
+            // Forget unreachable members that the leader no longer lists. Their removal may have
+            // succeeded although its response was lost.
             let is_listed = |id| source.members.iter().any(|member| member.id == id);
             self.endpoints.retain(|endpoint| {
                 endpoint.client.is_some() || endpoint.member.is_none_or(is_listed)
@@ -109,13 +116,16 @@ impl<'w> Members<'w> {
         self.endpoints.retain(|endpoint| endpoint.member != Some(member));
     }
 
-    /// Forgets the URLs that do not respond, once every voter is known to have another one.
+    /// Forgets the URLs that do not respond. Call this only once every voter is known to respond at
+    /// some URL.
     pub(super) fn forget_silent(&mut self) {
         self.endpoints.retain(|endpoint| endpoint.client.is_some());
     }
 }
 
 impl Endpoint {
+    /// Asks this member for its state, and connects first if necessary. A failure drops the
+    /// connection.
     async fn report(
         &mut self,
         context: &Context,
@@ -135,8 +145,9 @@ impl Endpoint {
     }
 }
 
-/// The name and the id of a member, for a sentence. The source chooses the name.
-pub(super) fn named(members: &[pb::Member], id: u64) -> String {
+/// Formats the name and the id of a member for a message. The name comes from the source, so it is
+/// escaped and shortened.
+pub(super) fn member_label(members: &[pb::Member], id: u64) -> String {
     match members.iter().find(|member| member.id == id && !member.name.is_empty()) {
         Some(member) => format!("{:.100} ({id:x})", metastore_settings::harmless(&member.name)),
         None => format!("{id:x}"),

@@ -1,4 +1,6 @@
-//! Proposes the changes of one attempt, and reports its progress to the log and to the command.
+//! Records the progress of one attempt at a take-over, in which a standby replaces its source
+//! cluster. Changes of the attempt's phase are proposed through raft. Messages go to the log, and
+//! to the operator's running `take-over` command.
 
 use metastore_domain::Command;
 use metastore_domain::command::Follow;
@@ -8,6 +10,7 @@ use crate::api::standby::{self, Task};
 use crate::api::{AS_MEMBER, Worker};
 use crate::server::standby::session::Failure;
 
+/// A handle for the attempt with the number `attempt`.
 #[derive(Clone, Copy)]
 pub(super) struct Notes<'w> {
     pub worker: &'w Worker,
@@ -15,6 +18,7 @@ pub(super) struct Notes<'w> {
 }
 
 impl Notes<'_> {
+    /// Whether this attempt is the cluster's newest, and is in `phase`.
     pub(super) fn is_in(self, phase: Phase) -> bool {
         let newest = self.worker.context.replica.status.state().take_over;
         newest.is_some_and(|newest| (newest.attempt, newest.phase) == (self.attempt, phase))
@@ -31,12 +35,14 @@ impl Notes<'_> {
         Ok(())
     }
 
+    /// Reports progress. A message that equals the previous one is not logged again.
     pub(super) fn done(self, step: &str) {
         if self.worker.context.take_over.note(self.attempt, step) {
             tracing::info!(attempt = self.attempt, step, "the take-over proceeds");
         }
     }
 
+    /// Reports a problem to the command, and in the member's status. The attempt continues.
     pub(super) fn fail(self, reason: &str) {
         self.worker.context.take_over.note(self.attempt, reason);
         self.worker.context.following.fail(Task::TakeOver, reason);

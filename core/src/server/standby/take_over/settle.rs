@@ -1,8 +1,12 @@
-//! Finishes a take-over after the cluster has begun to accept writes.
+//! Finishes a take-over from etcd. At this point etcd is *fenced*: it has one member left and no
+//! quorum, and this cluster, its former standby, already accepts writes. Two things remain.
 //!
-//! etcd's last member renews leases until it notices that it has no quorum, which takes up to two
-//! of its election timeouts. No call reveals that timeout, so the leases wait until the member
-//! reports no leader. The alarm does not stop changes of users, and only a snapshot shows them.
+//! First, etcd's last member renews leases until it notices that it has no quorum, which takes up
+//! to two of its election timeouts. No call reveals that timeout, so leases do not expire here
+//! until that member reports that it has no leader.
+//!
+//! Second, the alarm that stopped etcd's writes during the take-over did not stop changes of users.
+//! So the users are copied once more, from a snapshot.
 
 use std::time::Duration;
 
@@ -19,7 +23,8 @@ use crate::server::standby::users;
 /// Twice the longest election timeout that etcd accepts.
 pub(super) const STEP_DOWN_MAX: Duration = Duration::from_secs(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout of a call that reaches etcd's log, and can never be committed.
+/// How long to wait for a call that only serves to append an entry to etcd's log. The entry can
+/// never be committed, so the call never succeeds.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// Each try downloads a snapshot.
 const TRIES: usize = 3;
@@ -30,7 +35,7 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
         return;
     }
     notes.done("waiting up to 100 seconds for the source's last member to step down");
-    let has_stepped_down = timeout(STEP_DOWN_MAX, step_down(members)).await.is_ok();
+    let has_stepped_down = timeout(STEP_DOWN_MAX, wait_for_step_down(members)).await.is_ok();
     for _ in 0..TRIES {
         if !has_stepped_down || !notes.is_in(Phase::Settling) {
             break;
@@ -51,13 +56,15 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
     }
 }
 
-async fn step_down(members: &mut Members<'_>) {
+/// Waits until etcd's last member reports that it has no leader.
+async fn wait_for_step_down(members: &mut Members<'_>) {
     let own = members.worker.context.identity.cluster_id;
     loop {
         match members.survey().await.filter(|survey| survey.source.fenced_by() == Some(own)) {
             Some(survey) if survey.source.leader == 0 => return,
-            // etcd syncs the commit index only with its next entry. Without one, it could lead once
-            // more after a restart, and renew leases.
+            // Make etcd append an entry, because it persists its commit index only with the next
+            // entry. Otherwise the member could become the leader again after a restart, and renew
+            // leases.
             Some(Survey { session, .. }) => {
                 let appending = session.source.set_alarm(own, AlarmAction::Activate);
                 drop(timeout(APPEND_TIMEOUT, appending).await);
@@ -68,6 +75,7 @@ async fn step_down(members: &mut Members<'_>) {
     }
 }
 
+/// Copies the last users and TTLs from a snapshot of the source, and ends the attempt.
 async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     let Survey { source, session, .. } = survey;
     let replica = &session.context.replica;
@@ -79,7 +87,8 @@ async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
         ));
     }
     let granted = copy_users(session).await?;
-    // An id may have been granted again between the last two lists of leases.
+    // A lease id may have been granted again with a longer TTL, unnoticed, between the last two
+    // listings of leases. Adopt the longer TTL in that case.
     let is_longer =
         |(id, ttl): &(i64, i64)| replica.leases.granted_ttl(*id).is_some_and(|own| own < *ttl);
     let leases = granted.iter().filter(is_longer).collect();
@@ -88,6 +97,8 @@ async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Ends the attempt with warnings, without the last snapshot. `may_renew` means that the source was
+/// not seen to step down, and may still renew leases.
 async fn give_up(notes: Notes<'_>, may_renew: bool) -> Result<(), Failure> {
     if may_renew {
         notes.fail(

@@ -1,4 +1,6 @@
-//! Serves the operator's requests, and continues an attempt whenever this member leads.
+//! The task that runs take-overs, in which a standby (a live copy of another cluster) replaces its
+//! source. It serves the operator's requests to check or to begin a take-over. If this member
+//! becomes the leader during an unfinished attempt, the task continues that attempt.
 
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leas
                 tokio::time::sleep(PAUSE).await;
             }
             Some((request, reply)) = requests.recv() => serve(worker, leases, request, reply).await,
+            // Lease expiry is suspended in a standby, and until its take-over has finished.
             () = context.until(|state| !state.suspends_leases()) => return,
         }
     }
@@ -66,18 +69,19 @@ async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut re
         let preparing = Box::pin(prepare(&mut members, leases));
         let (plan, survey, leases) =
             unless_overtaken(worker, attempt, &mut reply, preparing).await?;
-        // Another leader would take the attempt for an interrupted one, and undo it.
+        // Only the leader may begin. Any other leader would treat the attempt as interrupted, and
+        // undo it.
         if context.replica.status.role() != Role::Leader {
             return Err("another member has become the leader; run the command again".to_owned());
         }
-        match notes.propose(Change::Begin(kind(&plan))).await {
+        match notes.propose(Change::Begin(source_kind(&plan))).await {
             Ok(()) => Ok((plan, survey, leases)),
             Err(failure) => Err(format!("{failure}; run the command again")),
         }
     };
     match beginning.await {
         Ok((plan, survey, leases)) => {
-            let kind = kind(&plan);
+            let kind = source_kind(&plan);
             notes.done("the take-over has begun, and this cluster holds writes");
             drop(reply.send(Ok(plan)));
             Failpoint::TakeOverBegun.reach();
@@ -95,20 +99,20 @@ async fn check(members: &mut Members<'_>, is_thorough: bool) -> Result<TakeOverP
     Ok(plan)
 }
 
-fn kind(plan: &TakeOverPlan) -> SourceKind {
+fn source_kind(plan: &TakeOverPlan) -> SourceKind {
     if plan.is_metastore { SourceKind::Metastore } else { SourceKind::Etcd }
 }
 
-/// Abandons `work` if the command ends, or if another one begins `attempt`: this member may have to
-/// continue that.
+/// Runs `work`, but abandons it if the operator's command ends, or if another command begins an
+/// attempt. This member must then be free to continue that attempt.
 async fn unless_overtaken<T>(
     worker: &Worker,
     attempt: u64,
     reply: &mut Reply,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    let is_over = |earlier: TakeOver| earlier.attempt < attempt && earlier.has_ended();
-    let overtaken = worker.context.until(|state| !state.take_over.is_none_or(is_over));
+    let is_earlier_and_ended = |earlier: TakeOver| earlier.attempt < attempt && earlier.has_ended();
+    let overtaken = worker.context.until(|state| !state.take_over.is_none_or(is_earlier_and_ended));
     tokio::select! {
         biased;
         () = reply.closed() => Err("the command has ended".to_owned()),
@@ -117,7 +121,9 @@ async fn unless_overtaken<T>(
     }
 }
 
-/// Does all the slow work before writes are held.
+/// Does the slow work before the attempt begins, because writes are held from then on. Makes this
+/// member the leader and runs the checks. For an etcd that still accepts writes, also copies the
+/// leases and renews the login.
 async fn prepare<'w, 'l>(
     members: &mut Members<'w>,
     leases: &'l Mutex<Leases>,
@@ -138,8 +144,8 @@ async fn prepare<'w, 'l>(
     Ok((plan, survey, leases))
 }
 
-/// Returns when the attempt has ended, or another member leads. The leader that has begun it passes
-/// the survey of its checks.
+/// Performs the attempt until it ends or this member loses the leadership. `begun` is the source's
+/// state from the preceding checks, or `None` if this leader continues an interrupted attempt.
 async fn carry_out<'w>(
     mut members: Members<'w>,
     notes: Notes<'w>,

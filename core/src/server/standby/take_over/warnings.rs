@@ -1,4 +1,7 @@
-//! What does not prevent a take-over, but would surprise clients or the operator afterwards.
+//! Finds the warnings for a take-over, in which a standby (a live copy of another cluster) replaces
+//! its source. They concern things that do not prevent the take-over, but would surprise clients or
+//! the operator afterwards: differing settings, lower limits, and *direct writes*. A direct write
+//! reaches the source without being forwarded by the standby, so its client has not been moved yet.
 
 use std::time::Duration;
 
@@ -32,10 +35,14 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 type Inspected = (String, Result<Inspection, &'static str>);
 
 enum DirectWrites {
-    None { seconds: u64 },
+    /// There was no direct write in the last `seconds`.
+    None {
+        seconds: u64,
+    },
     Warning(String),
 }
 
+/// Inspects the standby's members and the source, and adds the warnings to `plan`.
 pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let Survey { session, source, .. } = survey;
     let voters = source.members.iter().filter(|member| !member.is_learner && !plan.is_metastore);
@@ -44,19 +51,20 @@ pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let inspected = inspect_members(session.context, &request).await;
     let reports: Vec<_> = inspected.iter().filter_map(|(_, report)| report.as_ref().ok()).collect();
     let found = &mut plan.other_warnings;
-    // A metastore that will forward keeps serving the clients that stay.
+    // Direct writes matter only if the take-over would cut their clients off. A metastore source
+    // without warnings will forward their requests to this cluster.
     let strands_clients = !plan.is_metastore || !plan.warnings.is_empty();
     if strands_clients && reports.len() == inspected.len() {
-        match direct_writes(session, &reports, source.revision).await {
+        match find_direct_writes(session, &reports, source.revision).await {
             Some(DirectWrites::None { seconds }) => plan.quiet_seconds = Some(seconds),
             Some(DirectWrites::Warning(warning)) => found.push(warning),
             None => {}
         }
     }
-    found.extend(of_members(&inspected));
-    found.extend(of_limits(&session.source, &reports).await);
+    found.extend(member_warnings(&inspected));
+    found.extend(limit_warnings(&session.source, &reports).await);
     if !plan.is_metastore {
-        found.extend(of_etcd(&session.source).await);
+        found.extend(etcd_warnings(&session.source).await);
     }
 }
 
@@ -81,8 +89,9 @@ async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Ins
         .await
 }
 
-/// Members with the same finding share a sentence.
-fn of_members(inspected: &[Inspected]) -> Vec<String> {
+/// Builds the warnings about the standby's members. Members with the same finding share one
+/// sentence.
+fn member_warnings(inspected: &[Inspected]) -> Vec<String> {
     const FORWARD: &str = "METASTORE_FOLLOW_FORWARD is not set, although other members have it, so \
                            it refuses writes";
     let some_forward =
@@ -110,7 +119,9 @@ fn of_members(inspected: &[Inspected]) -> Vec<String> {
     findings.into_iter().map(sentence).collect()
 }
 
-async fn direct_writes(
+/// Looks for recent revisions up to `last` that no member has forwarded. Returns `None` if there
+/// are no reports, or if the store cannot be read.
+async fn find_direct_writes(
     session: &Session<'_>,
     reports: &[&Inspection],
     last: i64,
@@ -129,11 +140,13 @@ async fn direct_writes(
     }
     let reader = session.context.replica.reader.clone();
     let reading = tokio::task::spawn_blocking(move || read_direct_writes(&reader, &record, last));
-    // A fault of the store stops the member.
+    // A read error need not be reported here, because it stops the member.
     reading.await.ok()?.ok()
 }
 
-/// This function blocks.
+/// Counts the revisions that were not forwarded, and builds the warning. A write is not counted if
+/// a forwarded request for its key got no response, because that request may have caused it. This
+/// function blocks.
 fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<DirectWrites, Fault> {
     let mut count = 0;
     let mut newest = None;
@@ -157,7 +170,7 @@ fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Dir
 }
 
 /// Compares the source with the lowest limits of the members.
-async fn of_limits(source: &SourceClient, reports: &[&Inspection]) -> Vec<String> {
+async fn limit_warnings(source: &SourceClient, reports: &[&Inspection]) -> Vec<String> {
     let lowest = |limit: fn(&Inspection) -> u64| {
         reports.iter().map(|report| limit(report)).min().unwrap_or(u64::MAX)
     };
@@ -204,7 +217,7 @@ async fn of_limits(source: &SourceClient, reports: &[&Inspection]) -> Vec<String
     findings
 }
 
-async fn of_etcd(source: &SourceClient) -> Vec<String> {
+async fn etcd_warnings(source: &SourceClient) -> Vec<String> {
     let mut findings = Vec::new();
     if source.may_have_v2_keys().await {
         findings.push(
